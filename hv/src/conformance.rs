@@ -3,6 +3,7 @@
 //! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
 //! makes one test per case. The guests are [tiny guests](crate::guest) or behave like them.
 
+mod changes;
 pub mod migration;
 
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
-use crate::contract::{
-    ConsoleStream, Device, GuestChange, GuestIntent, HvEvent, Hypervisor, StoppedBy,
-};
+pub use self::changes::*;
+use crate::capabilities::ConsoleStream;
+use crate::contract::{Device, GuestChange, GuestIntent, HvEvent, Hypervisor, StoppedBy};
 use crate::error::HvError;
 use crate::guest::TINY_GUEST_UP;
 use crate::patience::Urge;
@@ -56,33 +57,58 @@ pub trait Bench: Send {
     fn kill_behind(&mut self, report: &GuestReport) -> BoxFuture<'_, ()>;
 }
 
-/// Makes one test per case: `conformance_tests!(bench)` where `bench()` gives `Some` [`Bench`], or
-/// `None` after having said why it cannot here.
+/// Makes one test per case: `conformance_tests!(bench; console reset pause balloon hotplug)`, with
+/// the capabilities that the hypervisor has. `bench()` gives `Some` [`Bench`], or `None` after it
+/// has said why it cannot run here. The cases for `reset` and `pause` watch the guest's console.
 #[macro_export]
 macro_rules! conformance_tests {
-    ($bench:expr) => {
+    (@console $bench:expr) => {
+        $crate::conformance_cases! { $bench;
+            an_obedient_guest_shuts_down_when_asked
+            a_deaf_guest_is_killed_in_time
+            a_deaf_guest_is_killed_as_soon_as_somebody_wants_that
+            a_guest_that_is_given_up_runs_on
+            a_shutdown_by_its_user_is_told_apart
+            all_readers_of_a_console_see_all
+        }
+    };
+    (@reset $bench:expr) => {
+        $crate::conformance_cases! { $bench;
+            a_reboot_resets_and_keeps_the_process
+            a_lost_reset_is_resolved
+        }
+    };
+    (@pause $bench:expr) => {
+        $crate::conformance_cases! { $bench;
+            a_paused_guest_executes_nothing
+            a_paused_guest_goes_on_when_it_is_started
+            half_a_start_is_taken_back
+        }
+    };
+    (@balloon $bench:expr) => {
+        $crate::conformance_cases! { $bench;
+            memory_shrinks_and_grows_up_to_its_initial_size
+        }
+    };
+    (@hotplug $bench:expr) => {
+        $crate::conformance_cases! { $bench;
+            devices_come_and_go_once
+        }
+    };
+    ($bench:expr; $($capability:ident)*) => {
+        $($crate::conformance_tests!(@$capability $bench);)*
         $crate::conformance_cases! { $bench;
             a_started_guest_runs_and_is_reported
             the_same_start_again_changes_nothing
             another_epoch_is_refused_while_one_runs
             an_older_epoch_is_refused_after_a_newer
-            a_paused_guest_executes_nothing
-            a_paused_guest_goes_on_when_it_is_started
-            half_a_start_is_taken_back
-            an_obedient_guest_shuts_down_when_asked
-            a_deaf_guest_is_killed_in_time
-            a_deaf_guest_is_killed_as_soon_as_somebody_wants_that
-            a_guest_that_is_given_up_runs_on
             a_killed_guest_is_gone_and_stays_stopped
-            a_shutdown_by_its_user_is_told_apart
-            a_reboot_resets_and_keeps_the_process
             what_does_not_run_cannot_be_used
             guests_outlive_the_daemon
             a_death_that_nobody_saw_is_told
             a_start_without_its_disks_leaves_nothing
             a_lost_start_is_resolved
-            a_lost_stop_and_a_lost_reboot_are_resolved
-            all_readers_of_a_console_see_all
+            a_lost_stop_is_resolved
         }
     };
 }
@@ -106,7 +132,7 @@ struct Running {
     spec: GuestSpec,
     disks: Vec<Device>,
     report: GuestReport,
-    console: Box<dyn ConsoleStream>,
+    console: Option<Box<dyn ConsoleStream>>,
     events: broadcast::Receiver<HvEvent>,
 }
 
@@ -116,11 +142,16 @@ impl Running {
     }
 
     async fn says(&mut self, text: &str) {
-        read_until(&mut *self.console, text).await;
+        read_until(self.console.as_mut().expect("has a console"), text).await;
     }
 
     async fn press(&mut self, key: u8) {
-        self.console.write_all(&[key]).await.expect("the console takes a key");
+        self.console
+            .as_mut()
+            .expect("has a console")
+            .write_all(&[key])
+            .await
+            .expect("the console takes a key");
     }
 }
 
@@ -128,10 +159,12 @@ async fn running(bench: &mut dyn Bench) -> Running {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
     let events = hv.events();
-    let started = hv.start(&spec, &disks, false).await.expect("starts");
-    let console = hv.console(spec.instance).await.expect("has a console");
-    let mut running = Running { spec, disks, report: started.report, console, events };
-    running.says(&format!("{TINY_GUEST_UP}1")).await;
+    let started = hv.start(&spec, &disks).await.expect("starts");
+    let mut running = Running { spec, disks, report: started.report, console: None, events };
+    if let Some(serial) = hv.capabilities().console {
+        running.console = Some(serial.console(running.instance()).await.expect("opens"));
+        running.says(&format!("{TINY_GUEST_UP}1")).await;
+    }
     running
 }
 
@@ -213,7 +246,7 @@ pub async fn a_started_guest_runs_and_is_reported(bench: &mut dyn Bench) {
 pub async fn the_same_start_again_changes_nothing(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let hv = bench.hypervisor();
-    let again = hv.start(&guest.spec, &guest.disks, false).await.expect("the same start");
+    let again = hv.start(&guest.spec, &guest.disks).await.expect("the same start");
     assert_eq!(again.report, guest.report);
     assert_eq!(list(&*hv).await.len(), 1);
     hv.kill(guest.instance()).await.expect("killed");
@@ -225,7 +258,7 @@ pub async fn another_epoch_is_refused_while_one_runs(bench: &mut dyn Bench) {
     let hv = bench.hypervisor();
     for epoch in [RunEpoch(guest.spec.epoch.0 - 1), guest.spec.epoch.next()] {
         let other = GuestSpec { epoch, ..guest.spec.clone() };
-        let error = hv.start(&other, &guest.disks, false).await.expect_err("another runs");
+        let error = hv.start(&other, &guest.disks).await.expect_err("another runs");
         assert!(matches!(error, HvError::OtherEpochRuns { .. }), "{error}");
         assert_eq!(error.code(), FaultCode::WrongState);
     }
@@ -242,10 +275,10 @@ pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
     bench.restart();
     let hv = bench.hypervisor();
     let old = GuestSpec { epoch: RunEpoch(guest.spec.epoch.0 - 1), ..guest.spec.clone() };
-    let error = hv.start(&old, &guest.disks, false).await.expect_err("too late");
+    let error = hv.start(&old, &guest.disks).await.expect_err("too late");
     assert_eq!(error.code(), FaultCode::StaleToken, "{error}");
     let new = GuestSpec { epoch: guest.spec.epoch.next(), ..guest.spec };
-    hv.start(&new, &guest.disks, false).await.expect("newer");
+    hv.start(&new, &guest.disks).await.expect("newer");
     hv.kill(new.instance).await.expect("killed");
 }
 
@@ -253,8 +286,8 @@ pub async fn an_older_epoch_is_refused_after_a_newer(bench: &mut dyn Bench) {
 pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
-    let paused = hv.start(&spec, &disks, true).await.expect("starts");
-    let started = hv.start(&spec, &disks, false).await.expect("goes on");
+    let paused = hv.start_paused(&spec, &disks).await.expect("starts");
+    let started = hv.start(&spec, &disks).await.expect("goes on");
     assert_eq!(started.report, GuestReport { state: GuestState::Running, ..paused.report });
     let mut console = hv.console(spec.instance).await.expect("has a console");
     read_until(&mut *console, &format!("{TINY_GUEST_UP}1")).await;
@@ -265,7 +298,7 @@ pub async fn a_paused_guest_goes_on_when_it_is_started(bench: &mut dyn Bench) {
 pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
-    let started = hv.start(&spec, &disks, true).await.expect("starts");
+    let started = hv.start_paused(&spec, &disks).await.expect("starts");
     assert_eq!(started.report.state, GuestState::Paused);
     let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, true))).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
@@ -281,14 +314,14 @@ pub async fn a_paused_guest_executes_nothing(bench: &mut dyn Bench) {
 /// A crash after the hypervisor made the guest and before its first instruction: not started.
 pub async fn half_a_start_is_taken_back(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
-    bench.hypervisor().start(&spec, &disks, true).await.expect("starts");
+    bench.hypervisor().start_paused(&spec, &disks).await.expect("starts");
     bench.crash();
     bench.restart();
     let hv = bench.hypervisor();
     let recovered = hv.recover(GuestIntent::Start(&start_of(&spec, false))).await;
     assert_eq!(recovered, Recovery::NotStarted);
     assert!(is_gone(&*hv, spec.instance).await);
-    let started = hv.start(&spec, &disks, false).await.expect("the same start, whole");
+    let started = hv.start(&spec, &disks).await.expect("the same start, whole");
     assert_eq!(started.report.state, GuestState::Running);
     hv.kill(spec.instance).await.expect("killed");
 }
@@ -390,7 +423,7 @@ pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
     let mut guest = running(bench).await;
     let instance = guest.instance();
     let hv = bench.hypervisor();
-    hv.reboot(instance, Uuid::nil()).await.expect("reset");
+    hv.reset(instance, Uuid::nil()).await.expect("reset");
     guest.says(&format!("{TINY_GUEST_UP}2")).await;
     until_change(&mut guest.events, instance, |change| *change == GuestChange::Reset).await;
     let report = hv.query(instance).await.expect("asks").expect("runs");
@@ -402,10 +435,14 @@ pub async fn a_reboot_resets_and_keeps_the_process(bench: &mut dyn Bench) {
 pub async fn what_does_not_run_cannot_be_used(bench: &mut dyn Bench) {
     let (spec, _) = bench.guest();
     let hv = bench.hypervisor();
-    let reboot = hv.reboot(spec.instance, Uuid::nil()).await.expect_err("not there");
-    assert_eq!(reboot.code(), FaultCode::WrongState, "{reboot}");
-    let console = hv.console(spec.instance).await.err().expect("not there");
-    assert!(matches!(console, HvError::NotRunning { .. }), "{console}");
+    if hv.capabilities().reset.is_some() {
+        let reboot = hv.reset(spec.instance, Uuid::nil()).await.expect_err("not there");
+        assert_eq!(reboot.code(), FaultCode::WrongState, "{reboot}");
+    }
+    if hv.capabilities().console.is_some() {
+        let console = hv.console(spec.instance).await.err().expect("not there");
+        assert!(matches!(console, HvError::NotRunning { .. }), "{console}");
+    }
     let stopped = hv.stop(spec.instance, PATIENCE.into()).await.expect("is stopped");
     assert_eq!(stopped, StoppedBy::AlreadyDown);
     assert!(is_gone(&*hv, spec.instance).await);
@@ -420,11 +457,13 @@ pub async fn guests_outlive_the_daemon(bench: &mut dyn Bench) {
     let hv = bench.hypervisor();
     let mut events = hv.events();
     assert_eq!(list(&*hv).await, std::slice::from_ref(&guest.report));
-    let again = hv.start(&guest.spec, &guest.disks, false).await.expect("runs already");
+    let again = hv.start(&guest.spec, &guest.disks).await.expect("runs already");
     assert_eq!(again.report, guest.report);
-    let mut console = hv.console(instance).await.expect("has a console");
-    console.write_all(b"r").await.expect("takes a key");
-    read_until(&mut *console, &format!("{TINY_GUEST_UP}2")).await;
+    if hv.capabilities().console.is_some() {
+        let mut console = hv.console(instance).await.expect("has a console");
+        console.write_all(b"r").await.expect("takes a key");
+        read_until(&mut *console, &format!("{TINY_GUEST_UP}2")).await;
+    }
     assert_eq!(hv.stop(instance, STOP_TIME.into()).await.expect("stops"), StoppedBy::Guest);
     let changes = until_exited(&mut events, instance).await;
     assert_eq!(changes.first(), Some(&GuestChange::Started), "{changes:?}");
@@ -451,11 +490,11 @@ pub async fn a_start_without_its_disks_leaves_nothing(bench: &mut dyn Bench) {
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
     let mut events = hv.events();
-    let error = hv.start(&spec, &[], false).await.expect_err("no disks");
+    let error = hv.start(&spec, &[]).await.expect_err("no disks");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
     assert!(is_gone(&*hv, spec.instance).await);
     assert!(events.try_recv().is_err(), "nothing has happened");
-    hv.start(&spec, &disks, false).await.expect("with them it starts");
+    hv.start(&spec, &disks).await.expect("with them it starts");
     hv.kill(spec.instance).await.expect("killed");
 }
 
@@ -465,7 +504,7 @@ pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
     let start = start_of(&spec, false);
     let hv = bench.hypervisor();
     assert_eq!(hv.recover(GuestIntent::Start(&start)).await, Recovery::NotStarted);
-    let started = hv.start(&spec, &disks, false).await.expect("starts");
+    let started = hv.start(&spec, &disks).await.expect("starts");
     drop(hv);
     bench.crash();
     bench.restart();
@@ -484,25 +523,33 @@ pub async fn a_lost_start_is_resolved(bench: &mut dyn Bench) {
     assert!(matches!(recovered, Recovery::Failed(_)), "too late: {recovered:?}");
 }
 
-/// A stop is seen by the guest's absence, a reset by its mark.
-pub async fn a_lost_stop_and_a_lost_reboot_are_resolved(bench: &mut dyn Bench) {
+/// A stop is seen by the guest's absence.
+pub async fn a_lost_stop_is_resolved(bench: &mut dyn Bench) {
     let guest = running(bench).await;
     let (instance, hypervisor) = (guest.instance(), guest.report.hypervisor);
     let hv = bench.hypervisor();
     let disks = Vec::new();
     let stop = InstanceStop { instance, hypervisor, timeout: Millis(0), epoch: None, disks };
-    let marked = |number| InstanceReboot { instance, hypervisor, mark: Uuid::from_u128(number) };
     assert_eq!(hv.recover(GuestIntent::Stop(&stop)).await, Recovery::NotStarted);
+    hv.kill(instance).await.expect("killed");
+    let recovered = hv.recover(GuestIntent::Stop(&stop)).await;
+    assert_eq!(recovered, Recovery::Done(CallOutcome::default()));
+}
+
+/// A reset is recognised by its mark.
+pub async fn a_lost_reset_is_resolved(bench: &mut dyn Bench) {
+    let guest = running(bench).await;
+    let (instance, hypervisor) = (guest.instance(), guest.report.hypervisor);
+    let hv = bench.hypervisor();
+    let marked = |number| InstanceReboot { instance, hypervisor, mark: Uuid::from_u128(number) };
     let recovered = hv.recover(GuestIntent::Reboot(&marked(1))).await;
     assert_eq!(recovered, Recovery::NotStarted);
-    hv.reboot(instance, marked(1).mark).await.expect("reset");
+    hv.reset(instance, marked(1).mark).await.expect("reset");
     let recovered = hv.recover(GuestIntent::Reboot(&marked(1))).await;
     assert_eq!(recovered, Recovery::Done(CallOutcome::default()));
     let recovered = hv.recover(GuestIntent::Reboot(&marked(2))).await;
     assert_eq!(recovered, Recovery::NotStarted, "another one");
     hv.kill(instance).await.expect("killed");
-    let recovered = hv.recover(GuestIntent::Stop(&stop)).await;
-    assert_eq!(recovered, Recovery::Done(CallOutcome::default()));
     let recovered = hv.recover(GuestIntent::Reboot(&marked(1))).await;
     assert!(matches!(recovered, Recovery::Failed(_)), "{recovered:?}");
 }

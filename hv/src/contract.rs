@@ -19,14 +19,13 @@ use gantry_model::node_calls::{InstanceReboot, InstanceStart, InstanceStop, Reco
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;
 use gantry_model::report::GuestReport;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::broadcast;
-use uuid::Uuid;
 
-use crate::disk_resize::DiskResize;
+use crate::capabilities::Capabilities;
 use crate::error::HvError;
 use crate::migration::LiveMigration;
 use crate::patience::Patience;
+use crate::resources::{KernelView, Resources};
 
 /// Most events kept for a receiver that does not keep up. A start or a stop makes three to five, so
 /// this is a storm of several hundred guests at once. Lower makes receivers list again after such a
@@ -44,24 +43,6 @@ pub struct HvFacts {
     pub accelerator: String,
     /// What the operator should know, such as: emulated, because /dev/kvm is not usable.
     pub notes: Vec<String>,
-}
-
-/// Optional abilities. What is not here is refused with a typed error, never imitated. Each comes
-/// with a trait of its own when it is built.
-#[derive(Clone, Copy, Default)]
-pub struct Capabilities<'a> {
-    /// A running guest can move to another node.
-    pub live_migration: Option<&'a dyn LiveMigration>,
-    /// A running guest sees when a disk has become larger.
-    pub disk_resize: Option<&'a dyn DiskResize>,
-    /// Disks and interfaces can be added to a running guest.
-    pub hotplug: bool,
-    /// Memory of a running guest can be changed.
-    pub balloon: bool,
-    /// A guest that shuts itself down is told apart from one that crashed.
-    pub user_shutdown: bool,
-    /// Guests run real programs. False where a guest is only a record.
-    pub executes: bool,
 }
 
 /// A guest was started, or ran already.
@@ -134,12 +115,6 @@ pub enum GuestChange {
     },
 }
 
-/// Both directions of a serial console. Reading begins with what is retained of the past and ends
-/// with the guest. Several may be open at once.
-pub trait ConsoleStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ConsoleStream for T {}
-
 /// An intent whose result was not recorded.
 #[derive(Clone, Copy, Debug)]
 pub enum GuestIntent<'a> {
@@ -162,14 +137,22 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// What it is and can do on this node. Never fails: what is wrong is in the answer.
     fn node_facts(&self) -> BoxFuture<'_, HvFacts>;
 
+    /// The memory and processors that it can give to guests. `kernel` is what the daemon's own
+    /// kernel sees, which under Xen is only dom0.
+    ///
+    /// # Errors
+    /// When the hypervisor cannot be asked.
+    fn resources<'a>(&'a self, kernel: &'a KernelView)
+    -> BoxFuture<'a, Result<Resources, HvError>>;
+
     /// Whether it could run this guest here: program there, parameters understood. Gives warnings.
     ///
     /// # Errors
     /// When a start would certainly be refused; names the field, the value and what is accepted.
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>>;
 
-    /// Starts a guest on `disks`, which are those of `spec` in the same order; `paused` leaves it
-    /// before its first instruction. The same start again, not paused, lets it go on.
+    /// Starts a guest on `disks`, which are those of `spec` in the same order. If this epoch
+    /// exists and is paused, it is resumed.
     ///
     /// # Errors
     /// When it is refused (see the contract above) or fails; then nothing of it is left.
@@ -177,7 +160,6 @@ pub trait Hypervisor: Send + Sync + 'static {
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
-        paused: bool,
     ) -> BoxFuture<'a, Result<Started, HvError>>;
 
     /// Stops a guest: asks it, asks again, kills it when `patience` is over; without any it is
@@ -190,13 +172,6 @@ pub trait Hypervisor: Send + Sync + 'static {
         instance: InstanceUuid,
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>>;
-
-    /// Resets a guest's processor; what runs it stays. `mark` is kept with the guest, so that
-    /// [`Hypervisor::recover`] finds it when this has happened.
-    ///
-    /// # Errors
-    /// When it does not run, or would end.
-    fn reboot(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>>;
 
     /// The guest, if it is there.
     ///
@@ -214,15 +189,6 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// Changes from now on. A receiver that lags misses the oldest; it must then list.
     fn events(&self) -> broadcast::Receiver<HvEvent>;
-
-    /// The serial console of a running guest.
-    ///
-    /// # Errors
-    /// When it does not run or has no serial console.
-    fn console(
-        &self,
-        instance: InstanceUuid,
-    ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>>;
 
     /// How an intent ended, asked of the world. A start that got no further than before the first
     /// instruction is taken back and not started.

@@ -1,8 +1,8 @@
 //! Hypervisors: the trait, kvm, fake, the conformance suite.
 //!
 //! It owns: what a hypervisor promises ([`Hypervisor`]), the one per kind on a node
-//! ([`HypervisorRegistry`]), moving guests that run ([`LiveMigration`]), telling them the new size
-//! of a disk ([`DiskResize`]), running guests under QEMU ([`kvm`]), guests that are only records
+//! ([`HypervisorRegistry`]), what only some hypervisors can do ([`Capabilities`]), what a node has
+//! for guests ([`Resources`]), running guests under QEMU ([`kvm`]), guests that are only records
 //! ([`fake`]), serial consoles ([`ConsoleHub`]), the tests that every hypervisor passes
 //! ([`conformance`]) and the guest that they use ([`guest`]). Called by the node's actors.
 //!
@@ -11,10 +11,10 @@
 
 #![warn(missing_docs)]
 
+mod capabilities;
 pub mod conformance;
 mod console;
 mod contract;
-mod disk_resize;
 mod epoch;
 mod error;
 pub mod fake;
@@ -23,14 +23,19 @@ pub mod kvm;
 mod migration;
 mod patience;
 mod registry;
+mod resources;
 
+pub use capabilities::{
+    Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Hotplug, NewDevice, Pause, Reset,
+    SerialConsole,
+};
 pub use console::{CONSOLE_KEPT_BYTES, Console, ConsoleHub};
 pub use contract::{
-    Capabilities, ConsoleStream, Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts,
-    Hypervisor, Listing, Started, StoppedBy,
+    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
+    StoppedBy,
 };
-pub use disk_resize::DiskResize;
 pub use error::HvError;
 pub use migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
 pub use patience::{Left, Patience, Urge};
 pub use registry::HypervisorRegistry;
+pub use resources::{GuestMemory, KernelView, Resources};

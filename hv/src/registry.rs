@@ -12,6 +12,7 @@ use crate::error::HvError;
 #[derive(Clone, Default)]
 pub struct HypervisorRegistry {
     by_kind: BTreeMap<HypervisorKind, Arc<dyn Hypervisor>>,
+    first: Option<HypervisorKind>,
 }
 
 impl HypervisorRegistry {
@@ -24,6 +25,7 @@ impl HypervisorRegistry {
     /// With one more; another of the same kind is replaced.
     #[must_use]
     pub fn with(mut self, hypervisor: Arc<dyn Hypervisor>) -> Self {
+        self.first.get_or_insert(hypervisor.kind());
         self.by_kind.insert(hypervisor.kind(), hypervisor);
         self
     }
@@ -34,6 +36,12 @@ impl HypervisorRegistry {
     /// When there is none.
     pub fn get(&self, kind: HypervisorKind) -> Result<Arc<dyn Hypervisor>, HvError> {
         self.by_kind.get(&kind).cloned().ok_or(HvError::NotRegistered(kind))
+    }
+
+    /// The one that was registered first. It reports the resources of the node.
+    #[must_use]
+    pub fn first(&self) -> Option<&Arc<dyn Hypervisor>> {
+        self.by_kind.get(&self.first?)
     }
 
     /// All, by kind.

@@ -9,7 +9,7 @@ use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_hv::{Device, Hypervisor};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Disk, DiskLocation, DiskMode, GuestSpec};
+use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::params::FakeParams;
 use gantry_model::report::GuestReport;
 use gantry_model::units::MiB;
@@ -40,13 +40,13 @@ impl Bench for FakeBench {
         self.n_guests += 1;
         let n = u128::from(self.n_guests);
         let instance = InstanceUuid(Uuid::from_u128(0xfa00_0000 + n));
-        let disk = Disk {
+        let disk = Volume {
             uuid: DiskUuid(Uuid::from_u128(0xd150_0000 + n)),
             instance,
             index: 0,
             size: MiB(1),
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: DiskLocation::Fake,
         };
         let spec = GuestSpec {
@@ -89,7 +89,7 @@ mod in_memory {
         Some(FakeBench::new(Box::new(move || world.clone())))
     }
 
-    gantry_hv::conformance_tests!(bench);
+    gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);
 }
 
 mod in_a_directory {
@@ -103,5 +103,5 @@ mod in_a_directory {
         })))
     }
 
-    gantry_hv::conformance_tests!(bench);
+    gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);
 }

@@ -62,7 +62,7 @@ gantry_hv::migration_conformance_tests!(FakePair::new);
 async fn accepted() -> (FakeWorld, FakeHypervisor, FakeHypervisor) {
     let world = FakeWorld::in_memory();
     let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
-    one.start(&spec(1), NO_DISKS, false).await.expect("starts");
+    one.start(&spec(1), NO_DISKS).await.expect("starts");
     two.accept(&spec(2), NO_DISKS).await.expect("accepted");
     (world, one, two)
 }

@@ -32,7 +32,7 @@ fn guest(epoch: u64) -> GuestSpec {
 }
 
 async fn start(hv: &FakeHypervisor, epoch: u64) -> Result<(), HvError> {
-    hv.start(&guest(epoch), &[], false).await.map(|_| ())
+    hv.start(&guest(epoch), &[]).await.map(|_| ())
 }
 
 async fn violations(world: &FakeWorld) -> Vec<String> {
@@ -158,7 +158,7 @@ async fn a_power_cut_takes_only_the_guests_of_its_node() {
     let (one, two) = (FakeHypervisor::new(&world, "node1"), FakeHypervisor::new(&world, "node2"));
     let other = GuestSpec { instance: InstanceUuid(Uuid::from_u128(2)), ..guest(1) };
     start(&one, 1).await.expect("starts");
-    two.start(&other, &[], false).await.expect("starts");
+    two.start(&other, &[]).await.expect("starts");
     let mut events = one.events();
     world.power_cut("node1").await.expect("cut");
     assert!(events.try_recv().is_err(), "nobody there is told");

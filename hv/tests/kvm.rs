@@ -34,11 +34,11 @@ async fn qemus_own_words_tell_why_a_start_failed_and_nothing_is_left() {
     let bad = with(good.clone(), |params| params.kvm_extra = "-device nosuch".into());
     let hv = bench.hypervisor();
     let mut events = hv.events();
-    let error = hv.start(&bad, &disks, false).await.expect_err("no such device");
+    let error = hv.start(&bad, &disks).await.expect_err("no such device");
     assert!(error.to_string().contains("not a valid device model"), "{error}");
     assert_eq!(hv.list().await.expect("lists").guests, []);
     assert!(events.try_recv().is_err(), "it never ran");
-    hv.start(&good, &disks, false).await.expect("the next start is not hindered");
+    hv.start(&good, &disks).await.expect("the next start is not hindered");
     hv.kill(good.instance).await.expect("killed");
 }
 
@@ -49,7 +49,7 @@ async fn two_guests_cannot_have_the_same_disk() {
     let (two, _) = bench.guest();
     boot(&bench, &one, &disks).await;
     let hv = bench.hypervisor();
-    let error = hv.start(&two, &disks, false).await.expect_err("qemu locks its images");
+    let error = hv.start(&two, &disks).await.expect_err("qemu locks its images");
     assert!(error.to_string().contains("lock"), "{error}");
     assert_eq!(hv.list().await.expect("lists").guests.len(), 1);
     hv.kill(one.instance).await.expect("killed");
@@ -76,7 +76,7 @@ async fn a_missing_program_names_its_package() {
     let spec = with(spec, |params| params.kvm_path = "/nonexistent/qemu".into());
     allow_program(&bench, "/nonexistent/qemu");
     let hv = bench.hypervisor();
-    let started = hv.start(&spec, &disks, false).await.err();
+    let started = hv.start(&spec, &disks).await.err();
     let validated = hv.validate(&spec).await.err();
     for error in [started, validated] {
         let error = error.expect("not there");
@@ -98,7 +98,7 @@ async fn a_program_that_the_node_does_not_allow_is_never_executed() {
             allow_program(&bench, list);
         }
         let hv = bench.hypervisor();
-        let started = hv.start(&spec, &disks, false).await.err();
+        let started = hv.start(&spec, &disks).await.err();
         for error in [started, hv.validate(&spec).await.err()] {
             let error = error.expect("refused");
             assert_eq!(error.code(), FaultCode::WrongInput);
@@ -118,7 +118,7 @@ async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
     let (spec, disks) = bench.guest();
     let base = bench.base().join("d".repeat(60));
     let hv = KvmHypervisor::new(KvmConfig { base: base.clone(), ..bench.config() });
-    let error = hv.start(&spec, &disks, false).await.expect_err("too long");
+    let error = hv.start(&spec, &disks).await.expect_err("too long");
     assert!(matches!(error, HvError::SocketPathTooLong { .. }), "{error}");
     assert!(!base.exists());
     let facts = hv.node_facts().await;
@@ -130,10 +130,10 @@ async fn a_disk_that_is_not_there_is_refused_before_anything_happens() {
     let Some(mut bench) = KvmBench::new() else { return };
     let (spec, _) = bench.guest();
     let disks = [gantry_hv::Device::Path(bench.base().join("missing"))];
-    let error = bench.hypervisor().start(&spec, &disks, false).await.expect_err("missing");
+    let error = bench.hypervisor().start(&spec, &disks).await.expect_err("missing");
     assert!(error.to_string().contains("missing"), "{error}");
     let record = [gantry_hv::Device::Record];
-    let error = bench.hypervisor().start(&spec, &record, false).await.expect_err("a fake disk");
+    let error = bench.hypervisor().start(&spec, &record).await.expect_err("a fake disk");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
     assert!(!run_dir(&bench, spec.instance).exists());
 }
@@ -156,7 +156,7 @@ async fn a_guest_that_a_reset_would_end_is_not_reset() {
     let spec = with(spec, |params| params.reboot_behavior = "exit".into());
     boot(&bench, &spec, &disks).await;
     let hv = bench.hypervisor();
-    let error = hv.reboot(spec.instance, Uuid::nil()).await.expect_err("it would end");
+    let error = hv.reset(spec.instance, Uuid::nil()).await.expect_err("it would end");
     assert!(error.to_string().contains("reboot_behavior=exit"), "{error}");
     let report = hv.query(spec.instance).await.expect("asks").expect("runs on");
     assert!(report.ends_on_reset);
@@ -169,7 +169,7 @@ async fn without_a_serial_console_there_is_none() {
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.serial_console = false);
     let hv = bench.hypervisor();
-    hv.start(&spec, &disks, false).await.expect("starts");
+    hv.start(&spec, &disks).await.expect("starts");
     let error = hv.console(spec.instance).await.err().expect("none");
     assert!(matches!(error, HvError::NoConsole { .. }), "{error}");
     hv.kill(spec.instance).await.expect("killed");
@@ -300,7 +300,7 @@ async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
     let intent = InstanceStart { spec: spec.clone(), paused: false };
     let recovered = hv.recover(GuestIntent::Start(&intent)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "it executes: {recovered:?}");
-    hv.start(&spec, &disks, false).await.expect("runs already");
+    hv.start(&spec, &disks).await.expect("runs already");
     let pid_file = run_dir(&bench, spec.instance).join("pid");
     let found = find_by_arguments(&["-pidfile", &pid_file.to_string_lossy()]).expect("proc");
     assert_eq!(found.len(), 1);
@@ -316,7 +316,7 @@ async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
     std::fs::write(run_dir(&bench, spec.instance).join("spec"), b"\xc1").expect("writes");
     bench.restart();
     let hv = bench.hypervisor();
-    let error = hv.start(&spec, &disks, false).await.expect_err("something runs");
+    let error = hv.start(&spec, &disks).await.expect_err("something runs");
     assert!(matches!(error, HvError::Unrecorded { .. }), "{error}");
     let intent = InstanceStart { spec, paused: false };
     let recovered = hv.recover(GuestIntent::Start(&intent)).await;
@@ -348,7 +348,7 @@ async fn what_guests_get_is_said_aloud() {
     assert!(facts.usable && facts.version.contains("QEMU"), "{facts:?}");
     assert_eq!(facts.accelerator, "tcg");
     let warnings = hv.validate(&spec).await.expect("can run");
-    let started = hv.start(&spec, &disks, false).await.expect("starts");
+    let started = hv.start(&spec, &disks).await.expect("starts");
     for notes in [&facts.notes, &warnings, &started.notes] {
         assert!(notes[0].starts_with("emulated by tcg"), "{notes:?}");
     }
@@ -397,7 +397,7 @@ async fn a_program_without_kvm_is_noticed_by_the_probe() {
     let warnings = hv.validate(&spec).await.expect("it might run");
     let warning = warnings.last().expect("one");
     assert!(warning.starts_with("emulated by tcg: kvm is not usable here"), "{warning}");
-    let error = hv.start(&spec, &disks, false).await.expect_err("it cannot run");
+    let error = hv.start(&spec, &disks).await.expect_err("it cannot run");
     let mut chain = error.to_string();
     if let Some(source) = std::error::Error::source(&error) {
         chain.push_str(&source.to_string());
@@ -466,7 +466,7 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
     let (spec, disks) = bench.guest();
     let spec = GuestSpec { uid_pool: users.iter().map(|uid| (*uid, *uid)).collect(), ..spec };
     let spec = with(spec, |params| params.security_model = "pool".into());
-    let error = hv.start(&spec, &disks, false).await.expect_err("refused");
+    let error = hv.start(&spec, &disks).await.expect_err("refused");
     assert!(error.to_string().contains("no account of the pool is free"), "{error}");
     assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");
     for guest in hv.list().await.expect("lists").guests {
@@ -486,7 +486,7 @@ async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
             params.security_model = model.into();
             params.security_domain = domain.into();
         });
-        let error = bench.hypervisor().start(&spec, &disks, false).await.expect_err("refused");
+        let error = bench.hypervisor().start(&spec, &disks).await.expect_err("refused");
         assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
         assert!(error.to_string().contains(named) || !domain.is_empty(), "{error}");
         assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");

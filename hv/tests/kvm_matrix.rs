@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
 use gantry_model::ids::{DiskUuid, NicUuid};
-use gantry_model::objects::{Disk, DiskLocation, GuestSpec, Nic, NicOverrides};
+use gantry_model::objects::{DiskLocation, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::params::{KvmOverrides, KvmParams, ParamKind, ParamSpec, ParameterSet};
 use gantry_model::units::MiB;
 use kvm_bench::KvmBench;
@@ -191,7 +191,7 @@ impl Matrix {
         for index in 1..n_disks {
             let path = self.bench.base().join(format!("{}-{index}", spec.instance));
             std::fs::File::create(&path).and_then(|file| file.set_len(1 << 20)).expect("a disk");
-            spec.disks.push(Disk {
+            spec.disks.push(Volume {
                 uuid: DiskUuid(Uuid::from_u128((u128::from(index) << 96) + 0xd15c)),
                 index,
                 location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
@@ -226,7 +226,7 @@ impl Matrix {
             }
             Err(error) => panic!("{what}: {error}"),
         }
-        if let Err(error) = hv.start(&spec, &disks, true).await {
+        if let Err(error) = hv.start_paused(&spec, &disks).await {
             panic!("{what} is accepted and does not start: {error:#?}");
         }
         hv.kill(spec.instance).await.expect("killed");
@@ -365,7 +365,7 @@ async fn a_display_without_a_password_in_its_file_is_refused() {
             params.vnc_password_file = file.to_string_lossy().into_owned();
         });
         let hv = bench.hypervisor();
-        let started = hv.start(&spec, &disks, false).await.err();
+        let started = hv.start(&spec, &disks).await.err();
         for error in [hv.validate(&spec).await.err(), started] {
             let error = error.expect("refused").to_string();
             assert!(error.starts_with("vnc_password_file"), "{error}");

@@ -95,7 +95,7 @@ async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
     assert!(error.to_string().starts_with("link \"br0\""), "{error}");
     ip(&["link", "add", "br0", "type", "bridge"]).await;
     ip(&["link", "set", "br0", "up"]).await;
-    let started = hv.start(&spec, &disks, false).await.expect("starts");
+    let started = hv.start(&spec, &disks).await.expect("starts");
     assert!(!started.notes.iter().any(|note| note.contains("user mode")), "{:?}", started.notes);
     assert!(net("br0/brif/tap000000010000").exists(), "on the bridge");
     assert!(net("tap000000020000").exists(), "routed");
@@ -119,7 +119,7 @@ async fn a_script_connects_with_ganetis_environment() {
     let (spec, disks) = bench.guest();
     let mut spec = with(spec, vec![nic(3, NicMode::Bridged, "anything")], |_| {});
     spec.tags = vec!["a".into(), "b".into()];
-    hv.start(&spec, &disks, true).await.expect("starts");
+    hv.start_paused(&spec, &disks).await.expect("starts");
     let said = std::fs::read_to_string(&said).expect("the script ran");
     for line in [
         "ARG=tap000000030000",
@@ -151,7 +151,7 @@ async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
     let hv = KvmHypervisor::new(KvmConfig { network_script: script, ..bench.config() });
     let (spec, disks) = bench.guest();
     let spec = with(spec, vec![nic(4, NicMode::Bridged, "br0")], |_| {});
-    let error = hv.start(&spec, &disks, false).await.expect_err("not connected");
+    let error = hv.start(&spec, &disks).await.expect_err("not connected");
     assert!(error.to_string().contains("could not connect"), "{error}");
     assert!(!net("tap000000040000").exists(), "gone");
     assert_eq!(hv.list().await.expect("lists").guests, []);

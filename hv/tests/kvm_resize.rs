@@ -9,7 +9,7 @@ use std::time::Duration;
 use gantry_hv::conformance::Bench;
 use gantry_hv::{ConsoleStream, Device, HvError, Hypervisor};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{Disk, GuestSpec};
+use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::units::MiB;
 use kvm_bench::KvmBench;
 use tokio::io::AsyncReadExt;
@@ -43,7 +43,7 @@ async fn started(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, Box<dyn Conso
     let image = std::fs::File::options().write(true).open(image_of(&disks)).expect("opens");
     std::os::unix::fs::FileExt::write_all_at(&image, SIZES_IMAGE, 0).expect("writes");
     let hv = bench.hypervisor();
-    hv.start(&spec, &disks, false).await.expect("starts");
+    hv.start(&spec, &disks).await.expect("starts");
     let mut console = hv.console(spec.instance).await.expect("has a console");
     says(&mut *console, "SECTORS 2048\r").await;
     (spec, disks, console)
@@ -54,7 +54,7 @@ fn extend(disks: &[Device], size: MiB) {
     image.set_len(size.bytes()).expect("extends");
 }
 
-async fn resize(hv: &dyn Hypervisor, disk: &Disk, size: MiB) -> Result<(), HvError> {
+async fn resize(hv: &dyn Hypervisor, disk: &Volume, size: MiB) -> Result<(), HvError> {
     let capability = hv.capabilities().disk_resize.expect("kvm can");
     capability.resize_disk(disk, size.bytes()).await
 }
@@ -74,7 +74,7 @@ async fn a_running_guest_sees_the_new_size_also_after_a_restart_of_the_daemon() 
     let mut console = bench.hypervisor().console(spec.instance).await.expect("has a console");
     extend(&disks, MiB(4));
     // It may have another place among the disks by now.
-    let moved = Disk { index: 5, ..spec.disks[0].clone() };
+    let moved = Volume { index: 5, ..spec.disks[0].clone() };
     resize(&*bench.hypervisor(), &moved, MiB(4)).await.expect("told");
     says(&mut *console, "SECTORS 8192\r").await;
     bench.hypervisor().kill(spec.instance).await.expect("killed");
@@ -92,7 +92,7 @@ async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
     assert!(matches!(error, HvError::WouldShrink { .. }), "{error}");
     let length = std::fs::metadata(image_of(&disks)).expect("exists").len();
     assert_eq!(length, MiB(3).bytes());
-    let other = Disk { uuid: DiskUuid(Uuid::nil()), ..known.clone() };
+    let other = Volume { uuid: DiskUuid(Uuid::nil()), ..known.clone() };
     let error = resize(&*hv, &other, MiB(3)).await.expect_err("not its disk");
     assert!(matches!(error, HvError::NoSuchDisk { .. }), "{error}");
     hv.kill(spec.instance).await.expect("killed");

@@ -3,10 +3,11 @@
 //! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
 //! makes one test per case. What needs real data is checked of storages that hold some. Optional
 //! abilities have tests of their own: [`growth_tests!`](crate::growth_tests),
-//! [`rename_tests!`](crate::rename_tests).
+//! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
 pub mod rename;
+pub mod snapshot;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use gantry_host::{Device, ImagePaths, Pool};
 use gantry_model::errors::FaultCode;
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRemove, Recovery};
-use gantry_model::objects::{Disk, MirrorRole};
+use gantry_model::objects::{MirrorRole, Volume};
 use gantry_model::units::MiB;
 
 use crate::content::Content;
@@ -30,10 +31,10 @@ pub trait Bench: Send {
     fn storage(&self) -> Arc<dyn Storage>;
 
     /// A disk of this size that was never made.
-    fn disk(&mut self, size: MiB) -> Disk;
+    fn disk(&mut self, size: MiB) -> Volume;
 
     /// A disk for which there is certainly no room.
-    fn too_large(&mut self) -> Disk;
+    fn too_large(&mut self) -> Volume;
 
     /// A file on this node with this content.
     fn image(&mut self, bytes: &[u8]) -> PathBuf;
@@ -42,7 +43,7 @@ pub trait Bench: Send {
     fn restart(&mut self);
 
     /// Leaves the disk as a daemon leaves it that dies while making it.
-    fn half_make<'a>(&'a mut self, disk: &'a Disk) -> BoxFuture<'a, ()>;
+    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()>;
 }
 
 /// Makes one test per case: `conformance_tests!(bench)` where `bench()` gives `Some` [`Bench`], or
@@ -58,6 +59,8 @@ macro_rules! conformance_tests {
             without_room_nothing_is_left
             an_image_is_written_and_what_follows_it_stays
             an_image_that_does_not_fit_writes_nothing
+            an_image_may_end_with_a_hole_inside_a_sector
+            a_copy_has_the_content_of_its_source
             what_is_no_image_is_not_written
             what_is_wiped_reads_as_zeros
             what_is_not_in_the_disk_is_not_wiped
@@ -100,7 +103,7 @@ const LARGER: MiB = MiB(SIZE.0 + 32);
 
 /// What creates a disk.
 #[must_use]
-pub fn new_disk(disk: &Disk) -> DiskCreate {
+pub fn new_disk(disk: &Volume) -> DiskCreate {
     DiskCreate { disk: disk.clone(), owner: owner() }
 }
 
@@ -116,12 +119,12 @@ pub fn writer() -> Content {
     Content::new(Arc::new(Pool), ImagePaths::anywhere())
 }
 
-async fn write_image(bench: &dyn Bench, disk: &Disk, image: &Path) -> Result<(), StorageError> {
+async fn write_image(bench: &dyn Bench, disk: &Volume, image: &Path) -> Result<(), StorageError> {
     writer().write_image(&*bench.storage(), disk, image).await.map(drop)
 }
 
 /// A disk that reads as zeros.
-async fn made_of(bench: &mut dyn Bench, size: MiB) -> Disk {
+async fn made_of(bench: &mut dyn Bench, size: MiB) -> Volume {
     let disk = bench.disk(size);
     let storage = bench.storage();
     let made = storage.create(&new_disk(&disk)).await.expect("has room");
@@ -135,16 +138,24 @@ async fn made_of(bench: &mut dyn Bench, size: MiB) -> Disk {
     disk
 }
 
-async fn made(bench: &mut dyn Bench) -> Disk {
+async fn made(bench: &mut dyn Bench) -> Volume {
     made_of(bench, SIZE).await
 }
 
-async fn exists(bench: &dyn Bench, disk: &Disk) -> bool {
+/// Overwrites a whole disk, and returns its new content.
+async fn fill(bench: &mut dyn Bench, disk: &Volume, byte: u8) -> Vec<u8> {
+    let bytes = bootable(byte, usize::try_from(disk.size.bytes()).expect("is small"));
+    let image = bench.image(&bytes);
+    write_image(bench, disk, &image).await.expect("written");
+    bytes
+}
+
+async fn exists(bench: &dyn Bench, disk: &Volume) -> bool {
     bench.storage().find(disk).await.expect("asks").is_some()
 }
 
 /// The data of a disk, where it has data. What a storage has added by rounding up is left out.
-async fn content(bench: &dyn Bench, disk: &Disk) -> Option<Vec<u8>> {
+async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
     let storage = bench.storage();
     match storage.attach(disk).await.expect("attaches") {
         Device::Path(path) => {
@@ -205,7 +216,7 @@ pub async fn created_again_it_keeps_its_content(bench: &mut dyn Bench) {
 /// A name that is taken by something else is not overwritten.
 pub async fn another_size_under_the_same_name_is_refused(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    let other = Disk { size: LARGER, ..disk.clone() };
+    let other = Volume { size: LARGER, ..disk.clone() };
     let error = bench.storage().create(&new_disk(&other)).await.expect_err("taken");
     assert_eq!(error.code(), FaultCode::AlreadyExists, "{error}");
     let error = bench.storage().attach(&other).await.expect_err("not this disk");
@@ -379,7 +390,7 @@ pub async fn a_lost_creation_is_resolved(bench: &mut dyn Bench) {
     storage.create(&new_disk(&disk)).await.expect("made");
     let recovered = storage.recover(DiskIntent::Create(&create)).await;
     assert!(matches!(recovered, Recovery::Done(_)), "{recovered:?}");
-    let other = new_disk(&Disk { size: LARGER, ..disk });
+    let other = new_disk(&Volume { size: LARGER, ..disk });
     let recovered = storage.recover(DiskIntent::Create(&other)).await;
     assert!(matches!(recovered, Recovery::Unknown(_)), "another disk is there: {recovered:?}");
 }
@@ -411,4 +422,28 @@ pub async fn an_empty_disk_is_refused(bench: &mut dyn Bench) {
     let disk = bench.disk(MiB(0));
     let error = bench.storage().create(&new_disk(&disk)).await.expect_err("no size");
     assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
+}
+
+/// Block devices zero only whole sectors.
+pub async fn an_image_may_end_with_a_hole_inside_a_sector(bench: &mut dyn Bench) {
+    let disk = made(bench).await;
+    let mut expected = fill(bench, &disk, b'o').await;
+    let image = bench.image(&expected[..4096]);
+    let file = std::fs::File::options().write(true).open(&image).expect("opens");
+    file.set_len(100_001).expect("extended");
+    write_image(bench, &disk, &image).await.expect("written");
+    expected[4096..100_001].fill(0);
+    assert!(content(bench, &disk).await.is_none_or(|bytes| bytes == expected));
+}
+
+/// Disks without data refuse to be copied.
+pub async fn a_copy_has_the_content_of_its_source(bench: &mut dyn Bench) {
+    let (source, target) = (made(bench).await, made(bench).await);
+    let bytes = fill(bench, &source, b's').await;
+    let storage = bench.storage();
+    let copied = writer().copy((&*storage, &source), (&*storage, &target)).await;
+    match content(bench, &target).await {
+        Some(copy) => assert!(copied.is_ok() && copy == bytes, "{copied:?}"),
+        None => assert!(matches!(copied, Err(StorageError::NoData(_))), "{copied:?}"),
+    }
 }

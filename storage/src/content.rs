@@ -1,16 +1,16 @@
-//! What is written onto disks: images and zeros. It is the same for every storage, because it is
-//! done on the attached device.
+//! What is written onto disks: images, zeros and other disks. It is the same for every storage,
+//! because it is done on the attached device.
 //!
 //! The caller makes sure that no guest uses the disk.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, Device, ImagePaths, run_blocking};
-use gantry_model::objects::Disk;
+use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
+use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use crate::busy::Busy;
@@ -47,7 +47,7 @@ impl Content {
     pub async fn write_image(
         &self,
         storage: &dyn Storage,
-        disk: &Disk,
+        disk: &Volume,
         image: &Path,
     ) -> Result<ImageFormat, StorageError> {
         if let Some(records) = storage.capabilities().records {
@@ -59,7 +59,7 @@ impl Content {
         let write = move |device: &Path| {
             image.check_fits(size_bytes)?;
             let file = open(device)?;
-            image.copy_to(&Target { file: &file, path: device, size_bytes })
+            image.copy_to(&Target { writer: BulkWriter::new(&file), path: device, size_bytes })
         };
         self.on_device(storage, disk, "write an image", write).await?;
         Ok(format)
@@ -72,7 +72,7 @@ impl Content {
     pub async fn wipe(
         &self,
         storage: &dyn Storage,
-        disk: &Disk,
+        disk: &Volume,
         offset: MiB,
         size: MiB,
     ) -> Result<(), StorageError> {
@@ -81,26 +81,47 @@ impl Content {
         }
         check_part(disk, offset, size)?;
         let wipe = move |device: &Path| {
-            let mut file = open(device)?;
-            file.seek(SeekFrom::Start(offset.bytes()))
-                .and_then(|_| io::copy(&mut io::repeat(0).take(size.bytes()), &mut file))
-                .and_then(|_| file.sync_all())
+            let file = open(device)?;
+            BulkWriter::new(&file)
+                .wipe(offset.bytes()..offset.bytes() + size.bytes())
+                .and_then(|()| file.sync_all())
                 .map_err(failed("wipe", device))
         };
         self.on_device(storage, disk, "wipe a disk", wipe).await
+    }
+
+    /// Copies a disk or snapshot to the start of another disk on this node, and flushes it. The two
+    /// may be of different storage types.
+    ///
+    /// # Errors
+    /// When one of them does not exist or holds no data, or the target is smaller: then nothing was
+    /// written. Also when reading or writing fails.
+    pub async fn copy(
+        &self,
+        (from, source): (&dyn Storage, &Volume),
+        (to, target): (&dyn Storage, &Volume),
+    ) -> Result<(), StorageError> {
+        check_part(target, MiB(0), source.size)?;
+        let (path, length) = (attach(from, source).await?, source.size.bytes());
+        let copy = move |device: &Path| {
+            let source = File::open(&path).map_err(failed("open", &path))?;
+            let file = open(device)?;
+            let copied = BulkWriter::new(&file).copy(&source, length);
+            copied.and_then(|()| file.sync_all()).map_err(failed("copy a disk to", device))
+        };
+        let copied = self.on_device(to, target, "copy a disk", copy).await;
+        copied.and(from.detach(source).await)
     }
 
     /// Attaches a disk, works on its device, and detaches it again.
     async fn on_device(
         &self,
         storage: &dyn Storage,
-        disk: &Disk,
+        disk: &Volume,
         attempt: &'static str,
         work: impl FnOnce(&Path) -> Result<(), StorageError> + Send + 'static,
     ) -> Result<(), StorageError> {
-        let Device::Path(device) = storage.attach(disk).await? else {
-            return Err(StorageError::NoData(disk.template()));
-        };
+        let device = attach(storage, disk).await?;
         let done = self.work(attempt, move || {
             let _mine = Busy::wait_for(&device);
             work(&device)
@@ -119,6 +140,15 @@ impl Content {
             let done = run_blocking(&*self.blocking, work).await;
             done.map_err(|source| StorageError::NoThread { attempt, source })?
         })
+    }
+}
+
+async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
+    match storage.attach(disk).await? {
+        Device::Path(path) => Ok(path),
+        Device::Record => {
+            storage.detach(disk).await.and(Err(StorageError::NoData(disk.template())))
+        }
     }
 }
 

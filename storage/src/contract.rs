@@ -14,9 +14,9 @@ use std::path::Path;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_model::node_calls::{
-    CallAnswer, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
+    Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
-use gantry_model::objects::{Disk, DiskTemplate};
+use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::units::MiB;
 
 use crate::error::StorageError;
@@ -25,6 +25,7 @@ use crate::grow::Grow;
 use crate::image::ImageFormat;
 use crate::mirror::Mirror;
 use crate::rename::Rename;
+use crate::snapshot::Snapshot;
 
 /// Space of a pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +49,7 @@ impl Allocated {
     /// What the job is told.
     #[must_use]
     pub fn outcome(self) -> CallOutcome {
-        CallOutcome::answering(CallAnswer::Allocated { reads_as_zeros: self.reads_as_zeros })
+        DiskCreate::outcome(self.reads_as_zeros)
     }
 }
 
@@ -69,6 +70,8 @@ pub struct Capabilities<'a> {
     pub grow: Option<&'a dyn Grow>,
     /// A disk can get another name.
     pub rename: Option<&'a dyn Rename>,
+    /// A disk can have snapshots.
+    pub snapshot: Option<&'a dyn Snapshot>,
     /// A disk has a half on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
     /// Disks are in volume groups, which can be managed.
@@ -85,7 +88,7 @@ pub trait Records: Send + Sync {
     /// As [`Content::write_image`](crate::Content::write_image).
     fn write_image<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         image: &'a Path,
     ) -> BoxFuture<'a, Result<ImageFormat, StorageError>>;
 
@@ -95,7 +98,7 @@ pub trait Records: Send + Sync {
     /// As [`Content::wipe`](crate::Content::wipe).
     fn wipe<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         offset: MiB,
         size: MiB,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
@@ -145,26 +148,26 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// When it is still there.
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>>;
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
     /// The disk, if it is there.
     ///
     /// # Errors
     /// When that cannot be found out.
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>>;
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>>;
 
     /// Makes a disk usable on this node and says how. Done again, it says the same. The disk may be
     /// larger than `disk` says: storage rounds up, or it has grown since its guest was described.
     ///
     /// # Errors
     /// When it does not exist or is smaller than `disk` says.
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>>;
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>>;
 
     /// Takes back [`Storage::attach`].
     ///
     /// # Errors
     /// When something still uses the disk.
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>>;
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
     /// How an intent ended, asked of the world. Never a guess.
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery>;

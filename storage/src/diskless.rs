@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{Disk, DiskTemplate};
+use gantry_model::objects::{DiskTemplate, Volume};
 
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
@@ -12,7 +12,7 @@ use crate::error::StorageError;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisklessStorage;
 
-fn refuse<T: Send + 'static>(disk: &Disk) -> BoxFuture<'static, Result<T, StorageError>> {
+fn refuse<T: Send + 'static>(disk: &Volume) -> BoxFuture<'static, Result<T, StorageError>> {
     let (disk, actual) = (disk.uuid, disk.template());
     let expected = DiskTemplate::Diskless;
     Box::pin(async move { Err(StorageError::WrongTemplate { disk, expected, actual }) })
@@ -39,19 +39,19 @@ impl Storage for DisklessStorage {
         refuse(&new.disk)
     }
 
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         refuse(disk)
     }
 
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         refuse(disk)
     }
 
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>> {
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         refuse(disk)
     }
 
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         refuse(disk)
     }
 

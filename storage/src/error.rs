@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{Disk, DiskTemplate};
+use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::units::MiB;
 
 use crate::image::{ImageFormat, ImageProblem};
@@ -302,7 +302,7 @@ impl StorageError {
 }
 
 /// Whether a part is within a disk.
-pub(crate) fn check_part(disk: &Disk, offset: MiB, size: MiB) -> Result<(), StorageError> {
+pub(crate) fn check_part(disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
     match offset.0.checked_add(size.0) {
         Some(end) if end <= disk.size.0 => Ok(()),
         _ => Err(StorageError::OutOfDisk { offset, size, disk_size: disk.size }),

@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, DiskSpace, durable, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{Disk, DiskLocation, DiskTemplate};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::units::MiB;
 
 use crate::allowed_paths::AllowedPaths;
@@ -94,7 +94,7 @@ impl FileStorage {
     async fn on_file<T: Send + 'static>(
         &self,
         attempt: &'static str,
-        disk: &Disk,
+        disk: &Volume,
         work: impl FnOnce(&Place) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let directory = self.directory.clone();
@@ -110,7 +110,7 @@ impl FileStorage {
 
     /// Where a disk was that gets another name.
     fn before(&self, rename: &DiskRename) -> Result<Place, StorageError> {
-        self.directory.place(&Disk { location: rename.from.clone(), ..rename.disk.clone() })
+        self.directory.place(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
@@ -192,25 +192,25 @@ impl Storage for FileStorage {
         }))
     }
 
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(self.on_file("remove a disk", disk, |place| place.remove()))
     }
 
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
             let size = self.on_file("look for a disk", disk, |place| place.size()).await?;
             Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
         })
     }
 
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>> {
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(self.on_file("attach a disk", disk, |place| {
             place.check_holds()?;
             Ok(Device::Path(place.path.clone()))
         }))
     }
 
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         // A file is used by opening it: there is nothing to take back, only a place to check.
         Box::pin(self.on_file("detach a disk", disk, |_| Ok(())))
     }
@@ -226,7 +226,7 @@ impl Storage for FileStorage {
 }
 
 impl Grow for FileStorage {
-    fn grow<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(self.on_file("grow a disk", disk, |place| place.grow()))
     }
 }
@@ -268,7 +268,7 @@ struct Directory {
 
 impl Directory {
     /// Where a disk is, if it may be there.
-    fn place(&self, disk: &Disk) -> Result<Place, StorageError> {
+    fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
         let path = match &disk.location {
             DiskLocation::File { path } | DiskLocation::SharedFile { path }
                 if disk.template() == self.template =>
@@ -332,7 +332,7 @@ fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sto
 struct Place {
     path: PathBuf,
     base: PathBuf,
-    disk: Disk,
+    disk: Volume,
     size_bytes: u64,
 }
 

@@ -8,7 +8,7 @@
 //!   told.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 
 use crate::contract::Allocated;
 use crate::error::StorageError;
@@ -19,5 +19,5 @@ pub trait Grow: Send + Sync {
     ///
     /// # Errors
     /// When the disk does not exist or there is not enough free space.
-    fn grow<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Allocated, StorageError>>;
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>>;
 }

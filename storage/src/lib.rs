@@ -1,4 +1,4 @@
-//! Disk storage: the trait, its implementations, the conformance suites.
+//! Volume storage: the trait, its implementations, the conformance suites.
 //!
 //! It owns: what a storage promises ([`Storage`]), the one per template on a node
 //! ([`StorageRegistry`]), disks that are files ([`FileStorage`]) or volumes ([`LvmStorage`]),
@@ -8,7 +8,7 @@
 //! the node's disk actors.
 //!
 //! Deliberately absent: hypervisors (they get a [`Device`](gantry_host::Device)), names of new
-//! disks (they arrive in the [`Disk`](gantry_model::objects::Disk)), actors, the configuration.
+//! disks (they arrive in the [`Volume`](gantry_model::objects::Volume)), actors, the configuration.
 
 #![warn(missing_docs)]
 
@@ -29,6 +29,7 @@ mod mirror;
 mod registry;
 mod rename;
 mod shared_mark;
+mod snapshot;
 
 pub use allowed_paths::AllowedPaths;
 pub use content::Content;
@@ -44,3 +45,4 @@ pub use mirror::Mirror;
 pub use registry::StorageRegistry;
 pub use rename::Rename;
 pub use shared_mark::SharedMark;
+pub use snapshot::Snapshot;

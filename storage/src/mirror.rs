@@ -10,7 +10,7 @@
 //! - A half that lacks something is not used, unless the other one is there to give it.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::{Disk, MirrorRole, MirrorState};
+use gantry_model::objects::{MirrorRole, MirrorState, Volume};
 
 use crate::error::StorageError;
 
@@ -24,7 +24,7 @@ pub trait Mirror: Send + Sync {
     /// are shared.
     fn set_role<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         role: MirrorRole,
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
@@ -34,5 +34,5 @@ pub trait Mirror: Send + Sync {
     ///
     /// # Errors
     /// When it is not there, or that cannot be found out.
-    fn state<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<MirrorState, StorageError>>;
+    fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>>;
 }

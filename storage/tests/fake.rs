@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{CrashPoint, Pool, Verdict};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::node_calls::Recovery;
-use gantry_model::objects::{Disk, DiskLocation, DiskMode};
+use gantry_model::objects::{DiskLocation, DiskMode, Replica, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{Bench, bootable, new_disk, writer};
 use gantry_storage::fake::{FakeStorage, FakeStore, FakeStoreEffect};
@@ -66,15 +66,15 @@ impl Bench for FakeBench {
         Arc::clone(&self.storage)
     }
 
-    fn disk(&mut self, size: MiB) -> Disk {
+    fn disk(&mut self, size: MiB) -> Volume {
         self.n_files += 1;
-        Disk {
+        Volume {
             uuid: DiskUuid(Uuid::from_u128(u128::from(self.n_files))),
             instance: InstanceUuid(Uuid::nil()),
             index: 0,
             size,
             mode: DiskMode::Rw,
-            name: None,
+            replica: self.mirrored.then_some(Replica::Primary),
             location: match self.mirrored {
                 true => DiskLocation::FakeMirrored,
                 false => DiskLocation::Fake,
@@ -82,7 +82,7 @@ impl Bench for FakeBench {
         }
     }
 
-    fn too_large(&mut self) -> Disk {
+    fn too_large(&mut self) -> Volume {
         self.world.set_capacity(MiB(10));
         self.disk(MiB(11))
     }
@@ -103,7 +103,7 @@ impl Bench for FakeBench {
         self.storage = Arc::new(self.on("node1"));
     }
 
-    fn half_make<'a>(&'a mut self, disk: &'a Disk) -> BoxFuture<'a, ()> {
+    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.die_at(FakeStoreEffect::Reserve, CrashPoint::AfterEffect);
             let new = new_disk(disk);
@@ -117,7 +117,7 @@ impl Bench for FakeBench {
 }
 
 /// Waits until there is a disk that is not whole.
-async fn half_made(world: &FakeStore, disk: &Disk) {
+async fn half_made(world: &FakeStore, disk: &Volume) {
     loop {
         let disks = world.disks().await.expect("reads");
         if disks.iter().any(|found| found.disk == disk.uuid && !found.whole) {

@@ -1,7 +1,7 @@
 //! Disks with a half on each of two nodes: what their world does and what it notices.
 
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{Disk, DiskLocation, DiskMode, MirrorRole, MirrorState};
+use gantry_model::objects::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{bootable, new_disk};
 use gantry_storage::fake::{FakeStorage, FakeStore};
@@ -13,7 +13,7 @@ struct Pair {
     world: FakeStore,
     one: FakeStorage,
     two: FakeStorage,
-    disk: Disk,
+    disk: Volume,
 }
 
 impl Pair {
@@ -21,17 +21,17 @@ impl Pair {
         let world = FakeStore::in_memory();
         let (one, two) =
             (FakeStorage::mirrored(&world, "node1"), FakeStorage::mirrored(&world, "node2"));
-        let disk = Disk {
+        let disk = Volume {
             uuid: DiskUuid(Uuid::from_u128(7)),
             instance: InstanceUuid(Uuid::nil()),
             index: 0,
             size: MiB(1),
             mode: DiskMode::Rw,
-            name: None,
+            replica: Some(Replica::Primary),
             location: DiskLocation::FakeMirrored,
         };
         one.create(&new_disk(&disk)).await.expect("made");
-        two.create(&new_disk(&disk)).await.expect("made");
+        two.create(&new_disk(&secondary(&disk))).await.expect("made");
         Self { world, one, two, disk }
     }
 
@@ -47,6 +47,10 @@ impl Pair {
     async fn violations(&self) -> Vec<String> {
         self.world.violations().await.expect("reads")
     }
+}
+
+fn secondary(disk: &Volume) -> Volume {
+    Volume { replica: Some(Replica::Secondary), ..disk.clone() }
 }
 
 const FOLLOWS: (Option<MirrorRole>, bool) = (Some(MirrorRole::Secondary), true);
@@ -70,7 +74,7 @@ async fn a_half_is_not_in_sync_until_it_has_everything() {
     let pair = Pair::new().await;
     pair.two.remove(&pair.disk).await.expect("removed");
     pair.world.hold_syncs(true);
-    pair.two.create(&new_disk(&pair.disk)).await.expect("made");
+    pair.two.create(&new_disk(&secondary(&pair.disk))).await.expect("made");
     assert_eq!(pair.state(&pair.two).await, (Some(MirrorRole::Secondary), false));
     pair.world.hold_syncs(false);
     assert_eq!(pair.state(&pair.two).await, FOLLOWS);
@@ -145,4 +149,13 @@ async fn a_half_that_comes_back_gets_what_it_missed() {
     pair.set(&pair.two, MirrorRole::Secondary).await;
     assert_eq!(pair.state(&pair.two).await, FOLLOWS);
     assert_eq!(pair.violations().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_new_secondary_replica_is_outdated_even_if_there_is_no_other() {
+    let pair = Pair::new().await;
+    pair.one.remove(&pair.disk).await.expect("removed");
+    pair.two.remove(&pair.disk).await.expect("removed");
+    pair.two.create(&new_disk(&secondary(&pair.disk))).await.expect("made");
+    assert_eq!(pair.state(&pair.two).await, (Some(MirrorRole::Secondary), false));
 }

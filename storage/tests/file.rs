@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, DiskSpace, Inline, Pool, durable};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{Disk, DiskLocation, DiskMode};
+use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{Bench, new_disk, writer};
 use gantry_storage::{AllowedPaths, FileStorage, Storage, StorageError};
@@ -58,15 +58,15 @@ impl FileBench {
         self.dir.path().join("disks")
     }
 
-    fn disk_at(&mut self, path: &Path, size: MiB) -> Disk {
+    fn disk_at(&mut self, path: &Path, size: MiB) -> Volume {
         self.n_files += 1;
-        Disk {
+        Volume {
             uuid: DiskUuid(Uuid::from_u128(u128::from(self.n_files))),
             instance: InstanceUuid(Uuid::nil()),
             index: 0,
             size,
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: match self.shared {
                 true => DiskLocation::SharedFile { path: path.display().to_string() },
                 false => DiskLocation::File { path: path.display().to_string() },
@@ -74,7 +74,7 @@ impl FileBench {
         }
     }
 
-    fn path_of(disk: &Disk) -> PathBuf {
+    fn path_of(disk: &Volume) -> PathBuf {
         PathBuf::from(disk.location.pool())
     }
 }
@@ -84,12 +84,12 @@ impl Bench for FileBench {
         Arc::clone(&self.storage)
     }
 
-    fn disk(&mut self, size: MiB) -> Disk {
+    fn disk(&mut self, size: MiB) -> Volume {
         let path = self.directory().join(format!("instance{}", self.n_files)).join("disk0.raw");
         self.disk_at(&path, size)
     }
 
-    fn too_large(&mut self) -> Disk {
+    fn too_large(&mut self) -> Volume {
         let space = DiskSpace::of(self.dir.path()).expect("measures");
         self.disk(MiB(space.total_bytes / 1024 / 1024 + 1))
     }
@@ -106,7 +106,7 @@ impl Bench for FileBench {
         self.storage = Self::open(self.directory(), blocking, self.shared);
     }
 
-    fn half_make<'a>(&'a mut self, disk: &'a Disk) -> BoxFuture<'a, ()> {
+    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let path = Self::path_of(disk);
             std::fs::create_dir_all(path.parent().expect("has one")).expect("made");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use gantry_host::{Command, CommandRunner, ImagePaths, Pool, RealRunner};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{Disk, DiskLocation, DiskMode};
+use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{new_disk, writer};
 use gantry_storage::{FileStorage, ImageFile, ImageFormat, Storage, StorageError};
@@ -19,7 +19,7 @@ const QEMU_IMG: &str = "/usr/bin/qemu-img";
 struct Bench {
     dir: tempfile::TempDir,
     storage: FileStorage,
-    disk: Disk,
+    disk: Volume,
 }
 
 /// Says so if this machine lacks the program.
@@ -38,13 +38,13 @@ impl Bench {
         let dir = tempfile::tempdir().expect("tempdir");
         let storage = FileStorage::new(dir.path().join("disks"), Arc::new(Pool)).expect("absolute");
         let path = dir.path().join("disks/disk").display().to_string();
-        let disk = Disk {
+        let disk = Volume {
             uuid: DiskUuid(Uuid::nil()),
             instance: InstanceUuid(Uuid::nil()),
             index: 0,
             size,
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: DiskLocation::File { path },
         };
         storage.create(&new_disk(&disk)).await.expect("has room");

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandRunner, RealRunner};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{Disk, DiskLocation, DiskMode};
+use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{Bench, new_disk, owner};
 use gantry_storage::{LvmStorage, Storage};
@@ -45,21 +45,21 @@ impl Bench for LvmBench {
         Arc::clone(&self.storage)
     }
 
-    fn disk(&mut self, size: MiB) -> Disk {
+    fn disk(&mut self, size: MiB) -> Volume {
         let uuid = Uuid::new_v4();
         let (group, name) = (self.group.clone(), format!("{uuid}.disk0"));
-        Disk {
+        Volume {
             uuid: DiskUuid(uuid),
             instance: InstanceUuid(Uuid::nil()),
             index: 0,
             size,
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: DiskLocation::Plain { group, name, stripes: 2 },
         }
     }
 
-    fn too_large(&mut self) -> Disk {
+    fn too_large(&mut self) -> Volume {
         self.disk(MiB(64 * 1024 * 1024))
     }
 
@@ -75,7 +75,7 @@ impl Bench for LvmBench {
     }
 
     /// LVM records a volume at once or not at all.
-    fn half_make<'a>(&'a mut self, _disk: &'a Disk) -> BoxFuture<'a, ()> {
+    fn half_make<'a>(&'a mut self, _disk: &'a Volume) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 }
@@ -93,6 +93,11 @@ mod growth {
 mod renaming {
     use super::LvmBench;
     gantry_storage::rename_tests!(LvmBench::new);
+}
+
+mod snapshots {
+    use super::LvmBench;
+    gantry_storage::snapshot_tests!(LvmBench::new);
 }
 
 // covers: D52

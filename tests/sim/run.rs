@@ -7,7 +7,7 @@ use gantry_hv::fake::FakeRunning;
 use gantry_link::sim::Dice;
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::objects::{AdminState, Disk, Instance, JobPlacement, MirrorRole};
-use gantry_model::opcodes::{InstanceMigrate, OpCode};
+use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
 use gantry_model::query::Resource;
 use gantry_model::sabotage::{self, Guard};
 use gantry_runtime::simulate;
@@ -179,14 +179,8 @@ fn is_half_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]
     let n_halves = 1 + usize::from(instance.secondary.is_some());
     let is_whole =
         |disk: &Disk| disks.iter().filter(|found| found.disk == disk.uuid).count() == n_halves;
-    let has_failed = |job: &JobRecord| {
-        let removes = |op: &OpCode| match op {
-            OpCode::InstanceRemove(op) => op.instance_name == instance.name,
-            _ => false,
-        };
-        job.status() == JobStatus::Error && job.ops.iter().any(|op| removes(&op.input.op))
-    };
-    !instance.disks.iter().all(is_whole) && state.jobs.values().any(|job| has_failed(job))
+    !instance.disks.iter().all(is_whole)
+        && has_failed(state, &ops::remove(instance.name.as_str()).into())
 }
 
 /// Whether a migration of this instance has ended between its nodes: something of it is where it
@@ -221,7 +215,7 @@ fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<Op
     if is_half_removed(state, instance, &world.disks) {
         return vec![ops::remove(name).into()];
     }
-    match instance.admin_state == AdminState::Up {
+    let of_guest = match instance.admin_state == AdminState::Up {
         true if executes && is_half_moved(state, instance, world) => {
             vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
         }
@@ -231,7 +225,22 @@ fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<Op
         true => vec![ops::startup(name).into()],
         false if is_there => vec![ops::shutdown(name).into()],
         false => Vec::new(),
-    }
+    };
+    finish_growth(state, instance, &world.disks).into_iter().chain(of_guest).collect()
+}
+
+/// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
+/// is a violation.
+fn finish_growth(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> Option<OpCode> {
+    let (disk, grow) = (instance.disks.first()?, ops::grow(instance.name.as_str()));
+    let is_short = disks.iter().any(|found| found.disk == disk.uuid && found.size < disk.size);
+    (is_short && has_failed(state, &grow.clone().into()))
+        .then(|| InstanceGrowDisk { amount: disk.size, absolute: true, ..grow }.into())
+}
+
+fn has_failed(state: &ClusterState, op: &OpCode) -> bool {
+    let mut failed = state.jobs.values().filter(|job| job.status() == JobStatus::Error);
+    failed.any(|job| job.ops.iter().any(|record| record.input.op == *op))
 }
 
 /// What a watcher or an administrator does after such a day: guests that were lost with the power

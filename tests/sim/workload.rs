@@ -53,17 +53,19 @@ enum Operation {
     Migrate,
     /// The same, stopped and started.
     Failover,
+    Grow,
     Remove,
 }
 
 impl Operation {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Create,
         Self::Startup,
         Self::Shutdown,
         Self::Reboot,
         Self::Migrate,
         Self::Failover,
+        Self::Grow,
         Self::Remove,
     ];
 
@@ -72,9 +74,14 @@ impl Operation {
         let sensible: &[Self] = match (known.exists, known.is_up) {
             (Known::No, _) => &[Self::Create],
             (Known::Yes, Known::No) => &[Self::Startup, Self::Startup, Self::Remove],
-            (Known::Yes, Known::Yes) => {
-                &[Self::Shutdown, Self::Reboot, Self::Migrate, Self::Failover, Self::Remove]
-            }
+            (Known::Yes, Known::Yes) => &[
+                Self::Shutdown,
+                Self::Reboot,
+                Self::Migrate,
+                Self::Failover,
+                Self::Grow,
+                Self::Remove,
+            ],
             _ => &Self::ALL,
         };
         dice.one_of(sensible).unwrap_or(Self::Create)
@@ -89,6 +96,7 @@ impl Operation {
             Self::Create => ops::create(name, on).into(),
             Self::Migrate => ops::migrate(name).into(),
             Self::Failover => ops::failover(name).into(),
+            Self::Grow => ops::grow(name).into(),
             Self::Startup => ops::startup(name).into(),
             Self::Shutdown => ops::shutdown(name).into(),
             Self::Reboot => {
@@ -110,7 +118,7 @@ impl Operation {
                 OwnInstance { exists: Known::Yes, is_up: Known::Yes }
             }
             // Where it is does not change whether it is to run.
-            (Self::Migrate | Self::Failover, JobStatus::Success) => {
+            (Self::Migrate | Self::Failover | Self::Grow, JobStatus::Success) => {
                 OwnInstance { exists: Known::Yes, ..known }
             }
             (Self::Shutdown, JobStatus::Success) => {
@@ -120,7 +128,7 @@ impl Operation {
             // One that was made and did not start is there, to be started (row I1).
             (Self::Create, _) => OwnInstance { exists: Known::Maybe, is_up: Known::Maybe },
             // An instance that exists is taken away by a removal only.
-            (Self::Migrate | Self::Failover, _) => known,
+            (Self::Migrate | Self::Failover | Self::Grow, _) => known,
             (Self::Startup | Self::Shutdown | Self::Reboot, _) => {
                 OwnInstance { exists: known.exists, is_up: maybe(known.exists) }
             }

@@ -123,6 +123,19 @@ pub fn migrate(name: &str) -> InstanceMigrate {
     InstanceMigrate::new(instance_name(name))
 }
 
+/// Adds 1 MiB to the first disk of an instance.
+#[must_use]
+pub fn grow(name: &str) -> InstanceGrowDisk {
+    InstanceGrowDisk {
+        instance_name: instance_name(name),
+        disk: 0,
+        amount: MiB(1),
+        absolute: false,
+        wait_for_sync: true,
+        ignore_ipolicy: false,
+    }
+}
+
 /// Removes an instance.
 #[must_use]
 pub fn remove(name: &str) -> InstanceRemove {

@@ -125,10 +125,7 @@ fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::
     match fallocate(&*file, flags, signed(start)?, signed(end)? - signed(start)?) {
         Ok(()) => Ok(()),
         // Some network file systems cannot reserve: there, only writing tells.
-        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
-            file.seek(io::SeekFrom::Start(start))?;
-            write_zeros(file, end - start)
-        }
+        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => crate::BulkWriter::new(file).wipe(start..end),
         Err(errno) => Err(errno.into()),
     }
 }

@@ -17,6 +17,7 @@
 pub mod accounts;
 mod announce;
 mod blocking;
+mod bulk_writer;
 mod command;
 mod confined;
 mod device;
@@ -28,6 +29,7 @@ mod network;
 mod orphans;
 mod path_list;
 mod process;
+pub mod progress;
 mod recording;
 mod records;
 mod resources;
@@ -36,6 +38,7 @@ mod scripted;
 pub mod sparse;
 
 pub use blocking::{Blocking, BlockingLost, Inline, Pool, run_blocking};
+pub use bulk_writer::BulkWriter;
 pub use command::{
     Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, TIMEOUT_DEFAULT, tail,
 };

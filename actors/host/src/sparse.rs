@@ -24,8 +24,8 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     let (start, size) = (start.map_err(too_large)?, size.map_err(too_large)?);
     match fallocate(file, FallocateFlags::FALLOC_FL_ZERO_RANGE, start, size) {
         Ok(()) => Ok(()),
-        // Some file systems cannot: there zeros are written as all else is.
-        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
+        // Some file systems cannot do it, and block devices only for whole sectors.
+        Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => {
             let mut file = file;
             file.seek(SeekFrom::Start(part.start))?;
             io::copy(&mut io::repeat(0).take(length), &mut file).map(|_| ())
@@ -47,6 +47,10 @@ pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
     match seek(from, Whence::SeekData) {
         Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
         Err(error) if error.raw_os_error() == Some(Errno::ENXIO as i32) => Ok(None),
+        // A block device has no holes, and refuses the question.
+        Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => {
+            Ok(Some(from..seek(0, Whence::SeekEnd)?).filter(|rest| !rest.is_empty()))
+        }
         Err(error) => Err(error),
     }
 }

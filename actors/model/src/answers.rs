@@ -257,7 +257,11 @@ mod tests {
             CallOutcome::with_notes(vec![long(), long()]),
             CallOutcome::with_notes(many()),
             CallOutcome { warnings: many(), ..CallOutcome::default() },
-            CallOutcome { notes: many(), ..CallOutcome::answering(denials(vec![failure(); 3])) },
+            CallOutcome {
+                notes: many(),
+                answer: Some(denials(vec![failure(); 3])),
+                warnings: Vec::new(),
+            },
         ];
         for outcome in outcomes {
             assert!(size(&outcome.shortened()) <= ANSWER_BYTES_MAX + SLACK_BYTES);
@@ -274,7 +278,7 @@ mod tests {
         let denial = HookFailure { node: "n".into(), script: "s".into(), output: "no".into() };
         let notes = vec!["x".repeat(ANSWER_BYTES_MAX); 9];
         let answer = CallAnswer::Denials(vec![denial]);
-        let outcome = CallOutcome { notes, ..CallOutcome::answering(answer.clone()) };
+        let outcome = CallOutcome { notes, answer: Some(answer.clone()), warnings: Vec::new() };
         assert_eq!(outcome.shortened().answer, Some(answer));
     }
 

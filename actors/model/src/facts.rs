@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::disks::DiskTemplate;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
-use crate::objects::{Disk, GuestSpec, MirrorState};
+use crate::objects::{GuestSpec, MirrorState, Volume};
 use crate::params::HypervisorKind;
 use crate::report::{GuestReport, NodeInfo};
 use crate::storage_units::{StorageKind, StorageUnit, VolumeReport};
@@ -33,9 +33,9 @@ pub enum FactQuery {
     /// Whether it could run this guest: program there, disks there, parameters valid.
     CanRun(Box<GuestSpec>),
     /// How the half of a mirrored disk stands there.
-    Mirror(Box<Disk>),
+    Mirror(Box<Volume>),
     /// How large this disk is there, and how much it could grow.
-    DiskRoom(Box<Disk>),
+    DiskRoom(Box<Volume>),
     /// Whether it could hold new disks in this pool, and how much is free.
     StorageRoom {
         /// How they would be stored.
@@ -191,10 +191,10 @@ questions! {
     can_run(spec: GuestSpec) -> Vec<String>
         = FactQuery::CanRun(Box::new(spec)), Fact::CanRun { warnings } => warnings;
     /// [`FactQuery::Mirror`].
-    mirror(disk: Disk) -> MirrorState
+    mirror(disk: Volume) -> MirrorState
         = FactQuery::Mirror(Box::new(disk)), Fact::Mirror(state) => state;
     /// [`FactQuery::DiskRoom`].
-    disk_room(disk: Disk) -> DiskRoom
+    disk_room(disk: Volume) -> DiskRoom
         = FactQuery::DiskRoom(Box::new(disk)), Fact::DiskRoom(room) => room;
     /// [`FactQuery::StorageRoom`]; the answer is the free space.
     storage_room(template: DiskTemplate, pool: &str) -> MiB

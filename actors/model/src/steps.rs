@@ -8,7 +8,7 @@ use crate::errors::{Fault, FaultCode};
 use crate::hooks::{HookPhase, HookPlan};
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::locks::{LockMode, LockName};
-use crate::node_calls::{CallOutcome, NodeCall};
+use crate::node_calls::{Answered, CallOutcome, NodeCall};
 use crate::units::Millis;
 
 /// Most steps of one opcode. The longest real plan (16 disks created, imaged, started) has under
@@ -245,6 +245,22 @@ pub struct StepRecord {
     pub result: Option<StepResult>,
     /// How its undo ended; `None` while not unwound.
     pub undone: Option<StepResult>,
+}
+
+impl StepRecord {
+    /// The call of this step, if it is of type `C`.
+    #[must_use]
+    pub fn call<C: Answered>(&self) -> Option<&C> {
+        let Act::Call { call, .. } = &self.step.act else { return None };
+        C::from_call(call)
+    }
+
+    /// The node's answer, if this step is a call of type `C` that has succeeded and has one.
+    #[must_use]
+    pub fn answer<C: Answered>(&self) -> Option<&C::Answer> {
+        let Some(StepResult::Done(outcome)) = &self.result else { return None };
+        self.call::<C>().and(C::answer(outcome))
+    }
 }
 
 /// A logical unit's decision, journalled with the first step: an encoded value that only the unit

@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{CallAnswer, CallOutcome, DelaySocket};
+use gantry_model::node_calls::{Answered, CallOutcome, DelaySocket, NodeDelay};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 use tokio::time::{Instant, timeout_at};
@@ -81,8 +81,7 @@ impl DelaySockets {
             true => self.put(socket.path.clone(), listener),
             false => unbind(&socket.path),
         }
-        let answer = interrupted.then_some(CallAnswer::Interrupted);
-        Ok(CallOutcome { notes, answer, ..CallOutcome::default() })
+        Ok(CallOutcome { notes, ..NodeDelay::outcome(interrupted) })
     }
 
     fn put(&self, path: String, listener: UnixListener) {
@@ -179,7 +178,7 @@ mod tests {
                 drop(connection);
             }
             let outcome = sockets.wait(&at(&path, true), LONG).await.expect("waits");
-            assert_eq!(outcome.answer, Some(CallAnswer::Interrupted));
+            assert_eq!(NodeDelay::answer(&outcome), Some(&true));
             assert_eq!(outcome.notes.len(), 2, "{outcome:?}");
             assert!(!exists(&path));
         }
@@ -217,7 +216,7 @@ mod tests {
             connection.write_all(b"x").expect("somebody reads");
         };
         let (outcome, ()) = tokio::join!(wait, interrupt);
-        assert_eq!(outcome.expect("waits").answer, Some(CallAnswer::Interrupted));
+        assert_eq!(NodeDelay::answer(&outcome.expect("waits")), Some(&true));
     }
 
     #[tokio::test]

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_hv::{GuestMemory, KernelView};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery};
-use gantry_model::objects::{Disk, DiskTemplate, GuestSpec};
+use gantry_model::objects::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::{ImageFile, Room};
@@ -18,7 +19,6 @@ use crate::calls::{
     cannot_move, disk_fault, disk_room, guest_fault, mirror_state, storage_units, volumes,
 };
 use crate::env::{NodeEnv, pool_fault};
-use crate::memory::{Division, GuestMemory, divide};
 
 /// Answers one question. What cannot be found out is answered as *no*, with the reason: a unit must
 /// not decide on a guess. `here` are the guests as last seen.
@@ -121,7 +121,7 @@ async fn can_run(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     Ok(Fact::CanRun { warnings })
 }
 
-fn missing(disk: &Disk) -> String {
+fn missing(disk: &Volume) -> String {
     let hint = match disk.template() {
         DiskTemplate::SharedFile => "; is the shared directory mounted?",
         _ => "",
@@ -197,7 +197,7 @@ pub(crate) async fn node_info(
     };
     let measured = env.quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
-    let (resources, guests) = measured
+    let (machine, guests) = measured
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
     let mut hypervisors = Vec::new();
     for hypervisor in env.hypervisors.iter() {
@@ -207,18 +207,20 @@ pub(crate) async fn node_info(
         }
     }
     let moves = env.hypervisors.iter().filter(|one| one.capabilities().live_migration.is_some());
-    let memory_total = MiB::whole(resources.memory_total_bytes);
-    let available = MiB::whole(resources.memory_available_bytes);
-    let Division { free, node, guests } = divide(memory_total, available, &guests);
+    let kernel = KernelView { machine, guests };
+    let resources = match env.hypervisors.first() {
+        Some(first) => first.resources(&kernel).await.map_err(|it| guest_fault(&it, attempted))?,
+        None => kernel.resources(),
+    };
     Ok(NodeInfo {
-        memory_total,
-        memory_free: free,
-        memory_node: node,
-        memory_guests: guests,
+        memory_total: resources.memory_total,
+        memory_free: resources.memory_free,
+        memory_node: resources.memory_node,
+        memory_guests: resources.memory_guests,
         pools: pools(env).await,
         cpus: resources.cpus,
-        booted: Timestamp(resources.boot_time_seconds * 1_000_000),
-        boot_id: Uuid::from_u128(resources.boot_id),
+        booted: Timestamp(machine.boot_time_seconds * 1_000_000),
+        boot_id: Uuid::from_u128(machine.boot_id),
         cpu_sockets: resources.cpu_sockets,
         numa_nodes: resources.numa_nodes,
         hypervisors,

@@ -22,7 +22,6 @@ mod facts;
 pub mod feed;
 pub mod journal;
 mod master_ip;
-mod memory;
 mod scripts;
 mod side;
 mod stops;

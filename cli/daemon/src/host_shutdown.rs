@@ -109,7 +109,7 @@ mod tests {
     async fn all_guests_are_asked_to_shut_down() {
         let hypervisor = Arc::new(FakeHypervisor::new(&FakeWorld::in_memory(), "node1"));
         for number in 1..=3 {
-            hypervisor.start(&guest(number), &[], false).await.expect("starts");
+            hypervisor.start(&guest(number), &[]).await.expect("starts");
         }
         shut_guests_down(&HypervisorRegistry::new().with(hypervisor.clone())).await;
         assert!(hypervisor.list().await.expect("lists").guests.is_empty());

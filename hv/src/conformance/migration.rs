@@ -77,7 +77,7 @@ fn moves(hypervisor: &Arc<dyn Hypervisor>) -> &dyn LiveMigration {
 async fn accepted(pair: &mut dyn Pair) -> Accepted {
     let [old, new] = pair.hypervisors();
     let (spec, disks) = pair.guest();
-    old.start(&spec, &disks, false).await.expect("starts");
+    old.start(&spec, &disks).await.expect("starts");
     let movable = moves(&old).movable(&spec).await.expect("asks").expect("it is there");
     assert_eq!(movable.report.state, GuestState::Running);
     let hvparams = match &movable.machine {
@@ -181,7 +181,7 @@ pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Pa
 /// Whoever starts it would boot it beside the one on the other node.
 pub async fn a_guest_that_waits_for_its_memory_is_not_started(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
-    let error = guest.new.start(&guest.spec, &guest.disks, false).await.expect_err("refused");
+    let error = guest.new.start(&guest.spec, &guest.disks).await.expect_err("refused");
     assert!(matches!(error, HvError::Incoming { .. }), "{error}");
     let error = moves(&guest.new).resume(guest.instance(), guest.spec.epoch).await;
     let error = error.expect_err("nothing was sent");

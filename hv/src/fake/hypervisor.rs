@@ -13,14 +13,16 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
+use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
 use crate::contract::{
-    Capabilities, ConsoleStream, Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts,
-    Hypervisor, Listing, Started, StoppedBy,
+    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
+    StoppedBy,
 };
 use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
 use crate::fake::world::{FakeEffect, FakeEnd, FakeGuest, FakeWorld, Shutdown, View, Watch};
 use crate::patience::{Left, Patience};
+use crate::resources::{KernelView, Resources};
 
 /// How a fake guest "executes".
 const ACCELERATOR: &str = "fake";
@@ -255,6 +257,7 @@ fn attempt(effect: FakeEffect) -> &'static str {
         FakeEffect::Accept => "acceptance",
         FakeEffect::Transfer => "transfer",
         FakeEffect::ResizeDisk => "new size of a disk",
+        FakeEffect::Change => "change of memory or devices",
         FakeEffect::Resume => "resumption",
     }
 }
@@ -300,7 +303,7 @@ pub(super) fn report(guest: &FakeGuest) -> GuestReport {
             false => GuestState::Paused,
         },
         epoch: guest.spec.epoch,
-        memory: guest.spec.memory,
+        memory: guest.balloon.unwrap_or(guest.spec.memory),
         vcpus: guest.spec.vcpus,
         pid: None,
         accelerator: ACCELERATOR.to_owned(),
@@ -315,10 +318,13 @@ impl Hypervisor for FakeHypervisor {
 
     fn capabilities(&self) -> Capabilities<'_> {
         Capabilities {
-            live_migration: Some(self),
+            console: Some(self),
+            reset: Some(self),
+            pause: Some(self),
+            balloon: Some(self),
+            hotplug: Some(self),
             disk_resize: Some(self),
-            user_shutdown: true,
-            ..Capabilities::default()
+            live_migration: Some(self),
         }
     }
 
@@ -337,13 +343,19 @@ impl Hypervisor for FakeHypervisor {
         Box::pin(async { check(spec).map(|()| Vec::new()) })
     }
 
+    fn resources<'a>(
+        &'a self,
+        kernel: &'a KernelView,
+    ) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(async { Ok(kernel.resources()) })
+    }
+
     fn start<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
-        paused: bool,
     ) -> BoxFuture<'a, Result<Started, HvError>> {
-        Box::pin(self.start_guest(spec, disks, paused))
+        Box::pin(self.start_guest(spec, disks, false))
     }
 
     fn stop(
@@ -352,18 +364,6 @@ impl Hypervisor for FakeHypervisor {
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.stop_guest(instance, patience))
-    }
-
-    fn reboot(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(async move {
-            if self.look(instance).await?.guest.is_none() {
-                return Err(HvError::NotRunning { instance });
-            }
-            self.effect(FakeEffect::Reset, instance, move |view, node| {
-                view.reset(node, instance, Some(mark))
-            })
-            .await
-        })
     }
 
     fn start_again(
@@ -387,6 +387,15 @@ impl Hypervisor for FakeHypervisor {
         self.watch.events.subscribe()
     }
 
+    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(async move {
+            let recovered = self.recover_intent(intent).await;
+            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+        })
+    }
+}
+
+impl SerialConsole for FakeHypervisor {
     fn console(
         &self,
         instance: InstanceUuid,
@@ -399,11 +408,28 @@ impl Hypervisor for FakeHypervisor {
             Ok(Box::new(console) as Box<dyn ConsoleStream>)
         })
     }
+}
 
-    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+impl Reset for FakeHypervisor {
+    fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
         Box::pin(async move {
-            let recovered = self.recover_intent(intent).await;
-            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+            if self.look(instance).await?.guest.is_none() {
+                return Err(HvError::NotRunning { instance });
+            }
+            self.effect(FakeEffect::Reset, instance, move |view, node| {
+                view.reset(node, instance, Some(mark))
+            })
+            .await
         })
+    }
+}
+
+impl Pause for FakeHypervisor {
+    fn start_paused<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>> {
+        Box::pin(self.start_guest(spec, disks, true))
     }
 }

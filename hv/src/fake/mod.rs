@@ -6,6 +6,7 @@
 //! records it as a violation. Its guests behave like the [tiny guest](crate::guest), except that
 //! they do not tick. It reads no clock but tokio's and starts no task.
 
+mod hotplug;
 mod hypervisor;
 mod migration;
 mod resize;

@@ -1,18 +1,18 @@
 //! Telling a fake guest how large a disk has become.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;
 use super::world::FakeEffect;
-use crate::disk_resize::DiskResize;
+use crate::capabilities::DiskResize;
 use crate::error::HvError;
 
 impl DiskResize for FakeHypervisor {
     fn resize_disk<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
@@ -25,7 +25,7 @@ impl DiskResize for FakeHypervisor {
                 return Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes });
             }
             self.effect(FakeEffect::ResizeDisk, instance, move |view, node| {
-                let resize = |known: &mut Disk| known.size = MiB::whole(size_bytes);
+                let resize = |known: &mut Volume| known.size = MiB::whole(size_bytes);
                 let changed = view.change(node, instance, |guest| {
                     guest.spec.disks.iter_mut().filter(|known| known.uuid == disk).for_each(resize);
                 });

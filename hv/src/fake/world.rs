@@ -38,6 +38,8 @@ pub enum FakeEffect {
     Transfer,
     /// It sees another size of a disk.
     ResizeDisk,
+    /// Its memory or devices change while it runs.
+    Change,
     /// It executes after a migration.
     Resume,
 }
@@ -76,6 +78,8 @@ pub(super) struct FakeGuest {
     pub(super) arrived: bool,
     /// It is stopped, and another node has its memory.
     pub(super) moved: bool,
+    /// Its memory, if that was changed after its start.
+    pub(super) balloon: Option<MiB>,
 }
 
 impl FakeGuest {
@@ -86,6 +90,7 @@ impl FakeGuest {
             began: false,
             deaf: false,
             asked: false,
+            balloon: None,
             reset_mark: None,
             unreadable: false,
             incoming: false,

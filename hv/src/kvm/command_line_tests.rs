@@ -6,13 +6,13 @@ use super::*;
 use crate::kvm::display::{Wanted, wanted};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Disk, DiskLocation, DiskMode, Nic, NicMode, NicOverrides};
+use gantry_model::objects::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
 use gantry_model::params::FakeParams;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-fn disk(index: u32) -> Disk {
-    Disk {
+fn disk(index: u32) -> Volume {
+    Volume {
         uuid: DiskUuid(Uuid::from_u128(
             0xd15c_0000_0000_0000_0000_0000_0000_0000 + u128::from(index),
         )),
@@ -20,7 +20,7 @@ fn disk(index: u32) -> Disk {
         index,
         size: MiB(1),
         mode: DiskMode::Rw,
-        name: None,
+        replica: None,
         location: DiskLocation::Fake,
     }
 }
@@ -52,7 +52,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
 }
 
 fn line_of(spec: &GuestSpec) -> String {
-    let at = |disk: &Disk| DiskPath {
+    let at = |disk: &Volume| DiskPath {
         path: PathBuf::from(format!("/disks/{}.raw", disk.index)),
         block_device: disk.index == 1,
     };

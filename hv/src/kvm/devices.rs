@@ -1,7 +1,7 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
 use gantry_host::Command;
-use gantry_model::objects::{Disk, DiskMode};
+use gantry_model::objects::{DiskMode, Volume};
 use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
 
@@ -82,7 +82,7 @@ fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
 }
 
 /// Whether so many disks of this kind can be there.
-pub(super) fn check(disks: &[Disk], params: &KvmParams) -> Result<(), HvError> {
+pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError> {
     let n_cdroms = cdroms(params).count();
     let n_disks_max = match bus(&params.disk_type) {
         Bus::Ide if cdrom_is_scsi(params) => IDE_DRIVES_MAX,
@@ -99,7 +99,7 @@ pub(super) fn check(disks: &[Disk], params: &KvmParams) -> Result<(), HvError> {
         let value = format!("ro (disk {})", disk.index);
         return Err(invalid("disk mode", value, "rw, because kvm guests need to write"));
     }
-    let is_file = |disk: &Disk| disk.template().is_files();
+    let is_file = |disk: &Volume| disk.template().is_files();
     if matches!(&*params.disk_type, "scsi-block" | "scsi-generic") && disks.iter().any(is_file) {
         let accepted = "another type: this one needs SCSI devices of the node, not files";
         return Err(invalid("disk_type", &params.disk_type, accepted));
@@ -158,11 +158,11 @@ pub(super) fn boot_index(params: &KvmParams, order: &str, first: bool) -> &'stat
 }
 
 /// What QEMU calls the image of a disk.
-pub(super) fn disk_node(disk: &Disk) -> String {
+pub(super) fn disk_node(disk: &Volume) -> String {
     format!("node-disk{}", disk.index)
 }
 
-fn with_disk(command: Command, plan: &LaunchPlan<'_>, disk: &Disk, at: &DiskPath) -> Command {
+fn with_disk(command: Command, plan: &LaunchPlan<'_>, disk: &Volume, at: &DiskPath) -> Command {
     let params = plan.params;
     let node = disk_node(disk);
     let disk_idx = disk.index as usize;
@@ -188,7 +188,7 @@ fn with_disk(command: Command, plan: &LaunchPlan<'_>, disk: &Disk, at: &DiskPath
         .args(["-device", &format!("{place},drive={node},id={id}{write_cache}{boot}")])
 }
 
-fn blockdev(params: &KvmParams, disk: &Disk, at: &DiskPath, node: &str) -> Value {
+fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, node: &str) -> Value {
     let driver = if at.block_device { "host_device" } else { "file" };
     let mut file = json!({ "driver": driver, "filename": at.path.to_string_lossy() });
     let mut format = json!({

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -16,11 +16,12 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
+use crate::capabilities::DiskResize;
+use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
 use crate::contract::{
-    Capabilities, ConsoleStream, Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts,
-    Hypervisor, Listing, Started, StoppedBy,
+    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
+    StoppedBy,
 };
-use crate::disk_resize::DiskResize;
 use crate::error::HvError;
 use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe};
 use crate::kvm::run_as::Reserved;
@@ -30,6 +31,7 @@ use crate::kvm::taps::{self, Taps};
 use crate::kvm::watch::{Attached, signal_in};
 use crate::migration::LiveMigration;
 use crate::patience::Patience;
+use crate::resources::{KernelView, Resources};
 
 /// How long QEMU may take to answer a question on its monitor. Lower and a guest on a machine that
 /// swaps is reported without its state; higher and one hung QEMU delays every list that long.
@@ -96,7 +98,8 @@ pub struct KvmHypervisor {
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
     /// Users that guests will run as whose starts are not through yet.
     pub(super) reserved_uids: Reserved,
-    probed: AsyncMutex<BTreeMap<PathBuf, Probed>>,
+    /// By program, with the time of its file: an upgrade replaces QEMU while the daemon runs.
+    probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
     /// Machines that QEMU has made already, as command lines.
     pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
     /// Guests that ran when the first one without a directory was asked for. Later ones have a
@@ -161,13 +164,15 @@ impl KvmHypervisor {
         let program = program.path();
         // Held while probing, so that it is done once.
         let mut probed = self.probed.lock().await;
-        if let Some(known) = probed.get(program) {
+        let modified = program.metadata().and_then(|file| file.modified()).ok();
+        if let Some((_, known)) = probed.get(program).filter(|(then, _)| *then == modified) {
             return Ok(known.clone());
         }
         let scratch = self.config.base.join("run").join("kvm-probe");
         let choice = self.config.accelerator;
         let found = probe(&*self.config.runner, program, choice, &scratch).await?;
-        probed.insert(program.to_owned(), found.clone());
+        probed.insert(program.to_owned(), (modified, found.clone()));
+        self.good_machines.lock().await.clear();
         Ok(found)
     }
 
@@ -217,9 +222,12 @@ impl KvmHypervisor {
         if self.on_disk(dir, has_dir).await? {
             return Ok(true);
         }
-        let at_work =
-            self.found_at_work.get_or_try_init(|| self.on_disk(dir, RunDir::all_at_work)).await?;
-        Ok(at_work.contains(&dir.instance()))
+        Ok(self.at_work().await?.contains(&dir.instance()))
+    }
+
+    async fn at_work(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
+        let any = self.dir(InstanceUuid(Uuid::nil()));
+        self.found_at_work.get_or_try_init(|| self.on_disk(&any, RunDir::all_at_work)).await
     }
 
     /// The report of a guest that is attached to; `None` if it ended meanwhile.
@@ -273,7 +281,10 @@ impl KvmHypervisor {
         let dirs = run_blocking(&*self.config.blocking, move || RunDir::all(&base))
             .await
             .map_err(|source| HvError::NoThread { source })??;
-        let instances: Vec<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
+        let mut instances: BTreeSet<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
+        // A guest whose directory is lost must not be listed as down.
+        instances.extend(self.at_work().await?);
+        instances.extend(self.slots.lock().unwrap_or_else(PoisonError::into_inner).keys());
         let asked = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
             .buffered(ASKED_AT_ONCE);
@@ -345,7 +356,7 @@ impl KvmHypervisor {
         }
     }
 
-    async fn reset(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
+    async fn reset_guest(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let dir = self.dir(instance);
@@ -451,11 +462,13 @@ impl Hypervisor for KvmHypervisor {
 
     fn capabilities(&self) -> Capabilities<'_> {
         Capabilities {
-            live_migration: Some(self as &dyn LiveMigration),
-            disk_resize: Some(self as &dyn DiskResize),
-            user_shutdown: true,
-            executes: true,
-            ..Capabilities::default()
+            console: Some(self),
+            reset: Some(self),
+            pause: Some(self),
+            balloon: None,
+            hotplug: None,
+            disk_resize: Some(self),
+            live_migration: Some(self),
         }
     }
 
@@ -467,13 +480,19 @@ impl Hypervisor for KvmHypervisor {
         Box::pin(self.check_here(spec))
     }
 
+    fn resources<'a>(
+        &'a self,
+        kernel: &'a KernelView,
+    ) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(async { Ok(kernel.resources()) })
+    }
+
     fn start<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
-        paused: bool,
     ) -> BoxFuture<'a, Result<Started, HvError>> {
-        Box::pin(self.start_guest(spec, disks, paused))
+        Box::pin(self.start_guest(spec, disks, false))
     }
 
     fn stop(
@@ -482,10 +501,6 @@ impl Hypervisor for KvmHypervisor {
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.stop_guest(instance, patience))
-    }
-
-    fn reboot(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.reset(instance, mark))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
@@ -500,15 +515,33 @@ impl Hypervisor for KvmHypervisor {
         self.events.subscribe()
     }
 
+    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(self.recover_intent(intent))
+    }
+}
+
+impl SerialConsole for KvmHypervisor {
     fn console(
         &self,
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
         Box::pin(self.open_console(instance))
     }
+}
 
-    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
-        Box::pin(self.recover_intent(intent))
+impl Reset for KvmHypervisor {
+    fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.reset_guest(instance, mark))
+    }
+}
+
+impl Pause for KvmHypervisor {
+    fn start_paused<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>> {
+        Box::pin(self.start_guest(spec, disks, true))
     }
 }
 

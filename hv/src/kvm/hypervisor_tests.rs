@@ -153,10 +153,28 @@ async fn a_guest_whose_directory_is_lost_is_found_by_its_process() {
         .spawn()
         .expect("runs");
     let hv = KvmHypervisor::new(KvmConfig::new(base.path()));
+    assert!(hv.list().await.expect("lists").unreadable.contains_key(&dir.instance()));
     let found = hv.query(dir.instance()).await;
     assert!(matches!(found, Err(HvError::Unrecorded { pid, .. }) if pid == process.id()));
     let other = hv.query(record(2).spec.instance).await;
     assert!(matches!(other, Ok(None)));
     drop(process.stdin.take());
     process.wait().expect("ends");
+}
+
+#[tokio::test]
+async fn an_upgrade_of_qemu_is_noticed_without_a_restart() {
+    let base = tempfile::tempdir().expect("tempdir");
+    let qemu = base.path().join("qemu");
+    std::fs::write(base.path().join(PROGRAMS_FILE), format!("{}\n", qemu.display()))
+        .expect("written");
+    let accelerator = AcceleratorChoice::Fixed(crate::kvm::Accelerator::Tcg);
+    let hv = KvmHypervisor::new(KvmConfig { accelerator, ..KvmConfig::new(base.path()) });
+    for version in ["10", "11"] {
+        // A shell writes it: a file that this process has open could not be executed.
+        let install = r#"printf '#!/bin/sh\necho %s' $1 >"$0"; chmod +x "$0"; touch -d @$1 "$0""#;
+        let install = gantry_host::Command::new("/bin/sh").args(["-c", install]).arg(&qemu);
+        RealRunner.run(install.arg(version)).await.expect("installed");
+        assert_eq!(hv.node_facts().await.version, version);
+    }
 }

@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 use serde_json::{Value, json};
 
-use crate::disk_resize::DiskResize;
+use crate::capabilities::DiskResize;
 use crate::error::HvError;
 use crate::kvm::devices::disk_node;
 use crate::kvm::hypervisor::KvmHypervisor;
@@ -19,7 +19,7 @@ const QUERY: &str = "query-named-block-nodes";
 impl DiskResize for KvmHypervisor {
     fn resize_disk<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
@@ -32,7 +32,7 @@ impl DiskResize for KvmHypervisor {
     }
 }
 
-async fn resize(guest: &Attached, disk: &Disk, bytes: u64) -> Result<(), HvError> {
+async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvError> {
     let (instance, disk) = (disk.instance, disk.uuid);
     // Its place among the disks may have changed since the start.
     let known = guest.record().spec.disks.iter().find(|known| known.uuid == disk);

@@ -12,7 +12,7 @@ use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::{Device, Hypervisor};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Disk, DiskLocation, DiskMode, GuestSpec};
+use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 use gantry_model::report::GuestReport;
 use gantry_model::units::MiB;
@@ -71,13 +71,13 @@ impl Bench for KvmBench {
         let n = u128::from(self.n_guests);
         let instance = InstanceUuid(Uuid::from_u128(0x6a00_0000 + n));
         let path = self.make_disk(&format!("disk{n}"));
-        let disk = Disk {
+        let disk = Volume {
             uuid: DiskUuid(Uuid::from_u128(0xd150_0000 + n)),
             instance,
             index: 0,
             size: MiB(1),
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
         };
         let spec = GuestSpec {

@@ -24,7 +24,7 @@ pub(crate) fn with(spec: GuestSpec, change: impl FnOnce(&mut KvmParams)) -> Gues
 /// Starts it and waits until it says that it is up.
 pub(crate) async fn boot(bench: &KvmBench, spec: &GuestSpec, disks: &[Device]) {
     let hv = bench.hypervisor();
-    hv.start(spec, disks, false).await.expect("starts");
+    hv.start(spec, disks).await.expect("starts");
     let mut console = hv.console(spec.instance).await.expect("has a console");
     let mut said = String::new();
     let up = async {

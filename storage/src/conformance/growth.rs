@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::node_calls::{DiskGrow, Recovery};
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 
 use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
 use crate::contract::{Allocated, DiskIntent};
@@ -23,13 +23,13 @@ macro_rules! growth_tests {
     };
 }
 
-async fn grow(bench: &dyn Bench, disk: &Disk) -> Result<Allocated, StorageError> {
+async fn grow(bench: &dyn Bench, disk: &Volume) -> Result<Allocated, StorageError> {
     let storage = bench.storage();
     let grow = storage.capabilities().grow.expect("its disks can grow");
     grow.grow(disk).await
 }
 
-async fn size(bench: &dyn Bench, disk: &Disk) -> u64 {
+async fn size(bench: &dyn Bench, disk: &Volume) -> u64 {
     bench.storage().find(disk).await.expect("asks").expect("exists").size_bytes
 }
 
@@ -39,7 +39,7 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &
     let system = bootable(b's', SIZE.bytes() as usize);
     let image = bench.image(&system);
     write_image(bench, &disk, &image).await.expect("written");
-    let grown = Disk { size: LARGER, ..disk };
+    let grown = Volume { size: LARGER, ..disk };
     let added = grow(bench, &grown).await.expect("has room");
     assert!(size(bench, &grown).await >= LARGER.bytes());
     assert_eq!(size(bench, &grown).await, added.size_bytes);
@@ -53,7 +53,7 @@ pub async fn a_grown_disk_keeps_its_content_and_the_rest_is_as_reported(bench: &
 /// Whoever does not know whether it was done, or comes too late, does it again.
 pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    let grown = Disk { size: LARGER, ..disk.clone() };
+    let grown = Volume { size: LARGER, ..disk.clone() };
     for wanted in [&grown, &grown, &disk] {
         grow(bench, wanted).await.expect("is large enough");
         assert!(size(bench, &grown).await >= LARGER.bytes());
@@ -64,7 +64,7 @@ pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
 pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Bench) {
     let disk = made(bench).await;
     let before = size(bench, &disk).await;
-    let too_large = Disk { size: bench.too_large().size, ..disk.clone() };
+    let too_large = Volume { size: bench.too_large().size, ..disk.clone() };
     let error = grow(bench, &too_large).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(size(bench, &disk).await, before);
@@ -81,7 +81,7 @@ pub async fn a_disk_that_does_not_exist_does_not_grow(bench: &mut dyn Bench) {
 /// A node may start a guest as it was started last, before the disk grew.
 pub async fn a_grown_disk_can_be_used_by_a_guest_that_was_described_before(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    grow(bench, &Disk { size: LARGER, ..disk.clone() }).await.expect("has room");
+    grow(bench, &Volume { size: LARGER, ..disk.clone() }).await.expect("has room");
     let storage = bench.storage();
     storage.attach(&disk).await.expect("is larger");
     storage.detach(&disk).await.expect("detaches");
@@ -89,7 +89,7 @@ pub async fn a_grown_disk_can_be_used_by_a_guest_that_was_described_before(bench
 
 /// Before and after.
 pub async fn a_lost_growth_is_resolved(bench: &mut dyn Bench) {
-    let disk = Disk { size: LARGER, ..made(bench).await };
+    let disk = Volume { size: LARGER, ..made(bench).await };
     let intent = DiskGrow { disk: disk.clone() };
     let storage = bench.storage();
     assert_eq!(storage.recover(DiskIntent::Grow(&intent)).await, Recovery::NotStarted);

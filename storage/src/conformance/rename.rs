@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::node_calls::{DiskRename, Recovery};
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 
 use super::{Bench, SIZE, bootable, content, done, exists, made, owner, write_image};
 use crate::contract::DiskIntent;
@@ -26,7 +26,7 @@ async fn rename(bench: &dyn Bench, rename: &DiskRename) -> Result<(), StorageErr
 }
 
 /// From the place of one disk to that of another.
-fn renaming(old: &Disk, new: &Disk) -> DiskRename {
+fn renaming(old: &Volume, new: &Volume) -> DiskRename {
     DiskRename { disk: new.clone(), from: old.location.clone(), owner: Some(owner()) }
 }
 

@@ -58,9 +58,13 @@ impl View<'_, '_> {
         })
     }
 
-    /// A half that has just become whole. The first is the disk; another has to become the same.
-    pub(super) fn begin_half(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        let in_sync = self.other_halves(node, disk)?.is_empty();
+    /// Sets up a replica that has just been created. It is up to date only if it is the source.
+    pub(super) fn begin_half(
+        &mut self,
+        node: &str,
+        disk: DiskUuid,
+        in_sync: bool,
+    ) -> io::Result<()> {
         self.change_half(node, disk, |half| {
             *half = FakeHalf { role: Some(MirrorRole::Secondary), in_sync };
         })?;

@@ -7,7 +7,7 @@ use gantry_host::{Device, ImagePaths, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{Disk, DiskLocation, DiskTemplate, MirrorRole, MirrorState};
+use gantry_model::objects::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
 
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
@@ -39,7 +39,7 @@ impl FakeStorage {
         Self { mirrored: true, ..Self::new(world, node) }
     }
 
-    fn check(&self, disk: &Disk) -> Result<(), StorageError> {
+    fn check(&self, disk: &Volume) -> Result<(), StorageError> {
         let own = match self.mirrored {
             true => DiskLocation::FakeMirrored,
             false => DiskLocation::Fake,
@@ -58,7 +58,7 @@ impl FakeStorage {
     }
 
     /// The disk, if it is whole.
-    async fn whole(&self, disk: &Disk) -> Result<Option<FakeDisk>, StorageError> {
+    async fn whole(&self, disk: &Volume) -> Result<Option<FakeDisk>, StorageError> {
         self.check(disk)?;
         let (node, uuid) = (self.node.clone(), disk.uuid);
         let found = self.world.work(move |view| view.disk(&node, uuid)).await?;
@@ -70,24 +70,24 @@ impl FakeStorage {
     }
 
     /// The disk, which must exist, of whatever size.
-    async fn found(&self, disk: &Disk) -> Result<FakeDisk, StorageError> {
+    async fn found(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
         let missing = || StorageError::NotFound { disk: disk.uuid, place: self.place() };
         self.whole(disk).await?.ok_or_else(missing)
     }
 
     /// The disk, which must exist and be large enough.
-    async fn existing(&self, disk: &Disk) -> Result<FakeDisk, StorageError> {
+    async fn existing(&self, disk: &Volume) -> Result<FakeDisk, StorageError> {
         let found = self.found(disk).await?;
         if found.size >= disk.size { Ok(found) } else { Err(self.conflict(disk, &found)) }
     }
 
     /// The disk as it was created, which must exist and have exactly its size.
-    async fn created(&self, disk: &Disk) -> Result<(), StorageError> {
+    async fn created(&self, disk: &Volume) -> Result<(), StorageError> {
         let found = self.found(disk).await?;
         if found.size == disk.size { Ok(()) } else { Err(self.conflict(disk, &found)) }
     }
 
-    fn conflict(&self, disk: &Disk, found: &FakeDisk) -> StorageError {
+    fn conflict(&self, disk: &Volume, found: &FakeDisk) -> StorageError {
         StorageError::Conflict {
             path: self.place().into(),
             expected_bytes: disk.size.bytes(),
@@ -111,7 +111,7 @@ impl FakeStorage {
         Ok(())
     }
 
-    async fn create_disk(&self, disk: &Disk) -> Result<Allocated, StorageError> {
+    async fn create_disk(&self, disk: &Volume) -> Result<Allocated, StorageError> {
         let created = allocated(disk);
         match self.created(disk).await {
             Err(StorageError::NotFound { .. }) => {}
@@ -122,13 +122,13 @@ impl FakeStorage {
             let path = self.place().into();
             return Err(StorageError::NoSpace { path, size, source: None });
         }
-        let mirrored = self.mirrored;
+        let (mirrored, is_source) = (self.mirrored, disk.replica == Some(Replica::Primary));
         let reserve =
             move |view: &mut View<'_, '_>, node: &str| view.reserve(node, uuid, size, mirrored);
         self.effect(FakeStoreEffect::Reserve, uuid, reserve).await?;
         let finish = move |view: &mut View<'_, '_>, node: &str| {
             view.change(node, uuid, |record| record.whole = true)?;
-            if mirrored { view.begin_half(node, uuid) } else { Ok(()) }
+            if mirrored { view.begin_half(node, uuid, is_source) } else { Ok(()) }
         };
         let finished = self.effect(FakeStoreEffect::Create, uuid, finish).await;
         if finished.is_err() {
@@ -138,7 +138,7 @@ impl FakeStorage {
         finished.map(|()| created)
     }
 
-    async fn grow_disk(&self, disk: &Disk) -> Result<Allocated, StorageError> {
+    async fn grow_disk(&self, disk: &Volume) -> Result<Allocated, StorageError> {
         let found = self.found(disk).await?;
         let added = MiB(disk.size.0.saturating_sub(found.size.0));
         if added > self.free().await? {
@@ -150,7 +150,7 @@ impl FakeStorage {
             view.change(node, uuid, |record| record.size = record.size.max(size))
         })
         .await?;
-        Ok(allocated(&Disk { size: size.max(found.size), ..disk.clone() }))
+        Ok(allocated(&Volume { size: size.max(found.size), ..disk.clone() }))
     }
 
     async fn free(&self) -> Result<MiB, StorageError> {
@@ -169,13 +169,13 @@ impl FakeStorage {
             .await
     }
 
-    async fn remove_disk(&self, disk: &Disk) -> Result<(), StorageError> {
+    async fn remove_disk(&self, disk: &Volume) -> Result<(), StorageError> {
         self.check(disk)?;
         let uuid = disk.uuid;
         self.effect(FakeStoreEffect::Remove, uuid, move |view, node| view.remove(node, uuid)).await
     }
 
-    async fn write(&self, disk: &Disk, image: &Path) -> Result<ImageFormat, StorageError> {
+    async fn write(&self, disk: &Volume, image: &Path) -> Result<ImageFormat, StorageError> {
         let path = image.to_owned();
         let open = move || ImageFile::open(&path, &ImagePaths::anywhere());
         let opened = run_blocking(self.world.blocking(), open).await;
@@ -190,7 +190,7 @@ impl FakeStorage {
         Ok(opened.format())
     }
 
-    async fn zero(&self, disk: &Disk, offset: MiB, size: MiB) -> Result<(), StorageError> {
+    async fn zero(&self, disk: &Volume, offset: MiB, size: MiB) -> Result<(), StorageError> {
         check_part(disk, offset, size)?;
         self.existing(disk).await?;
         let uuid = disk.uuid;
@@ -200,7 +200,7 @@ impl FakeStorage {
         .await
     }
 
-    async fn set_attached(&self, disk: &Disk, attached: bool) -> Result<(), StorageError> {
+    async fn set_attached(&self, disk: &Volume, attached: bool) -> Result<(), StorageError> {
         let effect = if attached { FakeStoreEffect::Attach } else { FakeStoreEffect::Detach };
         let uuid = disk.uuid;
         self.effect(effect, uuid, move |view, node| {
@@ -210,7 +210,7 @@ impl FakeStorage {
     }
 
     /// How a half stands, which must be there.
-    async fn half(&self, disk: &Disk) -> Result<MirrorState, StorageError> {
+    async fn half(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
         self.existing(disk).await?;
         let (node, uuid) = (self.node.clone(), disk.uuid);
         let half = self
@@ -227,7 +227,7 @@ impl FakeStorage {
 
     async fn give_role(
         &self,
-        disk: &Disk,
+        disk: &Volume,
         role: MirrorRole,
         force: bool,
         effect: FakeStoreEffect,
@@ -278,7 +278,7 @@ impl FakeStorage {
 }
 
 /// What is in a disk is only noted, so that nothing is known to be zeros.
-fn allocated(disk: &Disk) -> Allocated {
+fn allocated(disk: &Volume) -> Allocated {
     Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false }
 }
 
@@ -297,7 +297,7 @@ fn attempt(effect: FakeStoreEffect) -> &'static str {
 }
 
 impl Grow for FakeStorage {
-    fn grow<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(self.grow_disk(disk))
     }
 }
@@ -312,14 +312,14 @@ impl Rename for FakeStorage {
 impl Mirror for FakeStorage {
     fn set_role<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         role: MirrorRole,
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(self.give_role(disk, role, force, FakeStoreEffect::SetRole))
     }
 
-    fn state<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
+    fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
         Box::pin(self.half(disk))
     }
 }
@@ -327,7 +327,7 @@ impl Mirror for FakeStorage {
 impl Records for FakeStorage {
     fn write_image<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         image: &'a Path,
     ) -> BoxFuture<'a, Result<ImageFormat, StorageError>> {
         Box::pin(self.write(disk, image))
@@ -335,7 +335,7 @@ impl Records for FakeStorage {
 
     fn wipe<'a>(
         &'a self,
-        disk: &'a Disk,
+        disk: &'a Volume,
         offset: MiB,
         size: MiB,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
@@ -351,6 +351,7 @@ impl Storage for FakeStorage {
     fn capabilities(&self) -> Capabilities<'_> {
         let mirror = self.mirrored.then_some(self as &dyn Mirror);
         Capabilities {
+            snapshot: None,
             grow: Some(self),
             mirror,
             records: Some(self),
@@ -374,18 +375,18 @@ impl Storage for FakeStorage {
         Box::pin(self.create_disk(&new.disk))
     }
 
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(self.remove_disk(disk))
     }
 
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async move {
             let found = self.whole(disk).await?;
             Ok(found.map(|found| Found { size_bytes: found.size.bytes(), in_use: found.attached }))
         })
     }
 
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>> {
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async move {
             self.existing(disk).await?;
             if !self.mirrored {
@@ -398,7 +399,7 @@ impl Storage for FakeStorage {
         })
     }
 
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async move {
             self.check(disk)?;
             if !self.mirrored {

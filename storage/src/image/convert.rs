@@ -1,7 +1,6 @@
 //! Copies what an image contains onto a disk.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
@@ -11,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use gantry_host::{Command, CommandError, Confined, Progress, sparse};
+use gantry_host::{BulkWriter, Command, CommandError, Confined, Progress};
 use gantry_model::units::MiB;
 
 use super::file::ImageFile;
@@ -32,8 +31,7 @@ static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
 
 /// The disk that is written to.
 pub(crate) struct Target<'a> {
-    /// Opened for writing.
-    pub(crate) file: &'a File,
+    pub(crate) writer: BulkWriter<'a>,
     /// For messages.
     pub(crate) path: &'a Path,
     /// Its size.
@@ -58,20 +56,12 @@ impl ImageFile {
                 self.convert_to(disk)?;
             }
         }
-        disk.file.sync_all().map_err(disk.failed())
+        disk.writer.file().sync_all().map_err(disk.failed())
     }
 
     fn copy_as_it_is(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         let length = Content::length(self);
-        let mut done = 0;
-        while done < length {
-            let data = sparse::next_data(self.file(), done).map_err(self.unreadable())?;
-            let data = data.map_or(length..length, |data| data.start.min(length)..data.end);
-            let data = data.start..data.end.min(length);
-            sparse::zero(disk.file, done..data.start).map_err(disk.failed())?;
-            copy_part(self.file(), disk.file, data.clone()).map_err(disk.failed())?;
-            done = data.end;
-        }
+        disk.writer.copy(self.file(), length).map_err(disk.failed())?;
         let length_now = self.file().metadata().map_err(self.unreadable())?.len();
         if length_now < length {
             let source = io::Error::other("it became shorter meanwhile");
@@ -97,8 +87,8 @@ impl ImageFile {
             }
             let bytes = &piece[..n_bytes];
             let written = match bytes == &ZEROS[..n_bytes] {
-                true => sparse::zero(disk.file, done..end),
-                false => disk.file.write_all_at(bytes, done),
+                true => disk.writer.zero(done..end),
+                false => disk.writer.write(done, bytes),
             };
             written.map_err(disk.failed())?;
             done = end;
@@ -140,8 +130,8 @@ impl ImageFile {
         let arguments = ["convert", "-n", &source, "--target-image-opts", TARGET_OPTIONS];
         let program = self.start(&arguments, image_end.into(), target_end.into())?;
         let progress = program.progress();
-        let (file, length) = (disk.file, self.disk_bytes());
-        let written = Written { file, length, error: Mutex::default() };
+        let (writer, length) = (&disk.writer, self.disk_bytes());
+        let written = Written { writer, length, error: Mutex::default() };
         let read = Source { image: self, is_cut_off: AtomicBool::new(false) };
         let (of_image, of_disk) = std::thread::scope(|scope| {
             let of_image = scope.spawn(|| serve(&image, &read, &progress));
@@ -181,13 +171,6 @@ fn source_options(format: ImageFormat) -> String {
     };
     let server = r#"{"type":"fd","str":"0"}"#;
     format!(r#"json:{{"driver":"{format}",{backing}"file":{{"driver":"nbd","server":{server}}}}}"#)
-}
-
-fn copy_part(from: &File, to: &File, part: std::ops::Range<u64>) -> io::Result<()> {
-    let (mut from, mut to) = (from, to);
-    from.seek(SeekFrom::Start(part.start))?;
-    to.seek(SeekFrom::Start(part.start))?;
-    io::copy(&mut from.take(part.end - part.start), &mut to).map(|_| ())
 }
 
 /// Reads until the buffer is full or there is no more.
@@ -252,7 +235,7 @@ impl Export for Source<'_> {
 
 /// The part of a disk that the image covers. QEMU hears only that writing failed; why is kept here.
 struct Written<'a> {
-    file: &'a File,
+    writer: &'a BulkWriter<'a>,
     length: u64,
     error: Mutex<Option<io::Error>>,
 }
@@ -278,14 +261,14 @@ impl Export for Written<'_> {
     }
 
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(bytes, offset)
+        self.writer.file().read_exact_at(bytes, offset)
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.remembered(self.file.write_all_at(bytes, offset))
+        self.remembered(self.writer.write(offset, bytes))
     }
 
     fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.remembered(sparse::zero(self.file, offset..offset + length))
+        self.remembered(self.writer.zero(offset..offset + length))
     }
 }

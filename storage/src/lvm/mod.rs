@@ -5,6 +5,7 @@
 
 mod groups;
 mod report;
+mod snapshot;
 mod strap;
 mod tools;
 
@@ -16,7 +17,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{Disk, DiskLocation, DiskTemplate};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
@@ -67,7 +68,7 @@ impl LvmStorage {
     }
 
     /// The volume of a disk, which must exist and be large enough.
-    async fn existing(&self, disk: &Disk) -> Result<LogicalVolume, StorageError> {
+    async fn existing(&self, disk: &Volume) -> Result<LogicalVolume, StorageError> {
         let name = name_of(disk)?;
         let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
         if found.lv_size >= disk.size.bytes() {
@@ -78,7 +79,7 @@ impl LvmStorage {
     }
 
     /// The volume of a disk as it was created, if it exists.
-    async fn created(&self, disk: &Disk) -> Result<Option<Allocated>, StorageError> {
+    async fn created(&self, disk: &Volume) -> Result<Option<Allocated>, StorageError> {
         let (name, stripes) = (name_of(disk)?, stripes_of(disk));
         let Some(found) = self.tools.find(name).await? else { return Ok(None) };
         let rounding = found.vg_extent_size * u64::from(stripes);
@@ -108,7 +109,7 @@ impl LvmStorage {
         self.created(disk).await?.ok_or_else(|| missing(disk, name))
     }
 
-    async fn grow_volume(&self, disk: &Disk) -> Result<Allocated, StorageError> {
+    async fn grow_volume(&self, disk: &Volume) -> Result<Allocated, StorageError> {
         let name = name_of(disk)?;
         let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
         if found.lv_size < disk.size.bytes() {
@@ -122,7 +123,7 @@ impl LvmStorage {
         if self.is_renamed(rename).await? {
             return Ok(());
         }
-        let before = Disk { location: rename.from.clone(), ..rename.disk.clone() };
+        let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
         let (old, new) = (name_of(&before)?, name_of(&rename.disk)?);
         let found = self.tools.find(old).await?.ok_or_else(|| missing(&before, old))?;
         if found.lv_device_open {
@@ -143,7 +144,7 @@ impl LvmStorage {
 
     /// Whether the disk has its new name, and nothing has the old one.
     async fn is_renamed(&self, rename: &DiskRename) -> Result<bool, StorageError> {
-        let before = Disk { location: rename.from.clone(), ..rename.disk.clone() };
+        let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
         let (old, new) = (name_of(&before)?, name_of(&rename.disk)?);
         let Some(found) = self.tools.find(new).await? else { return Ok(false) };
         match self.tools.find(old).await? {
@@ -174,7 +175,7 @@ impl LvmStorage {
     }
 }
 
-fn name_of(disk: &Disk) -> Result<Name<'_>, StorageError> {
+fn name_of(disk: &Volume) -> Result<Name<'_>, StorageError> {
     match &disk.location {
         DiskLocation::Plain { group, name, .. } => Ok(Name { group, volume: name }),
         _ => Err(StorageError::WrongTemplate {
@@ -185,18 +186,18 @@ fn name_of(disk: &Disk) -> Result<Name<'_>, StorageError> {
     }
 }
 
-fn stripes_of(disk: &Disk) -> u32 {
+fn stripes_of(disk: &Volume) -> u32 {
     match disk.location {
         DiskLocation::Plain { stripes, .. } => stripes.max(1),
         _ => 1,
     }
 }
 
-fn missing(disk: &Disk, name: Name<'_>) -> StorageError {
+fn missing(disk: &Volume, name: Name<'_>) -> StorageError {
     StorageError::NotFound { disk: disk.uuid, place: format!("volume {name}") }
 }
 
-fn conflict(disk: &Disk, name: Name<'_>, found: &LogicalVolume) -> StorageError {
+fn conflict(disk: &Volume, name: Name<'_>, found: &LogicalVolume) -> StorageError {
     StorageError::Conflict {
         path: format!("volume {name}").into(),
         expected_bytes: disk.size.bytes(),
@@ -214,6 +215,7 @@ impl Storage for LvmStorage {
         Capabilities {
             grow: Some(self),
             rename: Some(self),
+            snapshot: Some(self),
             groups: Some(groups),
             ..Capabilities::default()
         }
@@ -244,7 +246,7 @@ impl Storage for LvmStorage {
         })
     }
 
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let removed = self.tools.remove(name_of(disk)?).await;
             self.remember_pools(None);
@@ -252,14 +254,14 @@ impl Storage for LvmStorage {
         })
     }
 
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
             let found = self.tools.find(name_of(disk)?).await?;
             Ok(found.map(|it| Found { size_bytes: it.lv_size, in_use: it.lv_device_open }))
         })
     }
 
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>> {
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let name = name_of(disk)?;
             if !self.existing(disk).await?.lv_active {
@@ -269,7 +271,7 @@ impl Storage for LvmStorage {
         })
     }
 
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { name_of(disk).map(drop) })
     }
 
@@ -284,7 +286,7 @@ impl Storage for LvmStorage {
 }
 
 impl Grow for LvmStorage {
-    fn grow<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
             let grown = self.grow_volume(disk).await;
             self.remember_pools(None);

@@ -42,6 +42,8 @@ pub(super) struct PhysicalVolume {
 pub(super) struct LogicalVolume {
     pub(super) vg_name: String,
     pub(super) lv_name: String,
+    /// The volume that it is a snapshot of; empty if it is none.
+    pub(super) origin: String,
     /// `partial` if a device is missing that has data of it.
     pub(super) lv_health_status: String,
     /// Of one segment: where it begins on each of its devices.
@@ -64,7 +66,8 @@ pub(super) struct LogicalVolume {
 
 pub(super) const PHYSICAL_FIELDS: &str =
     "pv_name,vg_name,pv_size,pv_free,pv_used,pv_allocatable,pv_missing";
-pub(super) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size";
+pub(super) const LOGICAL_FIELDS: &str =
+    "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,origin";
 /// With a row for each segment.
 pub(super) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices";
 

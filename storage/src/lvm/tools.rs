@@ -221,6 +221,23 @@ impl Tools {
         Err(StorageError::NoSpace { path: place.into(), size, source: None })
     }
 
+    /// Takes a read-only snapshot that has `size` for what is overwritten in its origin.
+    pub(super) async fn snapshot(
+        &self,
+        origin: Name<'_>,
+        name: &str,
+        size: MiB,
+    ) -> Result<(), StorageError> {
+        let (bytes, place) = (format!("{}b", size.bytes()), origin.to_string());
+        match self.run("lvcreate", ["-y", "-s", "-pr", "-L", &bytes, "-n", name, &place]).await {
+            Ok(_) => Ok(()),
+            Err(error) if says(&error, "nsufficient") => {
+                Err(StorageError::NoSpace { path: place.into(), size, source: None })
+            }
+            Err(error) => Err(failed("take a snapshot of", &origin)(error)),
+        }
+    }
+
     pub(super) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {
         let activated = self.run("lvchange", ["-y", "-ay", &name.to_string()]).await;
         activated.map(drop).map_err(failed("activate", &name))

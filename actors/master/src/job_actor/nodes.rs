@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{CallNode, GatherFacts};
-use gantry_model::node_calls::{NodeCall, node_path};
+use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
 use gantry_runtime::AskOptions;
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
@@ -125,9 +125,36 @@ fn no_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
     queries.iter().map(|_| fact.clone()).collect()
 }
 
+/// Sends a call and waits for its end. Only the node knows whether a long call makes progress, so
+/// such a call is repeated until the node answers; the node executes it once.
+pub(super) async fn call_node(
+    context: MasterContext,
+    node: NodeUuid,
+    message: CallNode,
+    trace: Option<TraceId>,
+) -> CallEnd {
+    if message.call.class() != TimeoutClass::Long {
+        return send(context, node, message, trace).await;
+    }
+    until_answered(|| send(context.clone(), node, message.clone(), trace)).await
+}
+
+async fn until_answered<F: Future<Output = CallEnd>>(mut send: impl FnMut() -> F) -> CallEnd {
+    let mut was_sent = false;
+    loop {
+        match send().await {
+            CallEnd::Late(_) => was_sent = true,
+            CallEnd::NotSent(fault) | CallEnd::Off(fault) if was_sent => {
+                return CallEnd::Unknown(fault);
+            }
+            end => return end,
+        }
+    }
+}
+
 /// Sends a call. A node that is not connected is given a moment to come back; then the call counts
 /// as not sent.
-pub(super) async fn call_node(
+async fn send(
     context: MasterContext,
     node: NodeUuid,
     message: CallNode,
@@ -231,4 +258,31 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
 
 pub(crate) fn connected(context: &MasterContext, node: NodeId) -> bool {
     context.system.link().is_some_and(|link| link.peers().iter().any(|peer| peer.node == node))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn end_after(ends: &[fn(Fault) -> CallEnd]) -> CallEnd {
+        let mut ends = ends.iter().map(|end| end(Fault::new(FaultCode::InternalError, "why")));
+        let ending = until_answered(|| std::future::ready(ends.next().expect("sent too often")));
+        ending.now_or_never().expect("nothing waits")
+    }
+
+    #[test]
+    fn a_long_call_outlasts_its_timeout() {
+        assert!(matches!(
+            end_after(&[CallEnd::Late, CallEnd::Late, CallEnd::Failed]),
+            CallEnd::Failed(_)
+        ));
+    }
+
+    #[test]
+    fn a_call_that_was_sent_once_never_counts_as_not_sent() {
+        assert!(matches!(end_after(&[CallEnd::NotSent]), CallEnd::NotSent(_)));
+        assert!(matches!(end_after(&[CallEnd::Late, CallEnd::NotSent]), CallEnd::Unknown(_)));
+    }
 }

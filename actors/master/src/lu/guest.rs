@@ -14,7 +14,7 @@ use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{InstanceStart, InstanceStop};
-use gantry_model::objects::{AdminState, Cluster, Disk, GuestSpec, Instance, Node};
+use gantry_model::objects::{AdminState, Cluster, Disk, GuestSpec, Instance, Node, Volume};
 use gantry_model::params::{HvParams, ParamError};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{first_stage, last_stage, mirror, need, one_stage};
+use super::{first_stage, last_stage, need, one_stage};
+use crate::lu::mirror::Replicas;
 
 /// The cluster; every unit but none before its first entry needs it.
 pub(super) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
@@ -130,12 +131,22 @@ pub(super) fn spec(cluster: &Cluster, instance: &Instance, epoch: RunEpoch) -> G
         hvparams,
         memory: MiB(u64::from(beparams.maxmem)),
         vcpus: beparams.vcpus,
-        disks: instance.disks.clone(),
+        disks: instance.volumes(instance.primary),
         nics: instance.nics.iter().map(|nic| nic.filled(&cluster.nicparams)).collect(),
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),
     }
+}
+
+/// The same for a node that the instance moves to.
+pub(super) fn spec_on(
+    state: &ClusterState,
+    instance: &Instance,
+    node: &Node,
+) -> Result<GuestSpec, Fault> {
+    let spec = spec(cluster(state)?, instance, state.next_epoch(instance));
+    Ok(GuestSpec { disks: instance.volumes(node.uuid), ..spec })
 }
 
 /// Asks whether the guest runs.
@@ -265,7 +276,7 @@ pub(super) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
         // What does not execute hears nothing.
         timeout: if stray.executes { timeout } else { Millis(0) },
         epoch: Some(stray.epoch),
-        disks: instance.disks.clone(),
+        disks: instance.volumes(stray.node),
     };
     let name = format!("stop instance {} on node {}", instance.name, stray.name);
     Step::new(name, Act::call(stray.node, stop))
@@ -369,12 +380,12 @@ pub(super) fn clean_up_steps(spec: &GuestSpec, node: &Node) -> Vec<Step> {
     };
     let stop =
         Step::new(format!("clean up after instance {}", spec.name), Act::call(node.uuid, stop));
-    iter::once(stop).chain(mirror::use_alone(&spec.disks, node.uuid)).collect()
+    iter::once(stop).chain(Replicas::among(spec.disks.clone(), node.uuid).use_alone()).collect()
 }
 
 /// The step that stops a guest.
 pub(super) fn stop_step(instance: &Instance, timeout: Millis, may_fail: bool) -> Step {
-    stop(instance, timeout, instance.disks.clone()).may_fail_if(may_fail)
+    stop(instance, timeout, instance.volumes(instance.primary)).may_fail_if(may_fail)
 }
 
 /// The same where its disks stay set up, because it is started again on its node.
@@ -382,7 +393,7 @@ pub(super) fn stop_with_disks_step(instance: &Instance, timeout: Millis) -> Step
     stop(instance, timeout, Vec::new())
 }
 
-fn stop(instance: &Instance, timeout: Millis, disks: Vec<Disk>) -> Step {
+fn stop(instance: &Instance, timeout: Millis, disks: Vec<Volume>) -> Step {
     let (epoch, hypervisor) = (None, instance.hypervisor());
     let stop = InstanceStop { instance: instance.uuid, hypervisor, timeout, epoch, disks };
     Step::new(format!("stop instance {}", instance.name), Act::call(instance.primary, stop))

@@ -22,7 +22,7 @@ use gantry_model::hooks::{
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{CallAnswer, NodeCall};
+use gantry_model::node_calls::{Answered, NodeCall, NodeRunHooks};
 use gantry_model::opcodes::OpCode;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
@@ -258,10 +258,9 @@ fn runs_after(plan: &HookPlan, step: &Step) -> bool {
 /// has not agreed; a node that is gone need not (X98).
 fn denials(plan: &HookPlan, asked: &[StepRecord]) -> Vec<HookFailure> {
     let of_run = |(run, record): (&HookRun, &StepRecord)| match &record.result {
-        Some(StepResult::Done(outcome)) => match &outcome.answer {
-            Some(CallAnswer::Denials(denials)) => denials.clone(),
-            _ => Vec::new(),
-        },
+        Some(StepResult::Done(outcome)) => {
+            NodeRunHooks::answer(outcome).cloned().unwrap_or_default()
+        }
         Some(StepResult::Failed(fault)) if fault.code == FaultCode::OutcomeUnknown => {
             vec![HookFailure {
                 node: run.node_name.to_string(),

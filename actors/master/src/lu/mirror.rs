@@ -6,13 +6,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{DiskAwaitSync, DiskSetRole};
-use gantry_model::objects::{Disk, MirrorRole, Node};
+use gantry_model::objects::{Instance, MirrorRole, Node, Volume};
 use gantry_model::steps::{Act, Step};
-
-/// Those that have halves.
-pub(super) fn mirrored(disks: &[Disk]) -> impl Iterator<Item = &Disk> {
-    disks.iter().filter(|disk| disk.template().is_mirrored())
-}
+use serde::{Deserialize, Serialize};
 
 /// Whether a node may get halves of disks, or an instance from another node. In Ganeti's words.
 pub(super) fn check_usable(node: &Node) -> Result<(), Fault> {
@@ -29,69 +25,84 @@ pub(super) fn check_usable(node: &Node) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-/// Asks how their halves stand.
-pub(super) fn queries(disks: &[Disk]) -> impl Iterator<Item = FactQuery> {
-    mirrored(disks).map(|disk| Question::mirror(disk.clone()).into())
+/// The replicas of an instance's disks on one node.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Replicas {
+    node: NodeUuid,
+    volumes: Vec<Volume>,
 }
 
-/// Those whose halves on a node do not even follow, as it says.
-pub(super) fn asleep(facts: &Facts, disks: &[Disk], node: NodeUuid) -> Vec<Disk> {
-    let is_asleep = |disk: &&Disk| {
-        let said = facts.answer(node, &Question::mirror((*disk).clone()));
-        said.is_some_and(|state| state.role.is_none())
-    };
-    mirrored(disks).filter(is_asleep).cloned().collect()
-}
-
-/// Gives a half a role.
-pub(super) fn set_role(node: NodeUuid, disk: &Disk, role: MirrorRole) -> Act {
-    Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
-}
-
-/// The halves on a node follow the others from then on, if they did not yet: after a boot of their
-/// machine nothing else makes them.
-pub(super) fn follow(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
-    let step = |disk: &Disk| {
-        let name = format!("let the replica of disk {} follow", disk.index);
-        Step::new(name, set_role(node, disk, MirrorRole::Secondary))
-    };
-    mirrored(disks).map(step).collect()
-}
-
-/// A migration is over: the halves on a node are used there alone.
-pub(super) fn use_alone(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
-    let step = |disk: &Disk| {
-        let name = format!("use disk {} on one node alone", disk.index);
-        Step::new(name, set_role(node, disk, MirrorRole::Primary))
-    };
-    mirrored(disks).map(step).collect()
-}
-
-/// The halves on a node have everything that the others have.
-pub(super) fn await_sync(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
-    let step = |disk: &Disk| {
-        let name = format!("wait until disk {} is in sync", disk.index);
-        Step::new(name, Act::call(node, DiskAwaitSync { disk: disk.clone() }))
-    };
-    mirrored(disks).map(step).collect()
-}
-
-/// Puts steps that write to disks between those that allow it and those that end it.
-pub(super) fn written(disks: &[Disk], node: NodeUuid, writes: Vec<Step>) -> Vec<Step> {
-    if writes.is_empty() {
-        return writes;
+impl Replicas {
+    pub(super) fn of(instance: &Instance, node: NodeUuid) -> Self {
+        Self::among(instance.volumes(node), node)
     }
-    let open = mirrored(disks).map(|disk| {
-        let act = set_role(node, disk, MirrorRole::Primary);
-        Step::new(format!("open disk {}", disk.index), act).undone_by(set_role(
-            node,
-            disk,
-            MirrorRole::Secondary,
-        ))
-    });
-    let close = mirrored(disks).map(|disk| {
-        let act = set_role(node, disk, MirrorRole::Secondary);
-        Step::new(format!("close disk {}", disk.index), act)
-    });
-    open.chain(writes).chain(close).collect()
+
+    /// Leaves out the volumes that are not replicated.
+    pub(super) fn among(mut volumes: Vec<Volume>, node: NodeUuid) -> Self {
+        volumes.retain(|volume| volume.replica.is_some());
+        Self { node, volumes }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.iter()
+    }
+
+    /// Asks for the state of each.
+    pub(super) fn queries(&self) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
+        self.iter().map(|disk| (self.node, Question::mirror(disk.clone()).into()))
+    }
+
+    /// Keeps those that have no role, as after a boot of their node.
+    pub(super) fn inactive(mut self, facts: &Facts) -> Self {
+        self.volumes.retain(|disk| {
+            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
+            state.is_some_and(|state| state.role.is_none())
+        });
+        self
+    }
+
+    /// Makes them follow their peers. After a boot of their node nothing else does.
+    pub(super) fn follow(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("let the replica of disk {} follow", disk.index);
+            Step::new(name, set_role(self.node, disk, MirrorRole::Secondary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Ends the shared mode of a migration.
+    pub(super) fn use_alone(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("use disk {} on one node alone", disk.index);
+            Step::new(name, set_role(self.node, disk, MirrorRole::Primary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    pub(super) fn await_sync(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let name = format!("wait until disk {} is in sync", disk.index);
+            Step::new(name, Act::call(self.node, DiskAwaitSync { disk: disk.clone() }))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Makes them primary for the time of `writes`.
+    pub(super) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
+        if writes.is_empty() {
+            return writes;
+        }
+        let close = |disk| set_role(self.node, disk, MirrorRole::Secondary);
+        let opens = self.iter().map(|disk| {
+            let open = set_role(self.node, disk, MirrorRole::Primary);
+            Step::new(format!("open disk {}", disk.index), open).undone_by(close(disk))
+        });
+        let closes =
+            self.iter().map(|disk| Step::new(format!("close disk {}", disk.index), close(disk)));
+        opens.chain(writes).chain(closes).collect()
+    }
+}
+
+pub(super) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {
+    Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
 }

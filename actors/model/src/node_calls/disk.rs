@@ -1,20 +1,17 @@
 //! Calls to disk actors.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::disks::DiskLocation;
 use crate::names::InstanceName;
-use crate::node_calls::CallTarget;
-use crate::objects::{Disk, MirrorRole};
+use crate::objects::{MirrorRole, Volume};
 use crate::units::MiB;
 
 /// Makes the storage of a disk, of full size. Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskCreate {
-    pub disk: Disk,
+    pub disk: Volume,
     /// The name of its instance. Storage that can label a disk shows it to the administrator.
     pub owner: InstanceName,
 }
@@ -23,14 +20,14 @@ pub struct DiskCreate {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskRemove {
-    pub disk: Disk,
+    pub disk: Volume,
 }
 
 /// Copies an image to the start of a disk and flushes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskWriteImage {
-    pub disk: Disk,
+    pub disk: Volume,
     /// Absolute path of the image on that node.
     pub image: String,
 }
@@ -39,7 +36,7 @@ pub struct DiskWriteImage {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskWipe {
-    pub disk: Disk,
+    pub disk: Volume,
     /// Where the part begins.
     pub offset: MiB,
     pub size: MiB,
@@ -51,7 +48,7 @@ pub struct DiskWipe {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskRename {
     /// The disk at its new place.
-    pub disk: Disk,
+    pub disk: Volume,
     pub from: DiskLocation,
     /// The name of its instance, as in [`DiskCreate`]; none if it belongs to none any more.
     pub owner: Option<InstanceName>,
@@ -62,14 +59,14 @@ pub struct DiskRename {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskGrow {
     /// The disk, with its new size.
-    pub disk: Disk,
+    pub disk: Volume,
 }
 
 /// Gives the half of a mirrored disk on this node a role. Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskSetRole {
-    pub disk: Disk,
+    pub disk: Volume,
     pub role: MirrorRole,
     /// To be used here although the other half may have what this one lacks, which is lost then.
     pub force: bool,
@@ -79,41 +76,5 @@ pub struct DiskSetRole {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskAwaitSync {
-    pub disk: Disk,
-}
-
-/// The least that a storage is expected to write in a second. It gives a call more time than its
-/// class does: lower waits long for a disk that hangs, higher gives slow ones up that work.
-const WRITTEN_PER_SECOND: MiB = MiB(8);
-
-/// How long it may take to write so much.
-fn to_write(size: MiB) -> Duration {
-    Duration::from_secs(size.0 / WRITTEN_PER_SECOND.0)
-}
-
-/// Where a call goes, and how much it writes.
-macro_rules! for_the_disk {
-    ($($call:ident: $written:expr;)*) => { $(
-        impl $call {
-            pub(super) fn own_time(&self) -> Duration {
-                let written: fn(&Self) -> MiB = $written;
-                to_write(written(self))
-            }
-
-            pub(super) fn target(&self) -> CallTarget {
-                CallTarget::Disk(self.disk.instance, self.disk.index)
-            }
-        }
-    )* };
-}
-
-for_the_disk! {
-    DiskCreate: |call| call.disk.size;
-    DiskRemove: |_| MiB(0);
-    DiskWriteImage: |call| call.disk.size;
-    DiskWipe: |call| call.size;
-    DiskGrow: |call| call.disk.size;
-    DiskRename: |_| MiB(0);
-    DiskSetRole: |_| MiB(0);
-    DiskAwaitSync: |call| call.disk.size;
+    pub disk: Volume,
 }

@@ -1,12 +1,10 @@
 //! The call that runs scripts of operators.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::hooks::HookPhase;
-use crate::node_calls::CallTarget;
 use crate::units::Millis;
 
 /// Runs all scripts that the node has for a hook, one after the other (X95). It is done when they
@@ -24,14 +22,4 @@ pub struct NodeRunHooks {
     /// How long all of them together may take. One that still runs then is killed and has failed;
     /// those after it have failed, too.
     pub time: Millis,
-}
-
-impl NodeRunHooks {
-    pub(super) fn own_time(&self) -> Duration {
-        self.time.into()
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
-    }
 }

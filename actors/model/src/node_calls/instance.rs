@@ -1,13 +1,10 @@
 //! Calls to instance actors.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::ids::{InstanceUuid, NodeUuid, RunEpoch};
-use crate::node_calls::CallTarget;
-use crate::objects::{Disk, GuestSpec};
+use crate::objects::{GuestSpec, Volume};
 use crate::params::{HvParams, HypervisorKind, KvmParams};
 use crate::units::{MiB, Millis};
 
@@ -33,7 +30,7 @@ pub struct InstanceStop {
     /// from starting.
     pub epoch: Option<RunEpoch>,
     /// Its disks, which are given up once it does not run.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<Volume>,
 }
 
 /// Restarts a guest in place: its processor is reset, its process stays.
@@ -119,16 +116,6 @@ impl MigrationLimits {
     }
 }
 
-impl InstanceResume {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.instance)
-    }
-}
-
 /// Tells a running guest how large a disk has become. If the guest does not run, there is nothing
 /// to tell: it sees the size when it starts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -137,65 +124,5 @@ pub struct InstanceResizeDisk {
     /// By what it runs.
     pub hypervisor: HypervisorKind,
     /// The disk, with its new size.
-    pub disk: Disk,
-}
-
-impl InstanceResizeDisk {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.disk.instance)
-    }
-}
-
-impl InstanceAccept {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.spec.instance)
-    }
-}
-
-impl InstanceMigrate {
-    pub(super) fn own_time(&self) -> Duration {
-        self.report_after.into()
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.instance)
-    }
-}
-
-impl InstanceStart {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.spec.instance)
-    }
-}
-
-impl InstanceStop {
-    pub(super) fn own_time(&self) -> Duration {
-        self.timeout.into()
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.instance)
-    }
-}
-
-impl InstanceReboot {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Instance(self.instance)
-    }
+    pub disk: Volume,
 }

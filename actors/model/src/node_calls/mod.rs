@@ -33,18 +33,19 @@ use serde::{Deserialize, Serialize};
 use crate::errors::Fault;
 use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
+use crate::objects::Volume;
 use crate::oob::OobAnswer;
 
-/// How long a call may take (classes as in Ganeti's node procedures, appendix B). A call that has
-/// its own time (a shutdown time-out) adds it.
+/// How long a call may take without making progress. The classes follow Ganeti's (appendix B).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TimeoutClass {
     /// Looking something up.
     Urgent,
     /// Usual work: a process is started, a file is made.
     Normal,
-    /// Copying data.
-    Slow,
+    /// Copying data. There is no limit for the total time: the master waits while the node is
+    /// connected, and the node gives up when the work stalls.
+    Long,
 }
 
 impl TimeoutClass {
@@ -55,14 +56,34 @@ impl TimeoutClass {
         match self {
             Self::Urgent => Duration::from_secs(60),
             Self::Normal => Duration::from_secs(5 * 60),
-            Self::Slow => Duration::from_secs(60 * 60),
+            Self::Long => Duration::from_secs(10 * 60),
         }
     }
 }
 
-/// The table of node calls: `Variant = "noun.verb", Class;`.
+/// A call whose answer the rest of the job depends on. The table of calls implements it.
+pub trait Answered: Sized {
+    /// What the node answers.
+    type Answer;
+
+    /// The call, if it is of this type.
+    fn from_call(call: &NodeCall) -> Option<&Self>;
+
+    /// The outcome that carries `answer` to the master.
+    fn outcome(answer: Self::Answer) -> CallOutcome;
+
+    /// The answer in an outcome of this call.
+    fn answer(outcome: &CallOutcome) -> Option<&Self::Answer>;
+}
+
+/// The table of node calls. A row has the form
+/// `Call = "noun.verb", Class + field, |call| target => Variant(Answer);`. The optional `field`
+/// extends the timeout, and the optional `Variant` of [`CallAnswer`] carries the answer.
 macro_rules! node_calls {
-    ($($(#[$doc:meta])* $name:ident = $wire:literal, $class:ident;)*) => {
+    ($(
+        $(#[$doc:meta])* $name:ident = $wire:literal, $class:ident $(+ $time:ident)?,
+        |$call:pat_param| $target:expr $(=> $variant:ident($answer:ty))?;
+    )*) => {
         /// A node call with its parameters.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -80,74 +101,112 @@ macro_rules! node_calls {
                 match self { $(Self::$name(_) => $wire,)* }
             }
 
-            /// Its time-out.
+            /// The class of its timeout.
+            #[must_use]
+            pub fn class(&self) -> TimeoutClass {
+                match self { $(Self::$name(_) => TimeoutClass::$class,)* }
+            }
+
+            /// How long it may take without making progress.
             #[must_use]
             pub fn timeout(&self) -> Duration {
-                match self {
-                    $(Self::$name(call) => TimeoutClass::$class.duration() + call.own_time(),)*
+                self.class().duration() + match self {
+                    $($(Self::$name(call) => call.$time.into(),)?)*
+                    _ => Duration::ZERO,
                 }
             }
 
             /// Which actor of the node it is for.
             #[must_use]
             pub fn target(&self) -> CallTarget {
-                match self { $(Self::$name(call) => call.target(),)* }
+                use CallTarget::{Instance, Node};
+                match self { $(Self::$name($call) => $target,)* }
             }
+        }
+
+        /// The parameters of a [`NodeCall`], for a place that expects a trait object which the
+        /// parameters of every call implement.
+        #[macro_export]
+        macro_rules! call_parameters {
+            ($any:expr) => {
+                match $any { $(gantry_model::node_calls::NodeCall::$name(call) => call,)* }
+            };
         }
 
         $(impl From<$name> for NodeCall {
             fn from(call: $name) -> Self { Self::$name(call) }
         })*
+
+        $($(impl Answered for $name {
+            type Answer = $answer;
+
+            fn from_call(call: &NodeCall) -> Option<&Self> {
+                match call { NodeCall::$name(call) => Some(call), _ => None }
+            }
+
+            fn outcome(answer: $answer) -> CallOutcome {
+                CallOutcome { answer: Some(CallAnswer::$variant(answer)), ..CallOutcome::default() }
+            }
+
+            fn answer(outcome: &CallOutcome) -> Option<&$answer> {
+                match &outcome.answer { Some(CallAnswer::$variant(it)) => Some(it), _ => None }
+            }
+        })?)*
     };
 }
 
 node_calls! {
     /// Makes the storage of a disk.
-    DiskCreate = "disk.create", Slow;
+    DiskCreate = "disk.create", Long, |call| disk(&call.disk) => ReadsAsZeros(bool);
     /// Removes the storage of a disk.
-    DiskRemove = "disk.remove", Normal;
+    DiskRemove = "disk.remove", Normal, |call| disk(&call.disk);
     /// Copies an image onto a disk.
-    DiskWriteImage = "disk.write-image", Slow;
+    DiskWriteImage = "disk.write-image", Long, |call| disk(&call.disk);
     /// Overwrites a part of a disk.
-    DiskWipe = "disk.wipe", Normal;
+    DiskWipe = "disk.wipe", Long, |call| disk(&call.disk);
     /// Makes a disk larger.
-    DiskGrow = "disk.grow", Slow;
+    DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => ReadsAsZeros(bool);
     /// Gives the storage of a disk another name.
-    DiskRename = "disk.rename", Normal;
+    DiskRename = "disk.rename", Normal, |call| disk(&call.disk);
     /// Gives the half of a mirrored disk a role.
-    DiskSetRole = "disk.set-role", Normal;
+    DiskSetRole = "disk.set-role", Normal, |call| disk(&call.disk);
     /// Waits until the halves of a mirrored disk are the same.
-    DiskAwaitSync = "disk.await-sync", Slow;
+    DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk);
     /// Starts a guest.
-    InstanceStart = "instance.start", Normal;
+    InstanceStart = "instance.start", Normal, |call| Instance(call.spec.instance);
     /// Stops a guest.
-    InstanceStop = "instance.stop", Normal;
+    InstanceStop = "instance.stop", Normal + timeout, |call| Instance(call.instance);
     /// Restarts a guest.
-    InstanceReboot = "instance.reboot", Normal;
+    InstanceReboot = "instance.reboot", Normal, |call| Instance(call.instance);
     /// Makes a guest that takes over one of another node.
-    InstanceAccept = "instance.accept", Normal;
+    InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
     /// Sends a running guest to another node.
-    InstanceMigrate = "instance.migrate", Slow;
+    InstanceMigrate = "instance.migrate", Long + report_after, |call| Instance(call.instance)
+        => Unfinished(u64);
     /// Tells a running guest the new size of a disk.
-    InstanceResizeDisk = "instance.resize-disk", Normal;
+    InstanceResizeDisk = "instance.resize-disk", Normal, |call| Instance(call.disk.instance);
     /// Lets a guest execute after a migration.
-    InstanceResume = "instance.resume", Normal;
+    InstanceResume = "instance.resume", Normal, |call| Instance(call.instance);
     /// Waits.
-    NodeDelay = "node.delay", Normal;
+    NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.
-    NodeLeave = "node.leave", Normal;
+    NodeLeave = "node.leave", Normal, |_| Node;
     /// The node believes these authorities.
-    NodeTrust = "node.trust", Normal;
+    NodeTrust = "node.trust", Normal, |_| Node;
     /// The node gets itself a new key and certificate.
-    NodeRenewCertificate = "node.renew-certificate", Normal;
+    NodeRenewCertificate = "node.renew-certificate", Normal, |_| Node;
     /// The out-of-band helper is asked about another machine.
-    NodeOob = "node.oob", Urgent;
+    NodeOob = "node.oob", Urgent + timeout, |_| Node => Oob(OobAnswer);
     /// Runs scripts of operators.
-    NodeRunHooks = "node.run-hooks", Urgent;
+    NodeRunHooks = "node.run-hooks", Urgent + time, |_| Node => Denials(Vec<HookFailure>);
     /// Lets LVM put new data on a device, or not.
-    StorageModify = "storage.modify", Normal;
+    StorageModify = "storage.modify", Normal, |_| Node;
     /// Removes missing devices from a volume group.
-    StorageRepair = "storage.repair", Normal;
+    StorageRepair = "storage.repair", Normal, |_| Node;
+}
+
+fn disk(volume: &Volume) -> CallTarget {
+    CallTarget::Disk(volume.instance, volume.index)
 }
 
 /// The actor that a call is for.
@@ -207,17 +266,15 @@ pub struct CallOutcome {
     pub answer: Option<CallAnswer>,
 }
 
-/// What the rest of a job depends on. Each variant belongs to one kind of call.
+/// The stored form of all answers. [`Answered`] writes and reads it with the type of each call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum CallAnswer {
     /// A new disk, or what a disk was extended by: whether all of it reads as zeros.
-    Allocated {
-        /// If not, it may hold data of a disk that was removed.
-        reads_as_zeros: bool,
-    },
-    /// Somebody cut the delay short.
-    Interrupted,
+    /// If not, it may hold data of a disk that was removed.
+    ReadsAsZeros(bool),
+    /// Whether somebody cut the delay short.
+    Interrupted(bool),
     /// A migration is still under way, this far, in hundredths of a percent. The same call, as
     /// another step, waits for the rest.
     Unfinished(u64),
@@ -232,12 +289,6 @@ impl CallOutcome {
     #[must_use]
     pub fn with_notes(notes: Vec<String>) -> Self {
         Self { notes, ..Self::default() }
-    }
-
-    /// Done, with an answer.
-    #[must_use]
-    pub fn answering(answer: CallAnswer) -> Self {
-        Self { answer: Some(answer), ..Self::default() }
     }
 }
 

@@ -1,10 +1,7 @@
 //! Calls to node actors.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
-use crate::node_calls::CallTarget;
 use crate::units::{Millis, Timestamp};
 
 /// Waits.
@@ -50,48 +47,10 @@ pub struct NodeRenewCertificate {
     pub issued_from: Timestamp,
 }
 
-impl NodeTrust {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
-    }
-}
-
-impl NodeRenewCertificate {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
-    }
-}
-
 impl NodeDelay {
     /// A delay that nothing cuts short.
     #[must_use]
     pub fn of(duration: Millis) -> Self {
         Self { duration, socket: None }
-    }
-
-    pub(super) fn own_time(&self) -> Duration {
-        self.duration.into()
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
-    }
-}
-
-impl NodeLeave {
-    pub(super) fn own_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
     }
 }

@@ -1,12 +1,9 @@
 //! The call to the out-of-band helper. The machine that it is about is another one than the node
 //! that runs it.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::names::NodeName;
-use crate::node_calls::CallTarget;
 use crate::oob::OobAction;
 use crate::units::Millis;
 
@@ -22,14 +19,4 @@ pub struct NodeOob {
     pub about: NodeName,
     /// How long it may take; then it is killed.
     pub timeout: Millis,
-}
-
-impl NodeOob {
-    pub(super) fn own_time(&self) -> Duration {
-        self.timeout.into()
-    }
-
-    pub(super) fn target(&self) -> CallTarget {
-        CallTarget::Node
-    }
 }

@@ -1,10 +1,6 @@
 //! Calls on the storage of a node, not on one disk.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
-
-use crate::node_calls::CallTarget;
 
 /// Lets LVM put new data on a device, or not (row S158). Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -24,19 +20,3 @@ pub struct StorageRepair {
     /// is one.
     pub remove_volumes: bool,
 }
-
-macro_rules! for_the_node {
-    ($($call:ident)*) => { $(
-        impl $call {
-            pub(super) fn own_time(&self) -> Duration {
-                Duration::ZERO
-            }
-
-            pub(super) fn target(&self) -> CallTarget {
-                CallTarget::Node
-            }
-        }
-    )* };
-}
-
-for_the_node! { StorageModify StorageRepair }

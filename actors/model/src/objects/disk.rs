@@ -73,7 +73,7 @@ pub struct MirrorState {
     pub missing: MiB,
 }
 
-/// One disk of an instance.
+/// A disk of an instance, as it is configured. Nodes never see it: they get a [`Volume`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Disk {
@@ -96,4 +96,42 @@ impl Disk {
     pub fn template(&self) -> DiskTemplate {
         self.location.template()
     }
+}
+
+/// What one node is told about a disk; see [`Instance::volume`](super::Instance::volume). The two
+/// nodes of a replicated disk get different volumes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Volume {
+    /// The id of the disk.
+    pub uuid: DiskUuid,
+    pub instance: InstanceUuid,
+    /// The position among the disks of the instance, from 0.
+    pub index: u32,
+    /// The minimum size. A storage may round up.
+    pub size: MiB,
+    pub mode: DiskMode,
+    /// `None` if the disk is not replicated.
+    pub replica: Option<Replica>,
+    pub location: DiskLocation,
+}
+
+impl Volume {
+    /// How it is stored.
+    #[must_use]
+    pub fn template(&self) -> DiskTemplate {
+        self.location.template()
+    }
+}
+
+/// Which replica of a disk a node holds according to the configuration. Its [`MirrorRole`] says
+/// whether it is in use at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Replica {
+    /// On the primary node. When it is created, it is the source of the first sync.
+    Primary,
+    /// On the secondary node. When it is created, it is outdated until it has been synced.
+    Secondary,
 }

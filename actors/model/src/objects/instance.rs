@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
-use crate::objects::{Disk, DiskTemplate, Nic};
+use crate::objects::{Disk, DiskTemplate, Nic, Replica, Volume};
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
 
@@ -97,6 +97,21 @@ impl Instance {
         std::iter::once(self.primary).chain(self.secondary)
     }
 
+    /// What `node` is told about a disk of this instance.
+    #[must_use]
+    pub fn volume(&self, disk: &Disk, node: NodeUuid) -> Volume {
+        let Disk { uuid, instance, index, size, mode, .. } = *disk;
+        let replica = if node == self.primary { Replica::Primary } else { Replica::Secondary };
+        let replica = disk.template().is_mirrored().then_some(replica);
+        Volume { uuid, instance, index, size, mode, replica, location: disk.location.clone() }
+    }
+
+    /// What `node` is told about all disks, in order.
+    #[must_use]
+    pub fn volumes(&self, node: NodeUuid) -> Vec<Volume> {
+        self.disks.iter().map(|disk| self.volume(disk, node)).collect()
+    }
+
     /// The highest epoch that was ever given to a run of it.
     #[must_use]
     pub fn last_epoch(&self) -> RunEpoch {
@@ -122,7 +137,7 @@ pub struct GuestSpec {
     pub memory: MiB,
     pub vcpus: u32,
     /// Its disks, in order.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<Volume>,
     /// Its interfaces, in order.
     pub nics: Vec<Nic>,
     /// The start that this is.

@@ -126,6 +126,8 @@ pub(crate) fn take_call<A: CallActor>(
         return tracing::info!(step = %message.step, "a call was not begun: the node shuts down");
     }
     let desk = actor.desk();
+    // The master repeats a long call after each timeout.
+    desk.waiting.retain(|waiting| waiting.deadline > Instant::now());
     if desk.waiting.len() >= CALLS_WAITING_MAX {
         return tracing::warn!(step = %message.step, "a call was not begun: too many wait");
     }

@@ -10,7 +10,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::node_calls::{
     CallOutcome, DiskCreate, DiskRemove, DiskRename, DiskWipe, DiskWriteImage, Recovery,
 };
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
@@ -24,18 +24,18 @@ pub(crate) fn fault(error: &StorageError, attempted: &str) -> Fault {
 
 pub(super) fn storage_of(
     env: &NodeEnv,
-    disk: &Disk,
+    disk: &Volume,
     attempted: &str,
 ) -> Result<Arc<dyn Storage>, Fault> {
     env.storage.get(disk.template()).map_err(|error| fault(&error, attempted))
 }
 
 /// The disk for people.
-pub(super) fn name_of(disk: &Disk) -> String {
+pub(super) fn name_of(disk: &Volume) -> String {
     format!("disk {} of instance {}", disk.index, disk.instance)
 }
 
-pub(super) async fn recover(env: &NodeEnv, disk: &Disk, intent: DiskIntent<'_>) -> Recovery {
+pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>) -> Recovery {
     match storage_of(env, disk, "find out what became of a disk") {
         Ok(storage) => storage.recover(intent).await,
         // The storage was taken out of the node's set-up meanwhile: its disks cannot be seen.
@@ -108,7 +108,7 @@ fn again() -> BoxFuture<'static, Recovery> {
 }
 
 /// A disk is not taken from under a guest, whoever orders it.
-async fn refuse_in_use(env: &NodeEnv, disk: &Disk, attempted: &str) -> Result<(), Fault> {
+async fn refuse_in_use(env: &NodeEnv, disk: &Volume, attempted: &str) -> Result<(), Fault> {
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
         let running = running.map_err(|error| instance::fault(&error, attempted))?;
@@ -211,13 +211,13 @@ mod tests {
     use super::*;
 
     fn wipe(offset: u64, size: u64) -> DiskWipe {
-        let disk = Disk {
+        let disk = Volume {
             uuid: DiskUuid(Uuid::nil()),
             instance: InstanceUuid(Uuid::nil()),
             index: 1,
             size: MiB(1000),
             mode: DiskMode::Rw,
-            name: None,
+            replica: None,
             location: DiskLocation::Fake,
         };
         DiskWipe { disk, offset: MiB(offset), size: MiB(size) }

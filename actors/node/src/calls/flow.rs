@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use gantry_host::progress;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::CallNode;
 use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
@@ -96,11 +97,11 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
 /// Does what has not been done. `Err`: nobody can say how it ended.
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let limit = call.timeout();
-    match tokio::time::timeout(limit, handler(call).act(env)).await {
+    match progress::unless_stalled(limit, handler(call).act(env)).await {
         Ok(outcome) => Ok(result_of(outcome)),
         Err(_) => {
             let late = || {
-                let text = format!("{} took longer than {limit:?}", call.wire_name());
+                let text = format!("{} made no progress for {limit:?}", call.wire_name());
                 Fault::new(FaultCode::DeadlineExceeded, text)
             };
             Ok(recovered(recover(env, call).await?).unwrap_or_else(|| StepResult::Failed(late())))

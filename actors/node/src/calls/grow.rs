@@ -6,7 +6,7 @@ use gantry_hv::HvError;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{DiskRoom, Fact};
 use gantry_model::node_calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
-use gantry_model::objects::Disk;
+use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, Found, Storage, StorageError};
 
@@ -15,14 +15,14 @@ use super::{CallHandler, instance};
 use crate::env::NodeEnv;
 
 /// A disk, which must exist.
-async fn existing(storage: &dyn Storage, disk: &Disk) -> Result<Found, StorageError> {
+async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
     let place = || disk.location.to_string();
     let missing = || StorageError::NotFound { disk: disk.uuid, place: place() };
     storage.find(disk).await?.ok_or_else(missing)
 }
 
 /// How large a disk is on this node, and how much it could grow.
-pub(crate) async fn room(env: &NodeEnv, disk: &Disk) -> Result<Fact, Fault> {
+pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
     let refused = |error| fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::Fault;
 use gantry_model::hooks::{HOOKS_TIME, HookFailure, HookPhase, HookScripts, MasterHook};
-use gantry_model::node_calls::{CallAnswer, CallOutcome, NodeRunHooks, Recovery};
+use gantry_model::node_calls::{Answered, CallOutcome, NodeRunHooks, Recovery};
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
@@ -65,13 +65,11 @@ pub(crate) async fn run_as_master(
     let call = NodeRunHooks { hook, phase, env: env_of_hook, time: HOOKS_TIME };
     match call.act(env).await {
         Ok(outcome) => {
+            let denials = NodeRunHooks::answer(&outcome).cloned().unwrap_or_default();
             for warning in outcome.warnings {
                 tracing::warn!(warning, "a script of the master");
             }
-            match outcome.answer {
-                Some(CallAnswer::Denials(denials)) => denials,
-                _ => Vec::new(),
-            }
+            denials
         }
         Err(fault) => {
             tracing::warn!(fault = fault.one_line(), "scripts of the master have not run");
@@ -98,7 +96,7 @@ impl CallHandler for NodeRunHooks {
             }
             Ok(match self.phase {
                 HookPhase::Pre if failures.is_empty() => CallOutcome::default(),
-                HookPhase::Pre => CallOutcome::answering(CallAnswer::Denials(failures)),
+                HookPhase::Pre => Self::outcome(failures),
                 HookPhase::Post => {
                     let warnings = failures.iter().map(warning).collect();
                     CallOutcome { warnings, ..CallOutcome::default() }

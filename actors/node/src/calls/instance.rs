@@ -11,7 +11,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
-use gantry_model::objects::{Disk, GuestSpec};
+use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::params::HypervisorKind;
 use gantry_model::report::GuestReport;
 use gantry_storage::StorageError;
@@ -55,7 +55,7 @@ pub(crate) async fn find_guest(
     Ok(None)
 }
 
-async fn attach(env: &NodeEnv, disk: &Disk) -> Result<Device, StorageError> {
+async fn attach(env: &NodeEnv, disk: &Volume) -> Result<Device, StorageError> {
     env.storage.get(disk.template())?.attach(disk).await
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
 
 /// Gives up the disks of a guest that does not run. A disk that stays attached harms nobody:
 /// attaching it again says the same. Says which do.
-pub(super) async fn detach_all(env: &NodeEnv, disks: &[Disk]) -> Vec<String> {
+pub(super) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut notes = Vec::new();
     for disk in disks {
         let detached = match env.storage.get(disk.template()) {
@@ -101,7 +101,10 @@ impl CallHandler for InstanceStart {
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             refuse_second(env, spec, &attempted).await?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
-            let started = hypervisor.start(spec, &disks, self.paused).await;
+            let started = match self.paused {
+                true => hypervisor.start_paused(spec, &disks).await,
+                false => hypervisor.start(spec, &disks).await,
+            };
             env.resources_changed.notify_one();
             match started {
                 Ok(started) => Ok(CallOutcome::with_notes(started.notes)),
@@ -205,7 +208,7 @@ impl CallHandler for InstanceReboot {
         async move {
             let attempted = format!("reboot instance {}", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
-            let rebooted = hypervisor.reboot(self.instance, self.mark).await;
+            let rebooted = hypervisor.reset(self.instance, self.mark).await;
             rebooted.map_err(|error| fault(&error, &attempted))?;
             Ok(CallOutcome::default())
         }

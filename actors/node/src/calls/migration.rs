@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use gantry_hv::{HvError, MigrationIntent, Progress};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
-    CallAnswer, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, Recovery,
+    Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, Recovery,
 };
 use gantry_model::objects::{GuestSpec, MirrorRole};
 use gantry_model::params::HypervisorKind;
@@ -89,7 +89,7 @@ impl CallHandler for InstanceMigrate {
             let under_way = env.departures.send(self, hypervisor, link).await?;
             Ok(match under_way {
                 None => CallOutcome::default(),
-                Some(progress) => CallOutcome::answering(CallAnswer::Unfinished(part_of(progress))),
+                Some(progress) => Self::outcome(part_of(progress)),
             })
         }
         .boxed()

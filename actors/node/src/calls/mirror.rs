@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskAwaitSync, DiskSetRole, Recovery};
-use gantry_model::objects::{Disk, MirrorState};
+use gantry_model::objects::{MirrorState, Volume};
 use gantry_storage::StorageError;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ const SYNC_STILL_MAX: Duration = Duration::from_secs(60);
 /// How a half stands on this node.
 pub(crate) async fn state(
     env: &NodeEnv,
-    disk: &Disk,
+    disk: &Volume,
     attempted: &str,
 ) -> Result<MirrorState, Fault> {
     let storage = storage_of(env, disk, attempted)?;
@@ -81,6 +81,7 @@ impl CallHandler for DiskAwaitSync {
                 }
                 if last.replace(missing) != Some(missing) {
                     since = Instant::now();
+                    gantry_host::progress::made();
                 } else if since.elapsed() >= SYNC_STILL_MAX {
                     let (disk, waited_s) = (self.disk.uuid, SYNC_STILL_MAX.as_secs());
                     let error = StorageError::NotSyncing { disk, missing, waited_s };

@@ -1,7 +1,7 @@
 //! The node calls: what each does and how its end is found out after a crash.
 //!
 //! Called by the actors of the node only. A new call in the model's table does not build until it
-//! has an arm in [`handler`], and that takes an `act` and a `recover`.
+//! implements [`CallHandler`].
 //!
 //! Deliberately absent: fencing, journalling and the order of things, which are the same for every
 //! call (`flow`), and every decision whether a call should be made at all.
@@ -47,29 +47,5 @@ pub(crate) trait CallHandler {
 }
 
 fn handler(call: &NodeCall) -> &dyn CallHandler {
-    match call {
-        NodeCall::DiskCreate(call) => call,
-        NodeCall::DiskRemove(call) => call,
-        NodeCall::DiskWriteImage(call) => call,
-        NodeCall::DiskWipe(call) => call,
-        NodeCall::DiskGrow(call) => call,
-        NodeCall::DiskRename(call) => call,
-        NodeCall::DiskSetRole(call) => call,
-        NodeCall::DiskAwaitSync(call) => call,
-        NodeCall::InstanceStart(call) => call,
-        NodeCall::InstanceStop(call) => call,
-        NodeCall::InstanceReboot(call) => call,
-        NodeCall::InstanceAccept(call) => call,
-        NodeCall::InstanceMigrate(call) => call,
-        NodeCall::InstanceResizeDisk(call) => call,
-        NodeCall::InstanceResume(call) => call,
-        NodeCall::NodeDelay(call) => call,
-        NodeCall::NodeLeave(call) => call,
-        NodeCall::NodeTrust(call) => call,
-        NodeCall::NodeRenewCertificate(call) => call,
-        NodeCall::NodeOob(call) => call,
-        NodeCall::NodeRunHooks(call) => call,
-        NodeCall::StorageModify(call) => call,
-        NodeCall::StorageRepair(call) => call,
-    }
+    gantry_model::call_parameters!(call)
 }

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Command;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{CallAnswer, CallOutcome, NodeOob, Recovery};
+use gantry_model::node_calls::{Answered, CallOutcome, NodeOob, Recovery};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 
 use super::CallHandler;
@@ -21,8 +21,7 @@ impl CallHandler for NodeOob {
         async move {
             let said = ask(env, self, self.action, self.timeout.into()).await?;
             let warnings = said.iter().flat_map(|answer| warnings(self, answer)).collect();
-            let answer = said.map(CallAnswer::Oob);
-            Ok(CallOutcome { answer, warnings, ..CallOutcome::default() })
+            Ok(CallOutcome { warnings, ..said.map(Self::outcome).unwrap_or_default() })
         }
         .boxed()
     }

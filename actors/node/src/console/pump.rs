@@ -226,7 +226,7 @@ fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Op
         match hypervisor.console(instance).await {
             Ok(stream) => Opened::Stream(stream),
             Err(HvError::NotRunning { .. }) => Opened::NotNow,
-            Err(HvError::NoConsole { .. }) => Opened::HasNone,
+            Err(HvError::NoConsole { .. } | HvError::Unsupported { .. }) => Opened::HasNone,
             Err(error) => {
                 let why = guest_fault(&error, "open the console").one_line();
                 tracing::warn!(%instance, why, "a console is not read");

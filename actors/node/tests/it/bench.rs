@@ -27,7 +27,9 @@ use gantry_model::node_calls::{
     InstanceResume, InstanceStart, InstanceStop, MigrationLimits, NodeCall, NodeDelay, NodeLeave,
     NodeRenewCertificate, NodeRunHooks, NodeTrust, StorageModify, StorageRepair,
 };
-use gantry_model::objects::{Disk, DiskLocation, DiskMode, DiskTemplate, GuestSpec, MirrorRole};
+use gantry_model::objects::{
+    DiskLocation, DiskMode, DiskTemplate, GuestSpec, MirrorRole, Replica, Volume,
+};
 use gantry_model::oob::OobAction;
 use gantry_model::params::{FakeParams, HypervisorKind};
 use gantry_model::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
@@ -438,7 +440,7 @@ pub(crate) fn sent_again(message: &CallNode) -> CallNode {
     CallNode { reign: message.reign.next(), attempt: message.attempt.next(), ..message.clone() }
 }
 
-pub(crate) fn disk(bench: &Bench) -> Disk {
+pub(crate) fn disk(bench: &Bench) -> Volume {
     let path = bench.disk_path().to_str().expect("plain").to_owned();
     let location = match bench.template {
         DiskTemplate::File => DiskLocation::File { path },
@@ -447,31 +449,31 @@ pub(crate) fn disk(bench: &Bench) -> Disk {
         DiskTemplate::FakeMirrored => DiskLocation::FakeMirrored,
         DiskTemplate::Diskless | DiskTemplate::Plain => panic!("no disks of this kind here"),
     };
-    Disk {
+    Volume {
         uuid: DiskUuid(Uuid::from_u128(0xd)),
         instance: WEB1,
         index: 0,
         size: MiB(1),
         mode: DiskMode::Rw,
-        name: None,
+        replica: None,
         location,
     }
 }
 
 /// The same disk, larger.
-pub(crate) fn grown(bench: &Bench) -> Disk {
-    Disk { size: MiB(3), ..disk(bench) }
+pub(crate) fn grown(bench: &Bench) -> Volume {
+    Volume { size: MiB(3), ..disk(bench) }
 }
 
 /// A disk of which only one half is on this node.
-pub(crate) fn half() -> Disk {
-    Disk {
+pub(crate) fn half() -> Volume {
+    Volume {
         uuid: DiskUuid(Uuid::from_u128(0xd2)),
         instance: WEB1,
         index: 0,
         size: MiB(1),
         mode: DiskMode::Rw,
-        name: None,
+        replica: Some(Replica::Primary),
         location: DiskLocation::FakeMirrored,
     }
 }

@@ -263,7 +263,7 @@ fn what_a_backend_says_reaches_the_sender() {
         let fault = node.failed(&message(1, DiskRemove { disk: outside })).await;
         assert_eq!(fault.code, FaultCode::WrongInput);
         assert!(fault.one_line().contains("/etc/passwd"), "{}", fault.one_line());
-        let huge = gantry_model::objects::Disk { size: MiB(1 << 40), ..disk(&bench) };
+        let huge = gantry_model::objects::Volume { size: MiB(1 << 40), ..disk(&bench) };
         let fault = node.failed(&message(2, new_disk(&huge))).await;
         assert_eq!(fault.code, FaultCode::InsufficientResources, "{}", fault.one_line());
     });

@@ -12,7 +12,7 @@ use gantry_model::messages::{CallNode, InstallReign};
 use gantry_model::node_calls::{
     CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceStart, NodeCall, node_path,
 };
-use gantry_model::objects::{Disk, DiskTemplate, GuestSpec, MirrorRole};
+use gantry_model::objects::{DiskTemplate, GuestSpec, MirrorRole, Volume};
 use gantry_model::steps::{StepId, StepResult};
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
@@ -25,7 +25,7 @@ use crate::bench::{
     Bench, NODE, Node, disk, every_call, half, message, migrate, sent_again, spec, start, step,
 };
 
-async fn start_and_grow(bench: &Bench, node: &Node, grown: &Disk) {
+async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
     let spec = GuestSpec { disks: vec![disk(bench)], ..spec(1) };
     let calls: [NodeCall; 3] = [
         new_disk(&disk(bench)).into(),
@@ -48,7 +48,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         }
         // A disk under its old name.
         NodeCall::DiskRename(call) => {
-            let old = Disk { location: call.from.clone(), ..disk(bench) };
+            let old = Volume { location: call.from.clone(), ..disk(bench) };
             node.done(&message(0, new_disk(&old))).await;
         }
         // Its disk has grown since it was started.

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::node_calls::{DiskAwaitSync, DiskSetRole, InstanceAccept};
-use gantry_model::objects::{GuestSpec, MirrorRole};
+use gantry_model::objects::{GuestSpec, MirrorRole, Replica, Volume};
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
 use gantry_storage::fake::FakeStorage;
@@ -15,7 +15,8 @@ async fn with_halves(bench: &Bench) -> (Node, FakeStorage) {
     let other = FakeStorage::mirrored(&bench.store, "node2");
     other.create(&new_disk(&half())).await.expect("made");
     let node = bench.boot().await;
-    node.done(&message(1, new_disk(&half()))).await;
+    let here = Volume { replica: Some(Replica::Secondary), ..half() };
+    node.done(&message(1, new_disk(&here))).await;
     (node, other)
 }
 

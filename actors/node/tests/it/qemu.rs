@@ -13,7 +13,7 @@ use gantry_model::messages::{ReadConsole, WriteConsole};
 use gantry_model::node_calls::{
     DiskRemove, DiskWriteImage, InstanceReboot, InstanceStart, InstanceStop,
 };
-use gantry_model::objects::{Disk, DiskLocation, GuestSpec};
+use gantry_model::objects::{DiskLocation, GuestSpec, Volume};
 use gantry_model::params::{HypervisorKind, KvmParams};
 use gantry_model::units::{MiB, Millis};
 use gantry_node::PlatformBlocking;
@@ -65,7 +65,7 @@ impl Agent {
     }
 }
 
-fn guest(disk: Disk) -> GuestSpec {
+fn guest(disk: Volume) -> GuestSpec {
     GuestSpec {
         hvparams: KvmParams::default().into(),
         memory: MiB(16),
@@ -102,7 +102,7 @@ async fn a_real_guest_outlives_its_agent() {
     std::fs::write(&image, TINY_GUEST_IMAGE).expect("written");
     let location =
         DiskLocation::File { path: path.join("disks/web1").to_string_lossy().into_owned() };
-    let disk = Disk { location, ..disk(&Bench::new()) };
+    let disk = Volume { location, ..disk(&Bench::new()) };
     let leader = Leader::default();
 
     let agent = Agent::with_kvm(path, 1, &leader).await;

@@ -6,22 +6,25 @@ use futures_util::future::BoxFuture;
 use gantry_host::NodeResources;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_hv::{
-    Capabilities, ConsoleStream, Device, GuestIntent, HvError, HvEvent, HvFacts, Hypervisor,
-    HypervisorRegistry, Listing, Patience, Started, StoppedBy,
+    Capabilities, Device, GuestIntent, HvError, HvEvent, HvFacts, Hypervisor, HypervisorRegistry,
+    KernelView, Listing, Patience, Resources, Started, StoppedBy,
 };
+use gantry_model::facts::{Fact, FactQuery};
 use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::GatherFacts;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{Recovery, node_path};
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;
 use gantry_model::report::GuestReport;
+use gantry_model::units::MiB;
 use gantry_node::{FixedMachine, NodeConfig, NodeSide, StartError};
 use gantry_runtime::{Platform, System, SystemConfig, simulate};
 use gantry_storage::StorageRegistry;
 use gantry_wire::BootId;
 use tokio::sync::broadcast;
 
-use crate::bench::{Bench, FakeMembership, NODE};
+use crate::bench::{Bench, FakeMembership, NODE, spec};
 
 fn system() -> System {
     let config = SystemConfig { node: NODE.into(), boot: BootId(uuid::Uuid::from_u128(1)) };
@@ -60,61 +63,62 @@ fn two_agents_cannot_use_one_journal() {
     });
 }
 
-/// A hypervisor that cannot list its guests.
-struct Blind(FakeHypervisor);
+/// A hypervisor that implements only what is required, and has more resources than the kernel sees.
+struct Minimal {
+    fake: FakeHypervisor,
+    can_list: bool,
+}
 
-impl Hypervisor for Blind {
+fn minimal(can_list: bool) -> Arc<dyn Hypervisor> {
+    Arc::new(Minimal { fake: FakeHypervisor::new(&FakeWorld::in_memory(), "node1"), can_list })
+}
+
+impl Hypervisor for Minimal {
     fn kind(&self) -> HypervisorKind {
-        self.0.kind()
+        self.fake.kind()
     }
     fn capabilities(&self) -> Capabilities<'_> {
-        self.0.capabilities()
+        Capabilities::default()
     }
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
-        self.0.node_facts()
+        self.fake.node_facts()
     }
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
-        self.0.validate(spec)
+        self.fake.validate(spec)
     }
     fn start<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
-        paused: bool,
     ) -> BoxFuture<'a, Result<Started, HvError>> {
-        self.0.start(spec, disks, paused)
+        self.fake.start(spec, disks)
     }
     fn stop(
         &self,
         instance: InstanceUuid,
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
-        self.0.stop(instance, patience)
+        self.fake.stop(instance, patience)
     }
-    fn reboot(
-        &self,
-        instance: InstanceUuid,
-        mark: uuid::Uuid,
-    ) -> BoxFuture<'_, Result<(), HvError>> {
-        self.0.reboot(instance, mark)
+    fn resources<'a>(&'a self, _: &'a KernelView) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(async {
+            Ok(Resources { cpus: 96, memory_free: MiB(4711), ..Resources::default() })
+        })
     }
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
-        self.0.query(instance)
+        self.fake.query(instance)
     }
     fn list(&self) -> BoxFuture<'_, Result<Listing, HvError>> {
+        if self.can_list {
+            return self.fake.list();
+        }
         Box::pin(async { Err(HvError::NotRegistered(HypervisorKind::Fake)) })
     }
     fn events(&self) -> broadcast::Receiver<HvEvent> {
-        self.0.events()
-    }
-    fn console(
-        &self,
-        instance: InstanceUuid,
-    ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
-        self.0.console(instance)
+        self.fake.events()
     }
     fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
-        self.0.recover(intent)
+        self.fake.recover(intent)
     }
 }
 
@@ -122,13 +126,39 @@ impl Hypervisor for Blind {
 fn a_node_that_cannot_see_its_guests_does_not_say_it_is_ready() {
     simulate(async {
         let bench = Bench::new();
-        let world = FakeWorld::in_memory();
-        let blind = Blind(FakeHypervisor::new(&world, "node1"));
-        let hypervisors = HypervisorRegistry::new().with(Arc::new(blind));
+        let hypervisors = HypervisorRegistry::new().with(minimal(false));
         let (system, config) = (system(), config(bench.dir.path(), hypervisors));
         let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
         let started = NodeSide::start(&system, config, journal).await;
         assert!(matches!(started, Err(StartError::Adopt(_))), "{started:?}");
         assert!(!system.is_live(&node_path(NODE)));
+    });
+}
+
+#[test]
+fn a_node_reports_the_resources_of_its_hypervisor() {
+    simulate(async {
+        let (bench, system) = (Bench::new(), system());
+        let config = config(bench.dir.path(), HypervisorRegistry::new().with(minimal(true)));
+        let journal = NodeSide::open_journal(&system, &config).await.expect("opens");
+        let _side = NodeSide::start(&system, config, journal).await.expect("starts");
+        let node = system.actor_ref::<GatherFacts>(node_path(NODE));
+        let asked = node.ask(
+            GatherFacts { queries: vec![FactQuery::Node] },
+            std::time::Duration::from_secs(60),
+        );
+        let facts = asked.await.expect("delivered").expect("answered");
+        let [Fact::Node(info)] = &facts[..] else { panic!("{facts:?}") };
+        assert_eq!((info.cpus, info.memory_free), (96, MiB(4711)));
+    });
+}
+
+#[test]
+fn a_hypervisor_that_cannot_pause_does_not_start_the_guest_instead() {
+    simulate(async {
+        let (hypervisor, spec) = (minimal(true), spec(1));
+        let error = hypervisor.start_paused(&spec, &[]).await.expect_err("unsupported");
+        assert!(matches!(error, HvError::Unsupported { .. }), "{error}");
+        assert_eq!(hypervisor.query(spec.instance).await.expect("asks"), None);
     });
 }

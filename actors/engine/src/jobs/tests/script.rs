@@ -49,15 +49,15 @@ fn step(name: String, act: Act, undo: Option<Act>) -> Step {
 
 /// Makes a disk; the undo removes it.
 pub(super) fn create(index: u32) -> Step {
-    let undo = call(DiskRemove { disk: disk(1, index) });
+    let undo = call(DiskRemove { disk: volume(index) });
     let owner = instance_name(1);
-    let create = call(DiskCreate { disk: disk(1, index), owner });
+    let create = call(DiskCreate { disk: volume(index), owner });
     step(format!("create disk {index}"), create, Some(undo))
 }
 
 /// Writes to a disk; nothing has to be taken back.
 pub(super) fn write(index: u32) -> Step {
-    let write = DiskWriteImage { disk: disk(1, index), image: "/image".into() };
+    let write = DiskWriteImage { disk: volume(index), image: "/image".into() };
     step(format!("write disk {index}"), call(write), None)
 }
 
@@ -112,4 +112,8 @@ pub(super) fn give_log() -> Step {
 
 pub(super) fn wait() -> Step {
     step("wait".into(), Act::Wait { duration: Millis(7) }, None)
+}
+
+fn volume(index: u32) -> gantry_model::objects::Volume {
+    instance(1).volume(&disk(1, index), node_id(1))
 }

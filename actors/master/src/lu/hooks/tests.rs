@@ -3,7 +3,7 @@
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
 use gantry_model::jobs::OpRecord;
-use gantry_model::node_calls::{CallAnswer, CallOutcome, NodeRunHooks};
+use gantry_model::node_calls::{Answered, NodeRunHooks};
 use gantry_model::objects::{Nic, NicOverrides};
 use gantry_model::opcodes::{NodeSetParams, RebootType};
 use gantry_model::steps::PlanRecord;
@@ -242,7 +242,7 @@ fn denial(node: u8) -> HookFailure {
 fn who_refuses_is_named_when_all_were_asked_and_nothing_was_done() {
     let (op, plan) = planned(&with_scripts(Rig::with_instance()), samples::startup());
     let mut journal: Vec<StepRecord> = journal(&op, &plan).0.into_iter().take(2).collect();
-    let outcome = |node| CallOutcome::answering(CallAnswer::Denials(vec![denial(node)]));
+    let outcome = |node| NodeRunHooks::outcome(vec![denial(node)]);
     journal[0].result = Some(StepResult::Done(outcome(1)));
     let next = lu::next(&op, &plan, &journal[..1]).expect("the other node is asked, too");
     assert!(matches!(next, Next::Step(step) if step.asks_leave()));

@@ -38,9 +38,8 @@ use super::osparams::{OS_IMAGE, OsParams};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
 use crate::lu::guest;
-use crate::lu::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, mirror, need, one_stage,
-};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
 
 /// Most disks of one instance.
 const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
@@ -197,12 +196,16 @@ impl LogicalUnit for InstanceCreate {
         }
         if plan.wipes {
             let old = instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
-            let wipes = wipe_disks(old, &plan.node);
-            steps.extend(mirror::written(&instance.disks, plan.node.uuid, wipes));
+            let wipes =
+                wipe_disks(old.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
+            steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
             let write = vec![write_image(instance, &plan.node, disk, image)];
-            steps.extend(mirror::written(&instance.disks[..1], plan.node.uuid, write));
+            steps.extend(
+                Replicas::among(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
+                    .written(write),
+            );
         }
         if let Some(secondary) = instance.secondary {
             steps.extend(mirrored::sync(instance, secondary));
@@ -477,7 +480,7 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
 }
 
 fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &str) -> Step {
-    let call = DiskWriteImage { disk: disk.clone(), image: image.to_owned() };
+    let call = DiskWriteImage { disk: instance.volume(disk, node.uuid), image: image.to_owned() };
     Step::new(format!("copy an image onto disk {}", disk.index), Act::call(node.uuid, call))
         .keeps(kept_locks(instance, true))
         .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))

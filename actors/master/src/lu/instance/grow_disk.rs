@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use super::create::{DISK_SIZE_MAX, reads_as_zeros, wipe_parts};
 use super::policy::violations;
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, mirror, need};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -74,11 +75,13 @@ impl LogicalUnit for InstanceGrowDisk {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let query: FactQuery = Question::disk_room(find_disk(self, instance)?.clone()).into();
+        let disk = find_disk(self, instance)?;
         let primary = guest::primary(state, instance)?.uuid;
         // A replica on a node that is offline would stay behind.
         guest::secondary(state, instance)?;
-        let parts = instance.nodes().map(|node| (node, query.clone()));
+        let parts = instance
+            .nodes()
+            .map(|node| (node, Question::disk_room(instance.volume(disk, node)).into()));
         Ok(parts.chain([(primary, guest::guest_query(instance))]).collect())
     }
 
@@ -89,7 +92,7 @@ impl LogicalUnit for InstanceGrowDisk {
         let secondary = guest::secondary(state, instance)?;
         let mut parts = Vec::new();
         for node in [primary].into_iter().chain(secondary) {
-            let room = need(facts, node, &Question::disk_room(disk.clone()))?;
+            let room = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
             let Some(size) = room.size else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
@@ -133,21 +136,23 @@ impl LogicalUnit for InstanceGrowDisk {
         let Plan { disk, instance, .. } = plan;
         let mut steps: Vec<Step> = record(plan).into_iter().collect();
         steps.extend(plan.nodes.iter().map(|(node, name)| {
-            let grow = Act::call(*node, DiskGrow { disk: disk.clone() });
+            let grow = Act::call(*node, DiskGrow { disk: instance.volume(disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));
+        let on_primary = instance.volume(disk, instance.primary);
         if plan.wipes && !reads_as_zeros(disk, done) {
-            steps.extend(wipe_parts(disk, plan.present, instance.primary));
+            steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
         }
         // From here on the disk has grown. A failure is a warning: the same command, given again
         // after a failed job, would add the amount once more.
         if plan.runs {
-            let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: disk.clone() };
+            let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("show the guest the new size of disk {}", disk.index);
             steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
-            let sync = mirror::await_sync(std::slice::from_ref(disk), secondary);
+            let sync =
+                Replicas::among(vec![instance.volume(disk, secondary)], secondary).await_sync();
             steps.extend(sync.into_iter().map(|step| step.may_fail().keeps(kept_locks(instance))));
         }
         if let Some(first) = steps.first_mut() {

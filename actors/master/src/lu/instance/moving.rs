@@ -16,9 +16,7 @@ use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{DiskSetRole, InstanceStop};
-use gantry_model::objects::{
-    AdminState, Disk, DiskTemplate, GuestSpec, Instance, MirrorRole, Node,
-};
+use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, MirrorRole, Node};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -26,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::choosing;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, locks_of_chosen};
+use crate::lu::mirror::Replicas;
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, mirror,
     need,
@@ -172,7 +171,7 @@ pub struct Failover {
     left: Option<RunEpoch>,
     /// Halves of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
-    asleep: Vec<Disk>,
+    asleep: Option<Replicas>,
     /// Lines for the job's log, said first.
     pub(super) notes: Vec<String>,
     /// Whether its new node was chosen among all.
@@ -211,15 +210,15 @@ pub(super) fn facts(
     let source = guest::home(state, instance)?;
     let mut queries = vec![(target.uuid, guest::guest_query(instance))];
     if instance.admin_state == AdminState::Up {
-        let spec = guest::spec(guest::cluster(state)?, instance, state.next_epoch(instance));
+        let spec = guest::spec_on(state, instance, target)?;
         queries.push((target.uuid, FactQuery::Node));
         queries.push((target.uuid, Question::can_run(spec).into()));
     }
     if source.offline {
-        queries.extend(mirror::queries(&instance.disks).map(|query| (target.uuid, query)));
+        queries.extend(Replicas::of(instance, target.uuid).queries());
     }
     queries.push((source.uuid, guest::guest_query(instance)));
-    queries.extend(mirror::queries(&instance.disks).map(|query| (source.uuid, query)));
+    queries.extend(Replicas::of(instance, source.uuid).queries());
     queries.extend(guest::elsewhere_queries(state, instance).filter(|(n, _)| *n != target.uuid));
     Ok(queries)
 }
@@ -238,16 +237,16 @@ pub(super) fn check(
     guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(cluster, (source, target), instance, ignored.policy)?);
-    let spec = guest::spec(cluster, instance, state.next_epoch(instance));
+    let spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
         guest::can_run(state, facts, target, &spec)?;
     } else {
         notes.push(NO_MEMORY.to_owned());
     }
-    let (mut forced, mut asleep) = (false, Vec::new());
+    let (mut forced, mut asleep) = (false, None);
     let source_answers = source_answers(facts, instance, source)?;
     if source_answers {
-        asleep = mirror::asleep(facts, &instance.disks, source.uuid);
+        asleep = Some(Replicas::of(instance, source.uuid).inactive(facts));
     } else {
         forced = lacks_something(facts, instance, source, target, ignored.consistency)?;
     }
@@ -301,7 +300,7 @@ fn lacks_something(
     ignored: bool,
 ) -> Result<bool, Fault> {
     let mut lacks = false;
-    for disk in mirror::mirrored(&instance.disks) {
+    for disk in Replicas::of(instance, target.uuid).iter() {
         let state = need(facts, target, &Question::mirror(disk.clone()))?;
         if !state.in_sync && !ignored {
             let text = format!(
@@ -391,9 +390,9 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
         false => "* not checking disk consistency as instance is not running",
     });
     if is_up && *source_answers {
-        script.add_all(mirror::follow(&plan.asleep, source.uuid));
-        script.add_all(mirror::follow(&instance.disks, target.uuid));
-        script.add_all(mirror::await_sync(&instance.disks, target.uuid));
+        script.add_all(plan.asleep.iter().flat_map(Replicas::follow));
+        script.add_all(Replicas::of(instance, target.uuid).follow());
+        script.add_all(Replicas::of(instance, target.uuid).await_sync());
     }
     script.say("* shutting down instance on source node");
     if !source_answers {
@@ -405,13 +404,13 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
     } else {
         script.add(guest::stop_step(instance, shutdown_timeout, false));
         // A stop is done when the guest has ended, also if a disk stayed open.
-        script.add_all(mirror::follow(&instance.disks, source.uuid));
+        script.add_all(Replicas::of(instance, source.uuid).follow());
     }
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     script.say("* deactivating the instance's disks on source node");
     script.add(give(instance, source, target, spec.epoch, *source_answers));
     if plan.forced {
-        script.add_all(mirror::mirrored(&instance.disks).map(|disk| {
+        script.add_all(Replicas::of(instance, target.uuid).iter().map(|disk| {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
             let name = format!("take disk {} as it is", disk.index);
             Step::new(name, Act::call(target.uuid, call))
@@ -452,7 +451,7 @@ pub(super) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> 
         hypervisor: instance.hypervisor(),
         timeout: Millis(0),
         epoch: Some(epoch),
-        disks: instance.disks.clone(),
+        disks: instance.volumes(node),
     };
     Step::new(format!("end an old run of instance {}", instance.name), Act::call(node, stop))
 }

@@ -15,7 +15,8 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, last_stage, mirror};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, last_stage};
 
 /// What is there before.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ pub struct Plan {
     /// Names the reset, if there is one.
     mark: Uuid,
     /// Where the other halves of its disks are to follow, if they are set up anew.
-    secondary: Option<NodeUuid>,
+    secondary: Option<Replicas>,
 }
 
 /// Whether the guest stays and is only reset.
@@ -110,7 +111,7 @@ impl LogicalUnit for InstanceReboot {
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
             mark: guest::derived(facts, "reboot", 0),
-            secondary: guest::helper(state, instance).map(|node| node.uuid),
+            secondary: guest::helper(state, instance).map(|node| Replicas::of(instance, node.uuid)),
         })
     }
 
@@ -153,8 +154,8 @@ impl LogicalUnit for InstanceReboot {
             format!(" - INFO: Instance {name} was already stopped, starting now")
         });
         steps.push(Step::new("begin a new run of the instance", act).says_if(says));
-        if let Some(secondary) = plan.secondary.filter(|_| !keeps_disks) {
-            let follow = mirror::follow(&plan.spec.disks, secondary).into_iter();
+        if let Some(secondary) = plan.secondary.as_ref().filter(|_| !keeps_disks) {
+            let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.ignore_secondaries)));
         }
         steps.push(guest::start_step(&plan.spec, &plan.node, false));

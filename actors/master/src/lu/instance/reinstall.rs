@@ -19,7 +19,8 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::osparams::{OS_IMAGE, OsParams};
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, mirror, need};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -121,12 +122,12 @@ impl LogicalUnit for InstanceReinstall {
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let call = DiskWriteImage { disk: plan.disk.clone(), image: plan.image.clone() };
+        let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
+        let call = DiskWriteImage { disk: disk.clone(), image: plan.image.clone() };
         let write = Act::call(plan.instance.primary, call);
         let write =
             Step::new("copy an image onto disk 0", write).settles().says(beginning(self, plan));
-        let disks = std::slice::from_ref(&plan.disk);
-        let mut steps = mirror::written(disks, plan.instance.primary, vec![write]);
+        let mut steps = Replicas::among(vec![disk], plan.instance.primary).written(vec![write]);
         if let Some((os, osparams)) = plan.os.clone() {
             let says =
                 (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));

@@ -91,15 +91,15 @@ fn remove_disk(
     instance: &Instance,
     disk: &Disk,
     op: &InstanceRemove,
-) -> impl Iterator<Item = Step> + use<> {
+) -> impl Iterator<Item = Step> {
     let (ignored, index, primary) = (op.ignore_failures, disk.index, instance.primary);
-    let call = DiskRemove { disk: disk.clone() };
     instance.nodes().map(move |node| {
         let name = match node == primary {
             true => format!("remove disk {index}"),
             false => format!("remove the replica of disk {index}"),
         };
-        Step::new(name, Act::call(node, call.clone())).may_fail_if(ignored)
+        Step::new(name, Act::call(node, DiskRemove { disk: instance.volume(disk, node) }))
+            .may_fail_if(ignored)
     })
 }
 

@@ -13,7 +13,8 @@ use gantry_model::report::GuestState;
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, mirror};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -34,7 +35,7 @@ pub struct Plan {
     /// Whether its node is offline, and only the wanted state is to be set.
     offline: bool,
     /// Where the other halves of its disks are to follow.
-    secondary: Option<NodeUuid>,
+    secondary: Option<Replicas>,
 }
 
 impl LogicalUnit for InstanceStartup {
@@ -112,7 +113,7 @@ impl LogicalUnit for InstanceStartup {
             ended,
             is_up,
             offline: false,
-            secondary: guest::helper(state, instance).map(|node| node.uuid),
+            secondary: guest::helper(state, instance).map(|node| Replicas::of(instance, node.uuid)),
         })
     }
 
@@ -147,8 +148,8 @@ impl LogicalUnit for InstanceStartup {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
         steps.push(change(start, "begin a new run of the instance"));
-        if let Some(secondary) = plan.secondary {
-            let follow = mirror::follow(&plan.spec.disks, secondary).into_iter();
+        if let Some(secondary) = plan.secondary.as_ref() {
+            let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.force)));
         }
         steps.push(guest::start_step(&plan.spec, &plan.node, self.startup_paused));

@@ -17,7 +17,7 @@ use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{CallAnswer, NodeOob};
+use gantry_model::node_calls::{Answered, NodeOob};
 use gantry_model::objects::{Node, NodeChange, NodeRole};
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand};
@@ -290,10 +290,7 @@ impl<'a> Walk<'a> {
         let name = format!("{action} of node {} out of band", machine.name);
         let step = Step::new(name, Act::call(self.master, call)).may_fail();
         Some(match self.step(step)? {
-            StepResult::Done(outcome) => Told::Done(match &outcome.answer {
-                Some(CallAnswer::Oob(answer)) => Some(answer.clone()),
-                _ => None,
-            }),
+            StepResult::Done(outcome) => Told::Done(NodeOob::answer(outcome).cloned()),
             StepResult::Failed(_) => Told::Failed,
         })
     }

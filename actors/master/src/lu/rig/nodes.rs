@@ -6,7 +6,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
-use gantry_model::objects::{Disk, GuestSpec, MirrorRole};
+use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
@@ -199,13 +199,13 @@ impl Nodes {
     }
 
     /// How large a disk is, or a volume that could become one.
-    pub(super) fn size(&self, node: NodeUuid, disk: &Disk) -> Option<MiB> {
+    pub(super) fn size(&self, node: NodeUuid, disk: &Volume) -> Option<MiB> {
         let own = self.sizes.get(&(node, disk.uuid));
         own.or_else(|| self.volumes.get(&(node, disk.location.to_string()))).copied()
     }
 
     /// Whether a disk is there to be written to.
-    fn writable(&self, node: NodeUuid, disk: &Disk) -> Result<(), Fault> {
+    fn writable(&self, node: NodeUuid, disk: &Volume) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
         match self.disks.get(&(node, disk.uuid)) {
             None => fail(format!("disk {} is not there", disk.index)),
@@ -215,7 +215,7 @@ impl Nodes {
     }
 
     /// Halves of disks get a role with the guest that uses them, or did.
-    fn use_disks(&mut self, node: NodeUuid, disks: &[Disk], role: MirrorRole) {
+    fn use_disks(&mut self, node: NodeUuid, disks: &[Volume], role: MirrorRole) {
         for disk in disks {
             if let Some(Some(known)) = self.disks.get_mut(&(node, disk.uuid)) {
                 *known = role;
@@ -236,8 +236,8 @@ impl Nodes {
             }
             return fail(format!("epoch {} is still there", held.epoch));
         }
-        let sees = |at: NodeUuid, disk: &Disk| at == node || disk.template().is_everywhere();
-        let lacks = |disk: &&Disk| {
+        let sees = |at: NodeUuid, disk: &Volume| at == node || disk.template().is_everywhere();
+        let lacks = |disk: &&Volume| {
             !self.disks.keys().any(|(at, uuid)| *uuid == disk.uuid && sees(*at, disk))
         };
         if let Some(disk) = spec.disks.iter().find(lacks) {

@@ -6,10 +6,10 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{CallAnswer, DelaySocket, NodeDelay};
+use gantry_model::node_calls::{DelaySocket, NodeDelay};
 use gantry_model::objects::Node;
 use gantry_model::opcodes::{DELAY_MAX, TestDelay};
-use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
+use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::lu::{LogicalUnit, need, one_stage};
@@ -81,10 +81,7 @@ impl LogicalUnit for TestDelay {
                 rounds.map(|round| wait_at_socket(self, round, *node, path)).collect()
             }
         };
-        let interrupted = |record: &StepRecord| match &record.result {
-            Some(StepResult::Done(outcome)) => outcome.answer == Some(CallAnswer::Interrupted),
-            Some(StepResult::Failed(_)) | None => false,
-        };
+        let interrupted = |record: &StepRecord| record.answer::<NodeDelay>() == Some(&true);
         if let Some(last) = done.iter().position(interrupted) {
             steps.truncate(last + 1);
         }

@@ -9,13 +9,11 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::node_calls::{
-    CallAnswer, CallOutcome, DiskCreate, DiskRemove, DiskRename, NodeCall,
-};
-use gantry_model::objects::{Cluster, Disk, DiskLocation, DiskTemplate, Instance, Node};
+use gantry_model::node_calls::{DiskCreate, DiskGrow, DiskRemove, DiskRename};
+use gantry_model::objects::{Cluster, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::is_plain_path;
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -124,20 +122,25 @@ fn room_question(op: &InstanceCreate, pool: &str) -> Question<MiB> {
 }
 
 /// A volume that is to be adopted, as the node is asked for it.
-fn adopted(op: &InstanceCreate, cluster: &Cluster, index: u32, disk: &DiskRequest) -> Option<Disk> {
+fn adopted(
+    op: &InstanceCreate,
+    cluster: &Cluster,
+    index: u32,
+    disk: &DiskRequest,
+) -> Option<Volume> {
     let name = disk.adopt.clone()?;
-    Some(Disk {
+    Some(Volume {
         uuid: DiskUuid(Uuid::nil()),
         instance: InstanceUuid(Uuid::nil()),
         index,
         size: MiB(1),
         mode: disk.mode,
-        name: None,
+        replica: None,
         location: DiskLocation::Plain { group: pool(op, cluster, disk).into(), name, stripes: 1 },
     })
 }
 
-fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Disk> {
+fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
     let disks = (0..).zip(&op.disks);
     disks.filter_map(|(index, disk)| adopted(op, cluster, index, disk)).collect()
 }
@@ -253,9 +256,10 @@ pub(super) fn find_adopted(
 
 /// Makes a disk on a node.
 pub(super) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
+    let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     Step::new(format!("create disk {}", disk.index), Act::call(node.uuid, create))
-        .undone_by(Act::call(node.uuid, DiskRemove { disk: disk.clone() }))
+        .undone_by(Act::call(node.uuid, DiskRemove { disk }))
 }
 
 /// Makes a disk of a volume that exists. To take it back leaves the volume as it was.
@@ -265,9 +269,10 @@ pub(super) fn adopt_disk(
     disk: &Disk,
     from: &DiskLocation,
 ) -> Step {
+    let disk = instance.volume(disk, node.uuid);
     let owner = Some(instance.name.clone());
     let adopt = DiskRename { disk: disk.clone(), from: from.clone(), owner };
-    let before = Disk { location: from.clone(), ..disk.clone() };
+    let before = Volume { location: from.clone(), ..disk.clone() };
     let release = DiskRename { disk: before, from: disk.location.clone(), owner: None };
     Step::new(format!("adopt disk {}", disk.index), Act::call(node.uuid, adopt))
         .undone_by(Act::call(node.uuid, release))
@@ -276,19 +281,12 @@ pub(super) fn adopt_disk(
 /// Whether what a disk has got reads as zeros on all its nodes, so that wiping it would change
 /// nothing.
 pub(in crate::lu::instance) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
-    let made = done.iter().filter(|record| match &record.step.act {
-        Act::Call { call, .. } => {
-            let call = call.as_ref();
-            matches!(call, NodeCall::DiskCreate(create) if create.disk.uuid == disk.uuid)
-                || matches!(call, NodeCall::DiskGrow(grow) if grow.disk.uuid == disk.uuid)
-        }
-        _ => false,
-    });
-    let mut zeros = made.map(|record| match &record.result {
-        Some(StepResult::Done(CallOutcome { answer, .. })) => {
-            *answer == Some(CallAnswer::Allocated { reads_as_zeros: true })
-        }
-        _ => false,
+    let mut zeros = done.iter().filter_map(|record| {
+        let created =
+            record.call::<DiskCreate>().map(|call| (&call.disk, record.answer::<DiskCreate>()));
+        let grown = record.call::<DiskGrow>().map(|call| (&call.disk, record.answer::<DiskGrow>()));
+        let (volume, zeros) = created.or(grown)?;
+        (volume.uuid == disk.uuid).then_some(zeros == Some(&true))
     });
     let first = zeros.next().unwrap_or(false);
     first && zeros.all(|zeros| zeros)

@@ -12,6 +12,7 @@ use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::steps::{Act, Step};
 
+use crate::lu::mirror::Replicas;
 use crate::lu::{mirror, need};
 
 /// In Ganeti's words, with the prefix that its lines of this kind have.
@@ -65,15 +66,16 @@ pub(super) fn other_half(
 }
 
 pub(super) fn create_half(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
+    let disk = instance.volume(disk, node);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     let create = Act::call(node, create);
     Step::new(format!("create the replica of disk {}", disk.index), create)
-        .undone_by(Act::call(node, DiskRemove { disk: disk.clone() }))
+        .undone_by(Act::call(node, DiskRemove { disk }))
 }
 
 /// Waits until both halves are the same: before that the instance is as lost as its primary node.
 pub(super) fn sync(instance: &Instance, secondary: NodeUuid) -> Vec<Step> {
-    let mut steps = mirror::await_sync(&instance.disks, secondary);
+    let mut steps = Replicas::of(instance, secondary).await_sync();
     if let Some(first) = steps.first_mut() {
         let text = format!(" - INFO: Waiting for instance {} to sync disks", instance.name);
         first.says = Some(text);

@@ -3,7 +3,7 @@
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskWipe;
-use gantry_model::objects::{Disk, Node};
+use gantry_model::objects::{Node, Volume};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
@@ -19,8 +19,9 @@ const PART_MAX: MiB = MiB(1024);
 const PARTS_MAX: u64 = 50;
 
 /// One step for each part of each disk.
-pub(super) fn wipe_disks<'a>(disks: impl Iterator<Item = &'a Disk>, node: &Node) -> Vec<Step> {
-    let mut steps: Vec<Step> = disks.flat_map(|disk| wipe_parts(disk, MiB(0), node.uuid)).collect();
+pub(super) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
+    let mut steps: Vec<Step> =
+        disks.flat_map(|disk| wipe_parts(&disk, MiB(0), node.uuid)).collect();
     if let Some(first) = steps.first_mut() {
         first.says = Some("* wiping instance disks...".into());
     }
@@ -28,7 +29,7 @@ pub(super) fn wipe_disks<'a>(disks: impl Iterator<Item = &'a Disk>, node: &Node)
 }
 
 /// One step for each part of a disk from `start` on.
-pub(in crate::lu::instance) fn wipe_parts(disk: &Disk, start: MiB, node: NodeUuid) -> Vec<Step> {
+pub(in crate::lu::instance) fn wipe_parts(disk: &Volume, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
         let name = format!("wipe disk {} from {offset} on", disk.index);
         Step::new(name, Act::call(node, DiskWipe { disk: disk.clone(), offset, size }))

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::moving::{Script, stop_old};
 use super::live::resume;
+use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror};
 
 /// What was decided.
@@ -125,12 +126,12 @@ pub(super) fn steps(plan: &CleanUp) -> Vec<Step> {
         let name = format!("continue instance {} on node {}", instance.name, home.name);
         script.add(Step::new(name, act));
     }
-    script.add_all(mirror::follow(&instance.disks, other.uuid));
-    script.add_all(mirror::use_alone(&instance.disks, home.uuid));
+    script.add_all(Replicas::of(instance, other.uuid).follow());
+    script.add_all(Replicas::of(instance, home.uuid).use_alone());
     if instance.disk_template.is_mirrored() {
         script.say("* wait until resync is done");
     }
-    script.add_all(mirror::await_sync(&instance.disks, other.uuid));
+    script.add_all(Replicas::of(instance, other.uuid).await_sync());
     script.say("* done");
     script.end();
     script.steps

@@ -7,16 +7,17 @@ use gantry_model::facts::{Facts, FittingVersions, MovableGuest, Question};
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
-    self, CallAnswer, CallOutcome, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits,
+    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits,
 };
-use gantry_model::objects::{Disk, GuestSpec, Instance, MirrorRole, Node};
+use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::super::moving::{Script, give, left_over, stop_old};
 use super::super::policy::check_new_group;
+use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror, need};
 
 /// What was decided.
@@ -68,9 +69,9 @@ pub(super) fn check(
     mirror::check_usable(target)?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(cluster, (source, target), instance, op.ignore_ipolicy)?);
-    let spec = guest::spec(cluster, instance, state.next_epoch(instance));
+    let spec = guest::spec_on(state, instance, target)?;
     guest::can_run(state, facts, target, &spec)?;
-    let movable = need(facts, source, &Question::movable(spec.clone()))?.as_ref();
+    let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);
         Fault::new(FaultCode::WrongState, text)
@@ -162,6 +163,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     let first = script.steps.len();
     for n_reports in 0.. {
         script.add(transfer(plan, n_reports));
+        let unfinished = StepRecord::answer::<node_calls::InstanceMigrate>;
         let Some(part) = done.get(first + n_reports).and_then(unfinished) else { break };
         let (percent, rest) = (part / 100, part % 100);
         script.say(format!("* memory transfer progress: {percent}.{rest:02} %"));
@@ -174,9 +176,9 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.say(format!("* closing instance disks on node {}", source.name));
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
     // A stop is done when the guest has ended, also if a disk stayed open.
-    script.add_all(mirror::follow(&instance.disks, source.uuid));
+    script.add_all(Replicas::of(instance, source.uuid).follow());
     script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
-    script.add_all(mirror::use_alone(&instance.disks, target.uuid));
+    script.add_all(Replicas::of(instance, target.uuid).use_alone());
     script.steps_of(instance, target, plan.chosen)
 }
 
@@ -204,16 +206,6 @@ fn transfer(plan: &Migration, n_reports: usize) -> Step {
     Step::new(name, Act::call(source.uuid, migrate))
 }
 
-/// How far a step is that has not come to its end.
-fn unfinished(record: &StepRecord) -> Option<u64> {
-    match &record.result {
-        Some(StepResult::Done(CallOutcome {
-            answer: Some(CallAnswer::Unfinished(part)), ..
-        })) => Some(*part),
-        _ => None,
-    }
-}
-
 /// Lets the guest of this epoch execute.
 pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
     InstanceResume { instance: instance.uuid, hypervisor: instance.hypervisor(), epoch }
@@ -222,16 +214,15 @@ pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
 /// Both halves of each disk are the same, and may be used at the same time.
 fn open_both(plan: &Migration, script: &mut Script) {
     let Migration { instance, source, target, .. } = plan;
-    let disks = &instance.disks;
     script.say("* checking disk consistency between source and target");
-    script.add_all(mirror::follow(disks, target.uuid));
+    script.add_all(Replicas::of(instance, target.uuid).follow());
     if instance.disk_template.is_mirrored() {
         script.say("* wait until resync is done");
     }
-    script.add_all(mirror::await_sync(disks, target.uuid));
+    script.add_all(Replicas::of(instance, target.uuid).await_sync());
     for (node, before) in [(source, MirrorRole::Primary), (target, MirrorRole::Secondary)] {
         script.say(format!("* opening instance disks on node {} in shared mode", node.name));
-        script.add_all(mirror::mirrored(disks).map(|disk| {
+        script.add_all(Replicas::of(instance, node.uuid).iter().map(|disk| {
             let name = format!("share disk {} on node {}", disk.index, node.name);
             Step::new(name, mirror::set_role(node.uuid, disk, MirrorRole::Shared))
                 .undone_by(mirror::set_role(node.uuid, disk, before))
@@ -249,12 +240,12 @@ fn reserve_epoch(plan: &Migration) -> Step {
 
 /// Ends the guest that waits for its memory. Halves of disks are given up by their own undo.
 fn take_back(plan: &Migration) -> InstanceStop {
-    let whole = |disk: &&Disk| !disk.template().is_mirrored();
+    let whole = |disk: &Volume| disk.replica.is_none();
     InstanceStop {
         instance: plan.instance.uuid,
         hypervisor: plan.instance.hypervisor(),
         timeout: Millis(0),
         epoch: Some(plan.spec.epoch),
-        disks: plan.instance.disks.iter().filter(whole).cloned().collect(),
+        disks: plan.instance.volumes(plan.target.uuid).into_iter().filter(whole).collect(),
     }
 }

@@ -130,7 +130,7 @@ pub(super) fn old_guests(
             hypervisor: report.hypervisor,
             timeout: Millis(0),
             epoch: Some(report.epoch),
-            disks: instance.map(|instance| instance.disks.clone()).unwrap_or_default(),
+            disks: instance.map(|instance| instance.volumes(node.uuid)).unwrap_or_default(),
         };
         OldGuest { name: report.name.to_string(), stop }
     });

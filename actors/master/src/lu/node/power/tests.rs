@@ -2,7 +2,6 @@
 
 use gantry_engine::jobs::Next;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{CallAnswer, CallOutcome};
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode};
 use gantry_model::steps::{Act, StepRecord, StepResult};
@@ -27,7 +26,7 @@ fn fails() -> StepResult {
 }
 
 fn says(powered: bool) -> StepResult {
-    StepResult::Done(CallOutcome::answering(CallAnswer::Oob(OobAnswer::Powered(powered))))
+    StepResult::Done(NodeOob::outcome(OobAnswer::Powered(powered)))
 }
 
 /// Goes to the end with these answers of the helper, and the usual ones after them.

@@ -123,7 +123,7 @@ fn nothing_follows_a_wait_that_was_cut_short() {
     let (mut steps, answer) = journal(&op, &plan);
     steps.truncate(2);
     let Some(StepResult::Done(outcome)) = &mut steps[1].result else { panic!("it is done") };
-    outcome.answer = Some(CallAnswer::Interrupted);
+    outcome.answer = Some(CallAnswer::Interrupted(true));
     match lu::next(&op, &plan, &steps).expect("the plan can be read") {
         gantry_engine::jobs::Next::Finish(end) => assert_eq!(end, answer),
         gantry_engine::jobs::Next::Step(step) => panic!("{step:?}"),

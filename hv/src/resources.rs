@@ -1,4 +1,4 @@
-//! How the memory of a node is divided between its guests, the node itself, and nobody.
+//! The memory and processors of a node, as its hypervisor reports them.
 //!
 //! The kernel gives a guest its memory page by page, when the guest touches it, and calls it
 //! available until then. Here all that a guest may use is its own from the start. Every decision
@@ -7,13 +7,14 @@
 
 use std::collections::BTreeMap;
 
+use gantry_host::NodeResources;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
 
 /// What a guest may use, and what it occupies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GuestMemory {
+pub struct GuestMemory {
     instance: InstanceUuid,
     may_use: MiB,
     occupied: MiB,
@@ -21,7 +22,8 @@ pub(crate) struct GuestMemory {
 
 impl GuestMemory {
     /// `occupied` is what its process has, beyond the memory of the guest also QEMU's own.
-    pub(crate) fn new(guest: &GuestReport, occupied: MiB) -> Self {
+    #[must_use]
+    pub fn new(guest: &GuestReport, occupied: MiB) -> Self {
         let occupied = occupied.min(guest.memory);
         // One that has shut down touches no more.
         let may_use = if guest.state == GuestState::Shutdown { occupied } else { guest.memory };
@@ -29,24 +31,53 @@ impl GuestMemory {
     }
 }
 
-/// The memory of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Division {
-    pub(crate) free: MiB,
-    pub(crate) node: MiB,
-    pub(crate) guests: BTreeMap<InstanceUuid, MiB>,
+/// What the kernel that runs the daemon knows.
+#[derive(Clone, Debug)]
+pub struct KernelView {
+    /// Its memory and processors.
+    pub machine: NodeResources,
+    /// The guests of all hypervisors on the node.
+    pub guests: Vec<GuestMemory>,
 }
 
-/// Divides memory of which the kernel calls so much available.
-pub(crate) fn divide(total: MiB, available: MiB, guests: &[GuestMemory]) -> Division {
-    let sum = |of: fn(&GuestMemory) -> u64| guests.iter().map(of).sum::<u64>();
-    let untouched = sum(|guest| guest.may_use.0 - guest.occupied.0);
-    let free = available.0.saturating_sub(untouched);
-    let node = total.0.saturating_sub(available.0).saturating_sub(sum(|guest| guest.occupied.0));
-    Division {
-        free: MiB(free),
-        node: MiB(node),
-        guests: guests.iter().map(|guest| (guest.instance, guest.may_use)).collect(),
+/// What a node has for guests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Resources {
+    /// All physical memory.
+    pub memory_total: MiB,
+    /// Memory that neither the node uses nor any guest may use.
+    pub memory_free: MiB,
+    /// Memory that the node uses itself.
+    pub memory_node: MiB,
+    /// Memory that each guest may use.
+    pub memory_guests: BTreeMap<InstanceUuid, MiB>,
+    /// Logical processors that are online.
+    pub cpus: u32,
+    /// Processor sockets; 0 if unknown.
+    pub cpu_sockets: u32,
+    /// NUMA domains; 0 if unknown.
+    pub numa_nodes: u32,
+}
+
+impl KernelView {
+    /// The resources of a hypervisor whose guests are processes of this kernel.
+    #[must_use]
+    pub fn resources(&self) -> Resources {
+        let Self { machine, guests } = self;
+        let total = MiB::whole(machine.memory_total_bytes);
+        let available = MiB::whole(machine.memory_available_bytes);
+        let sum = |of: fn(&GuestMemory) -> u64| guests.iter().map(of).sum::<u64>();
+        let untouched = sum(|guest| guest.may_use.0 - guest.occupied.0);
+        let used = total.0.saturating_sub(available.0);
+        Resources {
+            memory_total: total,
+            memory_free: MiB(available.0.saturating_sub(untouched)),
+            memory_node: MiB(used.saturating_sub(sum(|guest| guest.occupied.0))),
+            memory_guests: guests.iter().map(|guest| (guest.instance, guest.may_use)).collect(),
+            cpus: machine.cpus,
+            cpu_sockets: machine.cpu_sockets,
+            numa_nodes: machine.numa_nodes,
+        }
     }
 }
 
@@ -80,8 +111,13 @@ mod tests {
 
     /// Free, of the node, of the guests.
     fn divided(available: u64, guests: &[GuestMemory]) -> (u64, u64, u64) {
-        let Division { free, node, guests } = divide(MiB(24_000), MiB(available), guests);
-        (free.0, node.0, guests.values().map(|memory| memory.0).sum())
+        let machine = NodeResources {
+            memory_total_bytes: MiB(24_000).bytes(),
+            memory_available_bytes: MiB(available).bytes(),
+            ..NodeResources::default()
+        };
+        let it = KernelView { machine, guests: guests.to_vec() }.resources();
+        (it.memory_free.0, it.memory_node.0, it.memory_guests.values().map(|memory| memory.0).sum())
     }
 
     #[test]

@@ -1,0 +1,109 @@
+//! Writes large amounts of data to a file or block device, and reports [progress](crate::progress).
+//!
+//! These calls block their thread. The caller does the last flush.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::progress::{self, Stalled};
+use crate::sparse;
+
+/// Most bytes between two reports, and between two flushes. Without flushes, the page cache of a
+/// large node takes gigabytes at once, and writing them out looks like a stall. Lower costs more
+/// flushes; higher takes slow disks for stalled ones.
+const PIECE_BYTES: u64 = 128 << 20;
+
+/// Writes to one file. All offsets are in bytes.
+///
+/// Each method fails with the system's error, or with [`Stalled`] if the work was given up.
+pub struct BulkWriter<'a> {
+    file: &'a File,
+    unflushed_bytes: AtomicU64,
+}
+
+impl<'a> BulkWriter<'a> {
+    /// `file` must be open for writing.
+    #[must_use]
+    pub fn new(file: &'a File) -> Self {
+        Self { file, unflushed_bytes: AtomicU64::new(0) }
+    }
+
+    /// The file that is written to.
+    pub fn file(&self) -> &'a File {
+        self.file
+    }
+
+    /// Writes `bytes` at `offset`.
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.piece(bytes.len() as u64, || self.file.write_all_at(bytes, offset))
+    }
+
+    /// Makes a part read as zeros, without writing them if the storage can do that.
+    pub fn zero(&self, part: Range<u64>) -> io::Result<()> {
+        pieces(part)
+            .try_for_each(|it| self.piece(it.end - it.start, || sparse::zero(self.file, it)))
+    }
+
+    /// Overwrites a part with zeros.
+    pub fn wipe(&self, part: Range<u64>) -> io::Result<()> {
+        self.fill(part, io::repeat(0))
+    }
+
+    /// Copies the first `length` bytes of `source`, without reading its holes.
+    pub fn copy(&self, mut source: &File, length: u64) -> io::Result<()> {
+        let mut done = 0;
+        while done < length {
+            let data = sparse::next_data(source, done)?.unwrap_or(length..length);
+            let data = data.start.min(length)..data.end.min(length);
+            self.zero(done..data.start)?;
+            done = data.end;
+            source.seek(SeekFrom::Start(data.start))?;
+            self.fill(data, source)?;
+        }
+        Ok(())
+    }
+
+    fn fill(&self, part: Range<u64>, mut source: impl Read) -> io::Result<()> {
+        let mut file = self.file;
+        file.seek(SeekFrom::Start(part.start))?;
+        pieces(part).map(|piece| piece.end - piece.start).try_for_each(|length| {
+            self.piece(length, || match io::copy(&mut source.by_ref().take(length), &mut file)? {
+                copied if copied == length => Ok(()),
+                _ => Err(io::Error::other("the source has become shorter")),
+            })
+        })
+    }
+
+    fn piece(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if progress::is_given_up() {
+            return Err(io::Error::other(Stalled));
+        }
+        write()?;
+        if self.unflushed_bytes.fetch_add(length, Ordering::Relaxed) + length >= PIECE_BYTES {
+            self.unflushed_bytes.store(0, Ordering::Relaxed);
+            self.file.sync_data()?;
+        }
+        progress::made();
+        Ok(())
+    }
+}
+
+fn pieces(part: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = part.end;
+    part.step_by(PIECE_BYTES as usize).map(move |start| start..end.min(start + PIECE_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_cover_a_part_exactly() {
+        let (middle, end) = (7 + PIECE_BYTES, 9 + PIECE_BYTES);
+        assert_eq!(pieces(7..end).collect::<Vec<_>>(), [7..middle, middle..end]);
+        assert_eq!(pieces(7..7).count(), 0);
+    }
+}

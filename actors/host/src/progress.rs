@@ -1,0 +1,101 @@
+//! A timeout for lack of progress instead of one for the total time.
+//!
+//! [`unless_stalled`] watches a future. Everything that the future calls, also through
+//! [`run_blocking`](crate::run_blocking), reports with [`made`], so no backend has to pass a handle
+//! around. It does not measure how far the work is.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// How often per limit the work is checked, so a stall is noticed up to a tenth late.
+const CHECKS: u32 = 10;
+
+/// The work was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the operation made no progress for too long")]
+pub struct Stalled;
+
+#[derive(Default)]
+struct Watch {
+    has_moved: AtomicBool,
+    is_given_up: AtomicBool,
+}
+
+tokio::task_local! {
+    static WATCH: Arc<Watch>;
+}
+
+/// Runs `work` for as long as it reports progress at least once per `limit`.
+///
+/// # Errors
+/// When it does not. The future is dropped, and its threads fail at their next write.
+pub async fn unless_stalled<T>(
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, Stalled> {
+    let watch = Arc::<Watch>::default();
+    let mut work = std::pin::pin!(WATCH.scope(Arc::clone(&watch), work));
+    let mut n_idle = 0;
+    while n_idle < CHECKS {
+        if let Ok(result) = tokio::time::timeout(limit / CHECKS, &mut work).await {
+            return Ok(result);
+        }
+        n_idle = if watch.has_moved.swap(false, Ordering::Relaxed) { 0 } else { n_idle + 1 };
+    }
+    watch.is_given_up.store(true, Ordering::Relaxed);
+    Err(Stalled)
+}
+
+/// Reports progress. Does nothing if the work is not watched.
+pub fn made() {
+    let _unwatched = WATCH.try_with(|watch| watch.has_moved.store(true, Ordering::Relaxed));
+}
+
+/// Whether the work was given up. A thread must stop then, because its job is being rolled back.
+pub(crate) fn is_given_up() -> bool {
+    WATCH.try_with(|watch| watch.is_given_up.load(Ordering::Relaxed)).unwrap_or(false)
+}
+
+/// Lets `work` report to the present watcher from another thread.
+pub(crate) fn inherit<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let watch = WATCH.try_with(Arc::clone).unwrap_or_default();
+    move || WATCH.sync_scope(watch, work)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::{BulkWriter, Pool, run_blocking};
+
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn work_is_given_up_one_limit_after_its_last_progress() {
+        let begun = Instant::now();
+        let work = async {
+            for _ in 0..100 {
+                sleep(LIMIT / 2).await;
+                run_blocking(&Pool, made).await.expect("runs");
+            }
+            std::future::pending::<()>().await;
+        };
+        assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
+        assert!((LIMIT * 51..LIMIT * 52).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thread_that_was_given_up_writes_nothing_more() {
+        let file = tempfile::tempfile().expect("made");
+        let mut late = None;
+        let work = async {
+            late = Some(inherit(|| BulkWriter::new(&file).write(0, b"late")));
+            std::future::pending::<()>().await;
+        };
+        assert_eq!(unless_stalled(LIMIT, work).await, Err(Stalled));
+        late.expect("has begun")().expect_err("was given up");
+        assert_eq!(file.metadata().expect("exists").len(), 0);
+    }
+}

@@ -1,0 +1,53 @@
+//! The cases for hypervisors that change the memory or devices of running guests.
+
+use gantry_model::errors::FaultCode;
+use gantry_model::ids::{DiskUuid, NicUuid};
+use gantry_model::objects::{Nic, NicOverrides, Volume};
+use gantry_model::units::MiB;
+use uuid::Uuid;
+
+use super::{Bench, running};
+use crate::capabilities::{DeviceId, NewDevice};
+
+/// The report follows each change.
+pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Bench) {
+    let guest = running(bench).await;
+    let (hv, instance, most) = (bench.hypervisor(), guest.instance(), guest.spec.memory);
+    let balloon = hv.capabilities().balloon.expect("has a balloon");
+    for memory in [MiB(most.0 / 2), MiB(most.0 / 2), most] {
+        balloon.set_memory(instance, memory).await.expect("set");
+        assert_eq!(hv.query(instance).await.expect("asks").expect("runs").memory, memory);
+    }
+    for memory in [MiB(0), MiB(most.0 + 1)] {
+        let error = balloon.set_memory(instance, memory).await.expect_err("out of range");
+        assert_eq!(error.code(), FaultCode::WrongInput, "{error}");
+    }
+    hv.kill(instance).await.expect("killed");
+}
+
+/// A repeated change has no further effect, and the other devices stay.
+pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
+    let instance = running(bench).await.instance();
+    let ((mut other, mut attached), id) = (bench.guest(), Uuid::from_u128(0x407));
+    let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
+    let (mac, nicparams) = ("aa:00:00:00:04:07".to_owned(), NicOverrides::default());
+    let nic = Nic { uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
+    let hv = bench.hypervisor();
+    let hotplug = hv.capabilities().hotplug.expect("has hotplug");
+    let before = hotplug.devices(instance).await.expect("asks");
+    for (id, device) in [
+        (DeviceId::Disk(disk.uuid), NewDevice::Disk(disk, attached.remove(0))),
+        (DeviceId::Nic(nic.uuid), NewDevice::Nic(nic)),
+    ] {
+        for _ in 0..2 {
+            hotplug.plug(instance, device.clone()).await.expect("added");
+            let now = hotplug.devices(instance).await.expect("asks");
+            assert!(now.contains(&id) && now.len() == before.len() + 1, "{now:?}");
+        }
+        for _ in 0..2 {
+            hotplug.unplug(instance, id).await.expect("removed");
+            assert_eq!(hotplug.devices(instance).await.expect("asks"), before);
+        }
+    }
+    hv.kill(instance).await.expect("killed");
+}

@@ -1,0 +1,86 @@
+//! Changes the memory and devices of running fake guests, which always cooperate.
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::units::MiB;
+
+use super::hypervisor::FakeHypervisor;
+use super::world::{FakeEffect, FakeGuest};
+use crate::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
+use crate::error::HvError;
+
+impl FakeHypervisor {
+    async fn running(&self, instance: InstanceUuid) -> Result<FakeGuest, HvError> {
+        self.look(instance).await?.guest.ok_or(HvError::NotRunning { instance })
+    }
+
+    async fn change(
+        &self,
+        instance: InstanceUuid,
+        change: impl FnOnce(&mut FakeGuest) + Send + 'static,
+    ) -> Result<(), HvError> {
+        self.running(instance).await?;
+        self.effect(FakeEffect::Change, instance, move |view, node| {
+            view.change(node, instance, change).map(drop)
+        })
+        .await
+    }
+}
+
+impl Balloon for FakeHypervisor {
+    fn set_memory(
+        &self,
+        instance: InstanceUuid,
+        memory: MiB,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(async move {
+            let most = self.running(instance).await?.spec.memory;
+            if memory.0 == 0 || memory > most {
+                let reason = format!("it must be 1 MiB to {most}");
+                return Err(HvError::Invalid {
+                    field: "memory",
+                    value: memory.to_string(),
+                    reason,
+                });
+            }
+            self.change(instance, move |guest| guest.balloon = Some(memory)).await
+        })
+    }
+}
+
+impl Hotplug for FakeHypervisor {
+    fn plug(
+        &self,
+        instance: InstanceUuid,
+        device: NewDevice,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.change(instance, |FakeGuest { spec, .. }| match device {
+            NewDevice::Disk(disk, _) if spec.disks.iter().all(|it| it.uuid != disk.uuid) => {
+                spec.disks.push(disk);
+            }
+            NewDevice::Nic(nic) if spec.nics.iter().all(|it| it.uuid != nic.uuid) => {
+                spec.nics.push(nic);
+            }
+            NewDevice::Disk(..) | NewDevice::Nic(_) => {}
+        }))
+    }
+
+    fn unplug(
+        &self,
+        instance: InstanceUuid,
+        device: DeviceId,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.change(instance, move |guest| match device {
+            DeviceId::Disk(id) => guest.spec.disks.retain(|disk| disk.uuid != id),
+            DeviceId::Nic(id) => guest.spec.nics.retain(|nic| nic.uuid != id),
+        }))
+    }
+
+    fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>> {
+        Box::pin(async move {
+            let spec = self.running(instance).await?.spec;
+            let disks = spec.disks.iter().map(|disk| DeviceId::Disk(disk.uuid));
+            Ok(disks.chain(spec.nics.iter().map(|nic| DeviceId::Nic(nic.uuid))).collect())
+        })
+    }
+}

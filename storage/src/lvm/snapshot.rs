@@ -1,0 +1,43 @@
+//! Classic LVM snapshots. Thin volumes are not handled here.
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{DiskLocation, DiskMode, Volume};
+use gantry_model::units::MiB;
+
+use super::{LvmStorage, name_of};
+use crate::error::StorageError;
+use crate::snapshot::Snapshot;
+
+impl Snapshot for LvmStorage {
+    fn snapshot<'a>(
+        &'a self,
+        disk: &'a Volume,
+        id: DiskUuid,
+    ) -> BoxFuture<'a, Result<Volume, StorageError>> {
+        Box::pin(async move {
+            let origin = name_of(disk)?;
+            let (group, name) = (origin.group.to_owned(), format!("{id}.snap"));
+            let location = DiskLocation::Plain { group, name, stripes: 1 };
+            let snapshot = Volume { uuid: id, mode: DiskMode::Ro, location, ..disk.clone() };
+            let name = name_of(&snapshot)?;
+            match self.tools.find(name).await? {
+                Some(found) if found.origin == origin.volume => return Ok(snapshot),
+                // LVM first creates an ordinary volume, and was interrupted before it went on.
+                Some(found) if found.origin.is_empty() => self.tools.remove(name).await?,
+                Some(_) | None => {}
+            }
+            let size = space_for(MiB::whole(self.existing(disk).await?.lv_size));
+            self.tools.activate(origin).await?;
+            let taken = self.tools.snapshot(origin, name.volume, size).await;
+            self.remember_pools(None);
+            taken.map(|()| snapshot)
+        })
+    }
+}
+
+/// A snapshot that overflows is lost, so it gets room for the whole origin and for its own tables,
+/// which take 16 bytes per chunk of 4 KiB. LVM reduces a size that is larger than it can use.
+fn space_for(origin: MiB) -> MiB {
+    MiB(origin.0 + origin.0 / 32 + 1)
+}
