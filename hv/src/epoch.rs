@@ -17,6 +17,7 @@ pub(crate) fn other_epoch(asked: RunEpoch, seen: RunEpoch) -> Recovery {
     if seen < asked {
         return Recovery::NotStarted;
     }
-    let message = format!("start of epoch {asked} is over: epoch {seen} was started here since");
+    let message =
+        format!("start of epoch {asked} is outdated: epoch {seen} was started here since");
     Recovery::Failed(Fault::new(FaultCode::StaleToken, message))
 }

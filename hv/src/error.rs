@@ -51,7 +51,7 @@ pub enum HvError {
         what: &'static str,
     },
     /// The guest is not there.
-    #[error("instance {instance} does not run here")]
+    #[error("instance {instance} is not running here")]
     NotRunning {
         /// Which.
         instance: InstanceUuid,
@@ -138,8 +138,8 @@ pub enum HvError {
     },
     /// A guest that was being moved is not here any more, and did not say goodbye.
     #[error(
-        "instance {instance} was being moved from here and is gone: it runs on the other node, or \
-         has ended with this one; a migration with --cleanup finds out"
+        "instance {instance} was being moved from here and is gone: it either runs on the other \
+         node or went down with this one; migrate with --cleanup to find out"
     )]
     MovedOrEnded {
         /// Which.
@@ -222,7 +222,10 @@ pub enum HvError {
         pid: u32,
     },
     /// The guest was started without the disk.
-    #[error("instance {instance} was started without disk {disk}; it gets it with its next start")]
+    #[error(
+        "instance {instance} was started without disk {disk}; the disk is attached at the next \
+         start"
+    )]
     NoSuchDisk {
         /// Which guest.
         instance: InstanceUuid,
@@ -328,7 +331,7 @@ impl HvError {
 
 fn still_runs(asked: bool) -> &'static str {
     match asked {
-        true => "the guest still runs; it was asked to shut down and may yet do so",
-        false => "the guest still runs; it was not asked to shut down",
+        true => "the guest is still running; it was asked to shut down and may yet do so",
+        false => "the guest is still running; it was not asked to shut down",
     }
 }

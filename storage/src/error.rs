@@ -67,13 +67,13 @@ pub enum StorageError {
         name: String,
     },
     /// A volume group is to be made that exists.
-    #[error("there is a volume group {name} on this node already")]
+    #[error("volume group {name} already exists on this node")]
     GroupExists {
         /// Its name.
         name: String,
     },
     /// A volume cannot leave its group.
-    #[error("volume {name} cannot become one of group {group}")]
+    #[error("volume {name} cannot be moved to volume group {group}")]
     OtherGroup {
         /// Its name with its group.
         name: String,
@@ -104,7 +104,7 @@ pub enum StorageError {
         size: MiB,
     },
     /// No room.
-    #[error("no room for {size} at {path}")]
+    #[error("not enough free space for {size} at {path}")]
     NoSpace {
         /// What was to be made.
         path: PathBuf,
@@ -156,31 +156,28 @@ pub enum StorageError {
         waited_s: u64,
     },
     /// A guest is to come that still executes on the node of the other half.
-    #[error(
-        "disk {disk} is not shared between its nodes, as it was for a moment; start the migration \
-         again"
-    )]
+    #[error("disk {disk} is no longer shared between its nodes; start the migration again")]
     NotShared {
         /// Which.
         disk: DiskUuid,
     },
     /// A half is to be used alone while the other one is in use as well.
     #[error(
-        "disk {disk} stays shared between its nodes: the other one has not closed its half; a \
-         migration with --cleanup does that"
+        "disk {disk} is still shared between its nodes: the other node has not closed its \
+         replica; migrate with --cleanup to close it"
     )]
     StillShared {
         /// Which.
         disk: DiskUuid,
     },
     /// What is asked of halves of disks, of a storage that has none.
-    #[error("{0} disks have no halves on other nodes")]
+    #[error("{0} disks have no replicas on other nodes")]
     NotMirrored(DiskTemplate),
     /// A storage whose disks keep their size.
     #[error("{0} disks cannot grow")]
     CannotGrow(DiskTemplate),
     /// A storage whose disks keep their names.
-    #[error("{0} disks cannot get another name")]
+    #[error("{0} disks cannot be renamed")]
     CannotRename(DiskTemplate),
     /// Disks that hold no data.
     #[error("{0} disks hold no data")]
@@ -224,7 +221,7 @@ pub enum StorageError {
         disk_bytes: u64,
     },
     /// A part that is not in the disk.
-    #[error("{size} from {offset} on are not within the {disk_size} of the disk")]
+    #[error("{size} at offset {offset} do not fit in a disk of {disk_size}")]
     OutOfDisk {
         /// Where the part begins.
         offset: MiB,
@@ -245,7 +242,7 @@ pub enum StorageError {
         source: std::io::Error,
     },
     /// The work was lost: its thread pool has shut down.
-    #[error("could not {attempt}: no thread to do it on")]
+    #[error("could not {attempt}: no thread is available")]
     NoThread {
         /// A verb.
         attempt: &'static str,

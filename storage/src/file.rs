@@ -350,7 +350,7 @@ impl Place {
     }
 
     fn temporary(&self) -> Result<PathBuf, StorageError> {
-        durable::temporary_of(&self.path).map_err(io_error("name a file beside", &self.path))
+        durable::temporary_of(&self.path).map_err(io_error("name a temporary file for", &self.path))
     }
 
     /// The size of the disk, which must exist.
@@ -441,7 +441,7 @@ impl Place {
             && let Err(error) = durable::remove(&temporary)
         {
             let path = temporary.display();
-            tracing::warn!(%path, %error, "could not remove a half-made disk");
+            tracing::warn!(%path, %error, "could not remove an incomplete disk");
         }
         made.map(|()| created(true))
     }

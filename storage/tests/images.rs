@@ -193,7 +193,7 @@ async fn more_data_than_the_disk_has_is_an_error() {
     let once = bench.run("/usr/bin/gzip", "-c raw").await;
     std::fs::write(bench.path("twice"), [&once[..], &once].concat()).expect("written");
     let error = bench.write("twice").await.expect_err("4 MiB");
-    assert!(error.to_string().contains("more than the 3 MiB"), "{error}");
+    assert!(error.to_string().contains("larger than the disk (3 MiB)"), "{error}");
     assert_eq!(error.code(), FaultCode::WrongInput);
 }
 

@@ -24,7 +24,7 @@ READD_SECONDS = 40
 EMPTIED = ("log/raft.redb", "agent.redb")
 
 # After one of these lines a daemon starts again by itself.
-DISK_FAILED = ("the disk of the log has failed", "the node does not start again yet")
+DISK_FAILED = ("the disk of the log has failed", "could not restart the node yet")
 
 
 def missing(kind, capabilities):

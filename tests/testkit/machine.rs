@@ -378,7 +378,7 @@ impl Membership for SimMembership {
         Box::pin(std::future::ready(Ok(self.forgotten.load(Ordering::Acquire))))
     }
 
-    fn believe<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
+    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
         *self.believed.lock().unwrap_or_else(PoisonError::into_inner) = bundle.to_owned();
         Box::pin(std::future::ready(Ok(())))
     }

@@ -52,8 +52,8 @@ pub enum AddressError {
     },
     /// It is not one that moves.
     #[error(
-        "{ip} is an address of this machine itself (on {interface}): one that goes from machine to \
-         machine must be another one"
+        "{ip} is one of this machine's own addresses (on {interface}), so it cannot move between \
+         machines; choose an unused one"
     )]
     Own {
         /// The address.
@@ -174,7 +174,7 @@ impl MovingAddress {
     async fn reached_through(&self, runner: &dyn CommandRunner) -> Result<String, AddressError> {
         let ip = self.ip.to_string();
         let none = || AddressError::NoInterface(self.ip);
-        let said = match self.run(runner, "find the way to", &["-o", "route", "get", &ip]).await {
+        let said = match self.run(runner, "find the route to", &["-o", "route", "get", &ip]).await {
             Ok(said) => said,
             // The kernel's way to say that there is none.
             Err(AddressError::Ip { source: CommandError::Failed { .. }, .. }) => {

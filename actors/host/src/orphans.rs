@@ -42,7 +42,7 @@ impl Orphans {
         loop {
             tokio::time::sleep(PAUSE).await;
             if let Err(error) = self.reap() {
-                tracing::warn!(%error, "could not look for orphans that have ended");
+                tracing::warn!(%error, "could not check for orphaned processes that have exited");
             }
         }
     }
@@ -60,9 +60,9 @@ impl Orphans {
         }
         for pid in dead.intersection(&self.dead) {
             match waitpid(Pid::from_raw(*pid), Some(WaitPidFlag::WNOHANG)) {
-                Ok(status) => tracing::debug!(?status, "an orphan has ended"),
+                Ok(status) => tracing::debug!(?status, "an orphaned process has exited"),
                 Err(Errno::ECHILD) => {}
-                Err(error) => tracing::warn!(pid, %error, "could not wait for an orphan"),
+                Err(error) => tracing::warn!(pid, %error, "could not wait for an orphaned process"),
             }
         }
         self.dead = dead;

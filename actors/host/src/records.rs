@@ -135,7 +135,7 @@ impl Records<'_> {
 fn checked(name: &str) -> io::Result<&str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || name.starts_with('.') || !name.chars().all(plain) {
-        let text = format!("{name:?} is not a name of a record");
+        let text = format!("{name:?} is not a valid record name");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     Ok(name)

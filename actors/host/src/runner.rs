@@ -92,7 +92,7 @@ fn spawn_daemon(command: &Command, log: &Path) -> Result<ProcessIdentity, Comman
     let mut os = prepare(command)?;
     os.stdout(stdout).stderr(stderr).kill_on_drop(false);
     let child = os.spawn().map_err(|source| cannot_start(command, source))?;
-    let ended = || failed(std::io::Error::other("it ended at once; its log tells why"));
+    let ended = || failed(std::io::Error::other("it exited immediately; see its log"));
     let pid = child.id().ok_or_else(ended)?;
     // Tokio reaps the child when it ends, although nobody waits for it.
     drop(child);

@@ -14,7 +14,7 @@ pub(crate) async fn found(context: &MasterContext) {
     if let Err(fault) = try_found(context).await {
         tracing::error!(
             fault = fault.one_line(),
-            "the cluster's authority cannot be used; nothing can be certified"
+            "the cluster's authority cannot be used; no certificates can be issued"
         );
     }
 }
@@ -25,14 +25,14 @@ async fn try_found(context: &MasterContext) -> Result<(), Fault> {
         context.change_trust(changes).await?;
         tracing::info!("the authority's key was sealed into the log");
     }
-    context.keys("clear away keys that are in the log", |keys, state| keys.settled(state)).await
+    context.keys("remove keys that are in the log", |keys, state| keys.settled(state)).await
 }
 
 /// Another cluster key: every secret is sealed anew, and who has only the old key can open none.
 /// To be called when a full candidate is demoted, after it has left the group.
 pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fault> {
     let change =
-        context.keys("seal the secrets anew", |keys, state| keys.next_cluster_key(state)).await?;
+        context.keys("re-encrypt the secrets", |keys, state| keys.next_cluster_key(state)).await?;
     context.change_trust(vec![change]).await?;
     context.keys("forget the old cluster key", |keys, state| keys.settled(state)).await?;
     Ok(context.state().trust.key_generation)

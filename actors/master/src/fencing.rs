@@ -83,8 +83,8 @@ impl Keeper {
                 let silent = shown(silent);
                 tracing::error!(
                     silent,
-                    "too many nodes do not respond at once; their machines are not switched off, \
-                     and their instances stay"
+                    "too many nodes are unresponsive at the same time; not powering them off or \
+                     failing over their instances"
                 );
             }
             FencingEffect::Failed { node, job, again } => {
@@ -92,8 +92,8 @@ impl Keeper {
                     %node,
                     %job,
                     again = again.seconds(),
-                    "instances stay on a node that is silent: the job says why; it will be tried \
-                     again"
+                    "failover from an unresponsive node failed and will be retried; see the job \
+                     for the reason"
                 );
             }
         }
@@ -108,14 +108,22 @@ impl Keeper {
             Ok(Ok(jobs)) => match jobs.into_iter().find_map(Result::err) {
                 Some(fault) => fault.one_line(),
                 None => {
-                    tracing::warn!(%node, n_jobs, "the instances of a silent node go elsewhere");
+                    tracing::warn!(
+                        %node,
+                        n_jobs,
+                        "failing over the instances of an unresponsive node"
+                    );
                     return;
                 }
             },
             Ok(Err(fault)) => fault.one_line(),
             Err(error) => error.to_string(),
         };
-        tracing::error!(%node, refused, "the instances of a silent node stay for now");
+        tracing::error!(
+            %node,
+            refused,
+            "not failing over the instances of an unresponsive node yet"
+        );
     }
 }
 

@@ -131,9 +131,12 @@ async fn install_here(context: &MasterContext) {
     match here.ask(install, ANSWER).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => {
-            tracing::warn!(fault = fault.one_line(), "the reign is not noted on this node");
+            tracing::warn!(
+                fault = fault.one_line(),
+                "could not record the new master on this node"
+            );
         }
-        Err(error) => tracing::warn!(%error, "the reign is not noted on this node"),
+        Err(error) => tracing::warn!(%error, "could not record the new master on this node"),
     }
 }
 
@@ -169,9 +172,12 @@ impl Keeper {
         if state.trust.key_is_known && self.keyed.is_none_or(|at| at.elapsed() >= KEY_AGAIN) {
             self.keyed = Some(Instant::now());
             match cluster_key::rotate(&self.context).await {
-                Ok(generation) => tracing::info!(%generation, "there is another cluster key"),
+                Ok(generation) => tracing::info!(%generation, "the cluster key was replaced"),
                 Err(fault) => {
-                    tracing::warn!(fault = fault.one_line(), "old candidates know the cluster key");
+                    tracing::warn!(
+                        fault = fault.one_line(),
+                        "could not replace the cluster key; former candidates still know it"
+                    );
                 }
             }
         }
@@ -196,7 +202,7 @@ impl Keeper {
             Ok(()) => !matches!(step, HolderStep::HandOver(_)),
             Err(fault) => {
                 let fault = fault.one_line();
-                tracing::warn!(?step, fault, "the holders of the log were not changed");
+                tracing::warn!(?step, fault, "could not change which nodes hold the log");
                 // One of them may have died since it was asked: then others are to vote.
                 if let HolderStep::Vote(voters) = &step {
                     self.asked.retain(|node, _| !voters.contains(node));
@@ -286,7 +292,11 @@ impl Keeper {
             let said = match answer {
                 Ok(Ok(held)) => Some(held),
                 Ok(Err(fault)) => {
-                    tracing::warn!(%node, fault = fault.one_line(), "a node does not follow");
+                    tracing::warn!(
+                        %node,
+                        fault = fault.one_line(),
+                        "a node failed to change its role in the log"
+                    );
                     None
                 }
                 Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
@@ -331,13 +341,13 @@ impl Keeper {
 
     async fn act(&self, step: &HolderStep) -> Result<(), Fault> {
         let store = &self.context.store;
-        let attempted = "change who holds the log";
+        let attempted = "change which nodes hold the log";
         let failed =
             |error| Fault::from_error(FaultCode::TempInsufficientResources, attempted, &error);
         match step {
             HolderStep::Add(node) => {
                 store.add_learner(*node, CHANGE).await.map_err(failed)?;
-                tracing::info!(%node, "a node holds the log");
+                tracing::info!(%node, "a node now holds the log");
             }
             HolderStep::Vote(voters) => {
                 store.change_voters(voters.clone(), CHANGE).await.map_err(failed)?;
@@ -345,12 +355,12 @@ impl Keeper {
             }
             HolderStep::Remove(node) => {
                 store.remove_learner(*node, CHANGE).await.map_err(failed)?;
-                tracing::info!(%node, "a node holds the log no more");
+                tracing::info!(%node, "a node no longer holds the log");
                 // It has the old key for as long as it likes.
                 cluster_key::rotate(&self.context).await?;
             }
             HolderStep::HandOver(node) => {
-                tracing::info!(%node, "another node is to lead");
+                tracing::info!(%node, "handing the master role over to another node");
                 store.transfer_leadership(*node, HAND_OVER).await.map_err(failed)?;
             }
         }

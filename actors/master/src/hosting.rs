@@ -257,7 +257,7 @@ impl Handler<TouchHosted> for JobHost {
             let path = hosted_path((job, attempt));
             let told = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
             // It may have ended meanwhile. Else it finds the wish when it wants to go on.
-            tracing::debug!(%job, ?applied, ?told, "a job of another node is touched");
+            tracing::debug!(%job, ?applied, ?told, "notified a hosted job of a change");
             reply.send(());
         });
     }

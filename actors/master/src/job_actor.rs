@@ -170,7 +170,7 @@ impl JobActor {
     /// if not, the log may take it later.
     fn stranded(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
         let (trace, fault) = (self.shown(), fault.one_line());
-        tracing::warn!(job = %self.id, trace, fault, "the log does not take the job");
+        tracing::warn!(job = %self.id, trace, fault, "the log rejected the job");
         ctx.after(RETRY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
     }
 

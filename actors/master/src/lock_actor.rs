@@ -127,7 +127,7 @@ impl LockActor {
                     }
                 }
                 LockEffect::Waiting { job, blockers } => {
-                    tracing::debug!(%job, ?blockers, "locks are waited for");
+                    tracing::debug!(%job, ?blockers, "waiting for locks");
                 }
             }
         }

@@ -218,8 +218,8 @@ async fn let_go(context: MasterContext, former: Option<NodeUuid>) {
         tracing::warn!(
             node,
             fault,
-            "the former master does not say whether it has let go of the master IP; without its \
-             daemon it loses it within seconds, unless your own script has set it up"
+            "the former master has not confirmed that it released the master IP; if its daemon is \
+             down, the address expires within seconds, unless your own script set it up"
         );
     }
 }

@@ -59,7 +59,7 @@ impl Master {
     ) -> Result<Self, StartError> {
         let former = store.snapshot().master;
         let reign = store.take_over(COMMIT_DEADLINE).await.map_err(StartError::TakeOver)?;
-        tracing::info!(%reign, "reign begins");
+        tracing::info!(%reign, "this node is now the master");
         let context = MasterContext {
             system: system.clone(),
             store: store.clone(),
@@ -101,7 +101,7 @@ impl Master {
     /// Ends the reign on this node: its actors stop where they are. Their jobs are resumed by the
     /// next leader.
     pub async fn stop(self, grace: Duration) {
-        tracing::info!(reign = %self.reign, "reign ends");
+        tracing::info!(reign = %self.reign, "this node is no longer the master");
         self.ends.send_replace(true);
         // Their last messages are on their way before this one.
         drop(tokio::time::timeout(grace, self.ends.closed()).await);
@@ -113,7 +113,7 @@ impl Master {
         }
         all &= self.system.stop_and_wait(locks_path(), grace).await;
         if !all {
-            tracing::warn!("some actors of the reign did not stop in time");
+            tracing::warn!("some actors of the master did not stop in time");
         }
     }
 }
@@ -127,6 +127,6 @@ fn tell_scripts(context: &MasterContext, former: NodeUuid) {
     };
     let here = context.system.remote::<MasterHasChanged>(node.into(), master_ip_path(node));
     if let Err(error) = here.tell(message) {
-        tracing::warn!(%error, "the scripts of master-failover do not run");
+        tracing::warn!(%error, "could not run the master-failover hooks");
     }
 }

@@ -79,7 +79,7 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
         wishes.leaving.remove(&node);
     });
     let name = context.state().name_of_node(node);
-    let text = format!("node {name} still holds the log, which no majority changes");
+    let text = format!("node {name} still holds the log: no majority has confirmed its removal");
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
@@ -93,8 +93,8 @@ pub(crate) async fn await_holder(context: &MasterContext, node: NodeUuid) -> Res
         return Ok(());
     }
     let text = match wanted() {
-        true => "it does not hold it yet, and will as soon as it answers",
-        false => "it still holds it: do not switch it off yet",
+        true => "the node will receive the log as soon as it responds",
+        false => "it still holds the log: do not switch it off yet",
     };
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }

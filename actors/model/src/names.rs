@@ -51,7 +51,7 @@ fn check(what: &'static str, text: &str) -> Result<String, NameError> {
     }
     for label in name.split('.') {
         if label.is_empty() || label.len() > LABEL_BYTES_MAX {
-            return refuse("each part between dots has 1 to 63 characters");
+            return refuse("each part between dots must have 1 to 63 characters");
         }
         if label.starts_with('-') || label.ends_with('-') {
             return refuse("no part may start or end with a hyphen");

@@ -112,13 +112,13 @@ pub enum OobAnswer {
 #[derive(Debug, thiserror::Error)]
 pub enum OobAnswerError {
     /// More than anybody needs to know.
-    #[error("{0} bytes are more than the {OOB_ANSWER_BYTES_MAX} that an answer may have")]
+    #[error("the answer has {0} bytes; the limit is {OOB_ANSWER_BYTES_MAX}")]
     TooLong(usize),
     /// Not the language that was agreed on.
-    #[error("it is no JSON")]
+    #[error("it is not valid JSON")]
     NoJson(#[source] serde_json::Error),
     /// Something else than was asked for.
-    #[error("{action} is expected to give {expected}, not {found}")]
+    #[error("{action} must return {expected}, not {found}")]
     Unexpected { action: OobAction, expected: &'static str, found: String },
     /// No such status.
     #[error("health item '{item}' has invalid status {status}")]
@@ -214,15 +214,15 @@ mod tests {
     fn what_is_not_asked_for_is_no_answer() {
         let data = "{\"powered\": true}";
         for silent in [OobAction::PowerOn, OobAction::PowerOff, OobAction::PowerCycle] {
-            assert!(refused(silent, data).contains("is expected to give nothing"));
+            assert!(refused(silent, data).contains("must return nothing"));
         }
         for empty in ["", "null", "{}", "{\"powered\": \"off\"}", "[]"] {
             assert!(refused(OobAction::PowerStatus, empty).contains("{\"powered\": true}"));
         }
         assert!(refused(OobAction::Health, "").contains("a list of [item, status]"));
         assert!(refused(OobAction::Health, "[[\"fan\", \"GOOD\"]]").contains("'fan'"));
-        assert!(refused(OobAction::PowerStatus, "off").contains("no JSON"));
+        assert!(refused(OobAction::PowerStatus, "off").contains("not valid JSON"));
         let long = "x".repeat(OOB_ANSWER_BYTES_MAX + 1);
-        assert!(refused(OobAction::Health, &long).contains("more than"));
+        assert!(refused(OobAction::Health, &long).contains("the limit"));
     }
 }

@@ -66,7 +66,7 @@ impl Arrivals {
             Some(arrival) if arrival.epoch == coming.epoch && from.node == arrival.from.into() => {
                 Ok(())
             }
-            _ => Err(format!("instance {} is not awaited from that node", coming.instance)),
+            _ => Err(format!("instance {} is not expected from that node", coming.instance)),
         })
     }
 
@@ -82,11 +82,11 @@ impl Arrivals {
 /// Why what came did not reach the hypervisor.
 #[derive(Debug, thiserror::Error)]
 enum ReceiveError {
-    #[error("the hypervisor does not take it")]
+    #[error("the hypervisor did not accept the data")]
     Endpoint(#[from] HvError),
-    #[error("the other node does not send it all")]
+    #[error("the other node did not send all the data")]
     Stream(#[from] BulkError),
-    #[error("the hypervisor does not take it all")]
+    #[error("the hypervisor did not accept all the data")]
     Socket(#[from] std::io::Error),
 }
 
@@ -99,7 +99,7 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkS
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
-    tracing::warn!(%instance, error = %ErrorChain(&error), "a guest does not arrive");
+    tracing::warn!(%instance, error = %ErrorChain(&error), "an incoming migration failed");
     if let Some(why) = last_words(&env, &arrival, coming).await {
         // For the log of the job. If it cannot be sent, the old node knows that it failed.
         let sent = stream.writer.write(why.into_bytes().into()).await;

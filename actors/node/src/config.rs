@@ -165,7 +165,7 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Believes exactly these authorities (PEM) from now on, durably. Done again, it changes
     /// nothing.
-    fn believe<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>>;
+    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>>;
 
     /// Has new keys certified by the cluster, stores them and uses them from now on: the node's
     /// own, and those of operator and reader where they are kept here.

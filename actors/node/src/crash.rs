@@ -42,7 +42,7 @@ impl CrashAt {
 
 /// A text that names no crash point.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no crash point; give <node call>:<{points}>", points = points())]
+#[error("{text:?} is not a crash point; give <node call>:<{points}>", points = points())]
 pub struct CrashSpecError {
     pub text: String,
 }

@@ -130,7 +130,7 @@ fn unbind(path: &str) {
     for gone in [std::fs::remove_file(path), remove_parent(path)] {
         match gone {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path, %error, "the socket of a delay stays behind");
+                tracing::warn!(path, %error, "could not remove the socket of a delay");
             }
             Ok(()) | Err(_) => {}
         }

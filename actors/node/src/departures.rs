@@ -190,13 +190,13 @@ async fn depart(
             if let Some(mut stream) = stream
                 && let Err(error) = stream.writer.finish().await
             {
-                tracing::warn!(%instance, %error, "the end of a guest's memory may be lost");
+                tracing::warn!(%instance, %error, "the last part of a guest's memory may be lost");
             }
             Ok(())
         }
         (Ok(()), Err(why)) => {
             // The new node is asked, and will say that the guest has not arrived.
-            tracing::warn!(%instance, why, "not all of a guest's memory has left");
+            tracing::warn!(%instance, why, "not all of a guest's memory was sent");
             Ok(())
         }
         (Err(error), _) if error.code() == FaultCode::Canceled => {

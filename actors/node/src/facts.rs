@@ -34,7 +34,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         FactQuery::Guests => guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec).await,
         FactQuery::Mirror(disk) => {
-            mirror_state(&env, disk, "look at a half of a disk").await.map(Fact::Mirror)
+            mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
         FactQuery::DiskRoom(disk) => disk_room(&env, disk).await,
         FactQuery::StorageRoom { template, pool } => storage_room(&env, *template, pool).await,
@@ -52,7 +52,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         FactQuery::Allocator { program, options, request } => {
             crate::allocator::ask(&env, program, options, request).await
         }
-        FactQuery::NewAuthority => Ok(no("only the leader makes authorities")),
+        FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
     };
     answer.unwrap_or_else(|fault| Fact::No { reason: fault.one_line() })
 }
@@ -62,7 +62,7 @@ fn no(reason: impl Into<String>) -> Fact {
 }
 
 async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
-    let (kind, attempted) = (spec.hvparams.kind(), "look whether the guest can move");
+    let (kind, attempted) = (spec.hvparams.kind(), "check whether the guest can migrate");
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(kind, attempted));
@@ -78,7 +78,7 @@ async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
         let listing = hypervisor.list().await;
         let listing = listing.map_err(|error| guest_fault(&error, "list the guests"))?;
         if let Some((instance, error)) = listing.unreadable.first_key_value() {
-            return Err(guest_fault(error, &format!("find out how guest {instance} is")));
+            return Err(guest_fault(error, &format!("query the state of guest {instance}")));
         }
         all.extend(listing.guests);
     }
@@ -135,13 +135,13 @@ async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
         Ok(image) => Fact::Image { size: image.disk_size() },
         Err(error) => no(ErrorChain(&error).to_string()),
     };
-    let attempted = format!("look at image {path}");
-    env.quick("look at an image", look).await.map_err(|error| pool_fault(&error, &attempted))
+    let attempted = format!("inspect image {path}");
+    env.quick("inspect an image", look).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// What is free in a pool that may have disks.
 async fn storage_room(env: &NodeEnv, template: DiskTemplate, pool: &str) -> Result<Fact, Fault> {
-    let attempted = format!("look for space in {pool}");
+    let attempted = format!("check the free space in {pool}");
     let refused = |error| disk_fault(&error, &attempted);
     let storage = env.storage.get(template).map_err(refused)?;
     Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(refused)?.free })
@@ -203,7 +203,7 @@ pub(crate) async fn node_info(
     for hypervisor in env.hypervisors.iter() {
         match tokio::time::timeout(patience, hypervisor.node_facts()).await {
             Ok(facts) => hypervisors.push((hypervisor.kind(), facts.version)),
-            Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still finding out what it is"),
+            Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still being probed"),
         }
     }
     let moves = env.hypervisors.iter().filter(|one| one.capabilities().live_migration.is_some());

@@ -51,17 +51,17 @@ impl MachineAddress {
         let moving = moving(address);
         let put = moving.hold(self.runner.as_ref(), term).await;
         let interface =
-            put.map_err(|error| failed(format!("put up the master IP {}", address.ip), &error))?;
+            put.map_err(|error| failed(format!("activate the master IP {}", address.ip), &error))?;
         if announce && let Err(error) = moving.announce(&interface) {
             // Those who ask from now on find it; others when their tables expire.
-            tracing::warn!(%error, interface, ip = %address.ip, "the master IP is not announced");
+            tracing::warn!(%error, interface, ip = %address.ip, "could not announce the master IP");
         }
         Ok(())
     }
 
     /// Runs the script of the operator with `start` or `stop`.
     async fn run_script(&self, action: &str, address: &MasterIp) -> Result<(), Fault> {
-        let attempted = || format!("{action} the master IP {} by your script", address.ip);
+        let attempted = || format!("{action} the master IP {} with your script", address.ip);
         let Some(script) = self.scripts.iter().find(|path| may_execute(path)) else {
             let places: Vec<String> =
                 self.scripts.iter().map(|path| path.display().to_string()).collect();
@@ -113,7 +113,7 @@ impl MasterAddress for MachineAddress {
         }
         async move {
             let released = moving(address).release(self.runner.as_ref()).await;
-            let attempted = || format!("take down the master IP {}", address.ip);
+            let attempted = || format!("deactivate the master IP {}", address.ip);
             released.map_err(|error| failed(attempted(), &error))
         }
         .boxed()

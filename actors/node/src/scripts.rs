@@ -162,7 +162,7 @@ fn scripts_in(directory: &Path) -> Vec<Script> {
         }
         Err(error) => {
             let directory = directory.display();
-            tracing::warn!(%directory, %error, "scripts are not run: they cannot be listed");
+            tracing::warn!(%directory, %error, "skipping scripts that could not be listed");
             return Vec::new();
         }
     };

@@ -40,7 +40,7 @@ pub enum StartError {
     #[error("could not open the intent journal")]
     Journal(#[source] JournalError),
     /// No thread for it.
-    #[error("could not open the intent journal at {0:?}: no thread to do it on")]
+    #[error("could not open the intent journal at {0:?}: no thread is available")]
     NoThread(Medium),
     /// The node's actor was refused.
     #[error("could not start the node's actor")]
@@ -49,7 +49,7 @@ pub enum StartError {
     #[error("could not find the guests of an earlier run within {ADOPT_DEADLINE:?}")]
     Adopt(#[source] Fault),
     /// A hypervisor did not answer at all.
-    #[error("no answer within {ADOPT_DEADLINE:?} on the guests of an earlier run")]
+    #[error("no answer within {ADOPT_DEADLINE:?} about the guests of an earlier run")]
     AdoptHangs,
 }
 
@@ -124,7 +124,7 @@ impl NodeSide {
         self.system.bulk().accept::<GuestMemory>(
             move |from, coming| match check.upgrade() {
                 Some(env) => env.arrivals.check(from, coming),
-                None => Err("the node shuts down".to_owned()),
+                None => Err("the node is shutting down".to_owned()),
             },
             move |_, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
@@ -132,7 +132,11 @@ impl NodeSide {
                 let handed_on = actor
                     .act(move |_, ctx| ctx.spawn_then(receive(env, coming, stream), |_, (), _| {}));
                 if let Err(why) = handed_on {
-                    tracing::warn!(instance = %coming.instance, %why, "a guest cannot arrive");
+                    tracing::warn!(
+                        instance = %coming.instance,
+                        %why,
+                        "cannot accept an incoming migration"
+                    );
                 }
             },
         )?;
@@ -157,8 +161,8 @@ impl NodeSide {
     /// Notes how far the log of the cluster has come, so that an older copy of it is told from it.
     pub async fn note_revision(&self, revision: Revision) {
         let note = move |journal: &Journal| journal.note_revision(revision);
-        if let Err(error) = self.env.journal("note the revision", note).await {
-            let fault = error.fault("note how far the log has come");
+        if let Err(error) = self.env.journal("record the revision", note).await {
+            let fault = error.fault("record the log position");
             tracing::warn!(
                 fault = fault.one_line(),
                 "an older copy of the log will not be noticed"
@@ -171,10 +175,12 @@ impl NodeSide {
     pub async fn shutdown(self, grace: Duration) {
         self.env.close();
         self.system.set_activator("instance", |_, path| {
-            Err(NotDelivered::Stopped(format!("{path}: the node shuts down")))
+            Err(NotDelivered::Stopped(format!("{path}: the node is shutting down")))
         });
         if tokio::time::timeout(grace, self.env.calls_over()).await.is_err() {
-            tracing::warn!("calls are still at work; they will be looked into at the next start");
+            tracing::warn!(
+                "some calls are still running; their outcome will be checked at the next start"
+            );
         }
         // Its children end with it.
         self.system.stop_and_wait(node_path(self.env.node), grace).await;

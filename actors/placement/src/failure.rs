@@ -51,7 +51,7 @@ impl FailMode {
             Self::Mig => "guests cannot migrate between these nodes",
             Self::DiskCount => "too many or too few disks",
             Self::Spindles => "too few spindles",
-            Self::Internal => "the request makes no sense",
+            Self::Internal => "the request is not valid",
         }
     }
 }

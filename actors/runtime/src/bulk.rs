@@ -124,7 +124,7 @@ where
             Ok(header) => (self.take)(from, header, stream),
             Err(why) => {
                 let why = BulkRefusal::Declined { reason: why };
-                tracing::warn!(peer = %from.node, kind = K::KIND, %why, "bulk data given up");
+                tracing::warn!(peer = %from.node, kind = K::KIND, %why, "bulk transfer aborted");
             }
         }
     }

@@ -135,7 +135,7 @@ fn a_routing_loop_ends() {
         let Err(AskError::NotDelivered(NotDelivered::Unreachable { reason, .. })) = outcome else {
             panic!("must be refused: {outcome:?}")
         };
-        assert!(reason.contains("passed on 3 times"), "{reason}");
+        assert!(reason.contains("forwarded 3 times"), "{reason}");
     });
 }
 

@@ -30,8 +30,8 @@ pub enum OpenError {
     },
     /// The state was found to differ from that of the other holders.
     #[error(
-        "the state in {} is not that of the other holders of the log ({reason}); add the node \
-         again with `gantry node add --readd`: it then gets theirs",
+        "the state in {} differs from that on the other nodes ({reason}); add the node again with \
+         `gantry node add --readd` to give it their state",
         dir.display()
     )]
     Diverged {
@@ -40,7 +40,7 @@ pub enum OpenError {
         reason: String,
     },
     /// Another holder was still sending the log.
-    #[error("the log in {} is only the beginning of the cluster's", dir.display())]
+    #[error("the log in {} contains only the beginning of the cluster's log", dir.display())]
     Partial { dir: PathBuf },
     /// The only voter has acted on entries that its log does not have.
     #[error(
@@ -74,7 +74,7 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is a log already.
-    #[error("the store holds a cluster already")]
+    #[error("the store already holds a cluster")]
     AlreadyInitialised,
     /// The state machine refused.
     #[error("refused by the state")]
@@ -87,7 +87,7 @@ pub enum StoreError {
         source: ProposeError,
     },
     /// This node is not the leader.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Who does, where known.
         leader: Option<NodeUuid>,
@@ -139,8 +139,8 @@ pub enum StoreError {
         "node {node} cannot hold the log: its program {}, the log is at state level {level}; \
          upgrade gantry on that node and try again",
         knows.map_or_else(
-            || "does not say which state levels it knows".to_owned(),
-            |levels| format!("knows state levels {levels}")
+            || "does not report which state levels it supports".to_owned(),
+            |levels| format!("supports state levels {levels}")
         )
     )]
     MemberLevel {
@@ -161,7 +161,7 @@ pub enum StoreError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Certainly not done: this node did not lead.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Who does, where known.
         leader: Option<NodeUuid>,

@@ -16,7 +16,7 @@ use crate::disk::DiskError;
 pub enum LevelError {
     /// The log is of a newer program.
     #[error(
-        "this program knows state levels up to {known}, the log is at {found}: upgrade this \
+        "this program supports state levels up to {known}, the log is at {found}: upgrade this \
          node's gantry"
     )]
     TooNew {
@@ -27,8 +27,8 @@ pub enum LevelError {
     },
     /// The log is of an older program, whose rules are not in this one any more.
     #[error(
-        "this program knows state levels from {known} on, the log is at {found}: run the gantry \
-         that this node had before until the level has risen"
+        "this program supports state levels {known} and higher, the log is at {found}: run this \
+         node's previous gantry version until the level has risen"
     )]
     TooOld {
         /// The level of the log.
@@ -38,7 +38,7 @@ pub enum LevelError {
     },
     /// It was written by a newer program, and says something that this one has no word for.
     #[error(
-        "this program knows state levels up to {known} and cannot read {what} ({detail}): \
+        "this program supports state levels up to {known} and cannot read {what} ({detail}): \
          upgrade this node's gantry"
     )]
     Unreadable {
@@ -84,7 +84,7 @@ pub(crate) fn known_entry(index: u64, encoded: &[u8], levels: Levels) -> Result<
         gantry_wire::decode(encoded).map_err(|e| unknown(ErrorChain(&e).to_string()))?;
     let needs = entry.command.level();
     if needs > levels.newest {
-        return Err(unknown(format!("{} belongs to state level {needs}", entry.command.kind())));
+        return Err(unknown(format!("{} requires state level {needs}", entry.command.kind())));
     }
     Ok(entry)
 }

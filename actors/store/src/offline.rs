@@ -68,10 +68,10 @@ pub struct KeptLog {
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// Not with this state.
-    #[error("the state cannot go on there")]
+    #[error("the cluster cannot continue from this state on that node")]
     State(#[source] Fault),
     /// Its files cannot be made.
-    #[error("make the new log")]
+    #[error("create the new log")]
     Open(#[from] OpenError),
 }
 
@@ -126,7 +126,7 @@ impl KeptLog {
         let first = String::from_utf8_lossy(first);
         let version = first.strip_prefix(DOCUMENT).and_then(|rest| rest.split(':').next());
         let version = version.and_then(|version| version.trim().parse::<u32>().ok());
-        match version.ok_or_else(|| corrupt("it is none"))? {
+        match version.ok_or_else(|| corrupt("it is not a saved state"))? {
             DOCUMENT_VERSION => {}
             found => {
                 let (file, known) = ("the saved state", DOCUMENT_VERSION);

@@ -262,7 +262,7 @@ pub fn command_of(program: Program) -> Command {
             LvmstrapCommand::augment_subcommands(base),
             "Create an LVM volume group on this machine",
         ),
-        _ => (DebugCommand::augment_subcommands(base), "Test and look inside"),
+        _ => (DebugCommand::augment_subcommands(base), "Debugging tools"),
     };
     // Last, because the definitions above bring descriptions of their own.
     take_what_follows(command.about(about).long_about(about))
@@ -366,7 +366,7 @@ fn with_list_defaults(
     let unreadable = |why: &dyn std::fmt::Display| {
         NoCommand::Usage(format!("error: {variable} cannot be read as options: {why}\n"))
     };
-    let line = line.to_str().ok_or_else(|| unreadable(&"it is not text in UTF-8"))?;
+    let line = line.to_str().ok_or_else(|| unreadable(&"it is not valid UTF-8"))?;
     let words = split_words(line).map_err(|error| unreadable(&error))?;
     let (before, after) = args.split_at(verb_idx + 1);
     let words = words.into_iter().map(OsString::from);

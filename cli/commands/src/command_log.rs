@@ -60,7 +60,7 @@ fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
         Ok(written) => written,
         // Who may use the cluster need not be one who may write here.
         Err(error) => {
-            tracing::debug!(%error, "the log of commands is not written");
+            tracing::debug!(%error, "could not write the command log");
             false
         }
     }

@@ -117,7 +117,7 @@ impl<'a> Context<'a> {
         let client = client.telling(Arc::new(move |why, left| {
             let left = left.as_secs();
             notice(&format!(
-                "No master can be asked: {why}. Guests keep running. Waiting up to {left} s."
+                "No master is reachable: {why}. Guests keep running. Waiting up to {left} s."
             ));
         }));
         let (daemon, trace) = (client.describe(), client.trace());

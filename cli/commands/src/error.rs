@@ -290,18 +290,22 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
                 return (CommandErrorKind::Failed, hints);
             }
             if kind == CommandErrorKind::NotMaster {
-                all.push("most of the master candidates must be up and reach each other".into());
+                all.push(
+                    "a majority of the master candidates must be up and reach each other".into(),
+                );
             }
             if last.no_master().is_some() {
-                all.push("guests keep running: `gantry local list` shows those of a node".into());
                 all.push(
-                    "start the nodes that are missing; if they are gone for good, `gantry state \
-                     recover` lets one that is left go on alone"
+                    "guests keep running: `gantry local list` shows the guests of a node".into(),
+                );
+                all.push(
+                    "start the missing nodes; if they are lost for good, `gantry state recover` \
+                     lets one remaining node continue alone"
                         .into(),
                 );
             }
             if *message == SubmitJobs::WIRE_NAME {
-                all.push("the jobs of the cluster are shown by `gantry job list`".to_owned());
+                all.push("`gantry job list` shows the jobs of the cluster".to_owned());
             }
             (kind, all)
         }
@@ -326,7 +330,8 @@ fn only_looks(message: &str) -> bool {
 
 fn start_hints() -> Vec<String> {
     vec![
-        "`systemctl restart gantry` starts it, also if it hangs; by hand: `gantry daemon`"
+        "`systemctl restart gantry` starts the daemon, even if it hangs; without systemd, run \
+         `gantry daemon`"
             .to_owned(),
         "to ask another node, use --endpoint HOST:PORT".to_owned(),
     ]
@@ -397,7 +402,9 @@ impl From<DisksError> for CommandError {
     fn from(error: DisksError) -> Self {
         let hint = match error {
             DisksError::BothForms => Some("-s SIZE is short for --disk 0:size=SIZE".to_owned()),
-            DisksError::Diskless => Some("leave --disk and -s out, or name another -t".to_owned()),
+            DisksError::Diskless => {
+                Some("omit --disk and -s, or choose another template with -t".to_owned())
+            }
             DisksError::None(template) => Some(format!(
                 "disk template {template} needs at least one disk: give -s SIZE or --disk \
                  0:size=SIZE"

@@ -269,11 +269,11 @@ fn client_text(error: &ClientError) -> String {
         // Whoever was asked has answered: nothing has timed out.
         ClientError::GaveUp { last, waited, .. } if is_not_master(last) => {
             let waited = waited.as_secs();
-            format!("{}\nNo node has led the cluster for {waited} s.", client_text(last))
+            format!("{}\nThe cluster has had no master for {waited} s.", client_text(last))
         }
         ClientError::GaveUp { last, waited, message } if last.no_master().is_some() => {
             let (waited, why) = (waited.as_secs(), last.no_master().unwrap_or_default());
-            let details = format!("No master could be asked for {waited} s: {why}");
+            let details = format!("No master was reachable for {waited} s: {why}");
             timeout(*message == SubmitJobs::WIRE_NAME, &details)
         }
         ClientError::GaveUp { last, waited, message } => {
@@ -365,12 +365,11 @@ mod tests {
             output: output.into(),
         };
         let failures = vec![failure("10-ask", "no owner"), failure("20-ask", "")];
-        let expected = "Failure: hooks execution failed:\n  \
-                        node: node1, script: instance-start-pre.d/10-ask, output: no owner\n  \
-                        node: node1, script: instance-start-pre.d/20-ask (no output)\n\
-                        Hint: repair the script, or remove it from that node; one that is \
-                        marked offline is not asked (`gantry node modify --offline yes NODE`)\n\
-                        Hint: for details, run `gantry job info 7`";
+        let expected = "Failure: hooks execution failed:\n  node: node1, script: \
+                        instance-start-pre.d/10-ask, output: no owner\n  node: node1, script: \
+                        instance-start-pre.d/20-ask (no output)\nHint: repair the script, or \
+                        remove it from that node; hooks do not run on offline nodes (`gantry node \
+                        modify --offline yes NODE`)\nHint: for details, run `gantry job info 7`";
         assert_eq!(text(CommandError::job(JobId(7), Fault::denied_by(failures))), expected);
     }
 

@@ -202,8 +202,8 @@ pub enum MachineErrorKind {
 }
 
 /// What to do when scripts of operators do not allow something.
-pub const HOOKS_HINT: &str = "repair the script, or remove it from that node; one that is marked \
-                              offline is not asked (`gantry node modify --offline yes NODE`)";
+pub const HOOKS_HINT: &str = "repair the script, or remove it from that node; hooks do not run on \
+                              offline nodes (`gantry node modify --offline yes NODE`)";
 
 /// Why something could not be done on this machine.
 #[derive(Debug, thiserror::Error)]

@@ -128,8 +128,8 @@ pub(crate) struct FilterArgs {
     /// An argument that contains a space, a quote, a parenthesis or an operator is always a filter.
     /// The operators == != < <= > >= compare fields with numbers and quoted texts; =~ and !~ match
     /// regular expressions, as in name =~ m/^web/i; =* and !* match patterns, as in name =* "web*".
-    /// "text" in field searches a list. A field alone must be true. Combine conditions with and,
-    /// or, not and parentheses.
+    /// `"text" in field` searches a list. A field on its own matches if it is true. Combine
+    /// conditions with and, or, not and parentheses.
     #[arg(short = 'F', long = "filter")]
     pub force_filter: bool,
 }

@@ -45,7 +45,8 @@ pub(crate) fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandErr
         KeyValue::True => Ok("True".into()),
         KeyValue::False => Ok("False".into()),
         KeyValue::Removed => {
-            let text = format!("parameter {name} cannot be removed from what is new");
+            let text =
+                format!("parameter {name} cannot be removed from something that is being created");
             Err(CommandError::argument(text))
         }
     }
@@ -120,8 +121,10 @@ pub(crate) fn disk_parameters(
     for (template, pairs) in given {
         let Some(known) = disk_parameters_of(template) else {
             let names: Vec<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).collect();
-            let text =
-                format!("Disk templates unknown: {template}; known are: {}", names.join(", "));
+            let text = format!(
+                "Disk templates unknown: {template}; known templates: {}",
+                names.join(", ")
+            );
             return Err(CommandError::argument(text));
         };
         let read = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
@@ -173,7 +176,7 @@ fn read_all(what: &str, known: &[PlainParam], pairs: &KeyValues) -> Result<Plain
         let Some(param) = known.iter().find(|param| param.name == name) else {
             let names: Vec<&str> = known.iter().map(|param| param.name).collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(parameter_error(&format!("unknown {what} '{name}', known are: {names}")));
+            return Err(parameter_error(&format!("unknown {what} '{name}'; valid names: {names}")));
         };
         let text = text_of(name, value)?;
         if text == PARAMETER_DEFAULT {
@@ -200,12 +203,12 @@ fn states(
         for (name, value) in pairs {
             if !known.contains(&name.as_str()) {
                 let known = known.join(", ");
-                let text = format!("unknown state '{name}' of {of}, known are: {known}");
+                let text = format!("unknown state '{name}' of {of}; valid names: {known}");
                 return Err(parameter_error(&text));
             }
             let text = text_of(name, value)?;
             let number = text.parse().map_err(|_| {
-                let expected = "a whole number from 0 on";
+                let expected = "a whole number (0 or more)";
                 parameter_error(&format!("state {name} of {of}: {text:?} is not {expected}"))
             })?;
             all.entry(of.clone()).or_default().insert(name.clone(), number);

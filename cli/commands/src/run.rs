@@ -133,7 +133,7 @@ fn print_document(ctx: &mut Context<'_>, error: Option<&CommandError>) -> Result
 }
 
 fn bug(error: &serde_json::Error) -> Failure {
-    Failure::Bug(format!("the result is no JSON: {error}"))
+    Failure::Bug(format!("the result cannot be written as JSON: {error}"))
 }
 
 fn error_document(error: &CommandError) -> Value {

@@ -36,7 +36,7 @@ impl Drop for Restore {
     fn drop(&mut self) {
         // The terminal may be gone by now; then nobody needs its settings.
         if let Err(error) = tcsetattr(io::stdin().as_fd(), SetArg::TCSADRAIN, &self.0) {
-            tracing::debug!(%error, "terminal settings not put back");
+            tracing::debug!(%error, "could not restore the terminal settings");
         }
     }
 }

@@ -154,7 +154,7 @@ impl Assembly {
         self.router.look_through(&link);
         self.system.attach(link.clone());
         if let Err(error) = self.node_side.connect() {
-            tracing::warn!(error = %ErrorChain(&error), "running guests cannot move here");
+            tracing::warn!(error = %ErrorChain(&error), "this node cannot accept live migrations");
         }
         let (Some(store), Some(signer)) = (&self.store, self.signer.take()) else { return };
         drop(self.system.spawn_task(know_nodes(link, store.clone())));
@@ -166,7 +166,7 @@ impl Assembly {
             vcs_version: option_env!("GANTRY_VCS_VERSION").unwrap_or_default().to_owned(),
         };
         if let Err(error) = host_jobs(&self.system, store, &config) {
-            tracing::warn!(error = %ErrorChain(&error), "no jobs are carried out here for others");
+            tracing::warn!(error = %ErrorChain(&error), "this node cannot run jobs for the master");
         }
         let leader = Leader {
             system: self.system.clone(),
@@ -225,7 +225,7 @@ impl Assembly {
         self.stop_leading.send_replace(true);
         let ended = becomes_true(&mut self.ended);
         if tokio::time::timeout(STOP_GRACE * 2, ended).await.is_err() {
-            tracing::warn!("the reign did not end in time");
+            tracing::warn!("the master role was not released in time");
         }
         if let Some(store) = &self.store {
             self.node_side.note_revision(store.snapshot().revision).await;
@@ -354,7 +354,9 @@ impl Leader {
                 biased;
                 () = becomes_true(&mut stop) => break,
                 () = actor_lost(&mut events, &self.system), if master.is_some() => {
-                    tracing::error!("an actor of the master failed too often: the reign ends");
+                    tracing::error!(
+                        "an actor of the master failed too often: giving up the master role"
+                    );
                     if let Some(old) = master.take() {
                         old.stop(STOP_GRACE).await;
                     }
@@ -383,7 +385,7 @@ impl Leader {
         match Master::start(system, store, self.config.clone()).await {
             Ok(master) => Some(master),
             Err(error) => {
-                tracing::warn!(error = %ErrorChain(&error), "the reign could not begin");
+                tracing::warn!(error = %ErrorChain(&error), "could not take over as the master");
                 None
             }
         }

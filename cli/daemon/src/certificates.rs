@@ -120,7 +120,7 @@ impl Certificates {
     /// When a file cannot be read, or the node's own certificate is missing.
     pub(crate) fn load_identity(&self) -> Result<LinkIdentity, IdentityError> {
         let credentials = self.dir.load_credentials(self.role)?.ok_or_else(|| {
-            IdentityError::Certificate { reason: format!("there is none of a {}", self.role) }
+            IdentityError::Certificate { reason: format!("there is no {} certificate", self.role) }
         })?;
         self.own_ends_unix_s.store(credentials.lifetime().not_after_unix_s, Ordering::Relaxed);
         let is_candidate = credentials.name().role == Role::Candidate;
@@ -174,7 +174,7 @@ impl Certificates {
     }
 
     /// Believes exactly these authorities.
-    pub(crate) async fn believe(self: &Arc<Self>, bundle: &str) -> Result<(), Fault> {
+    pub(crate) async fn trust(self: &Arc<Self>, bundle: &str) -> Result<(), Fault> {
         let _changing = self.changing.lock().await;
         if self.store_trust(bundle.to_owned()).await? {
             self.put_into_link().await?;
@@ -204,7 +204,7 @@ impl Certificates {
     }
 
     async fn look_once(self: &Arc<Self>) -> Result<Looked, Fault> {
-        let view = self.ask(QueryTrust {}, "ask whom the cluster believes").await?;
+        let view = self.ask(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
         let mut looked = Looked::Well;
         {
             let _changing = self.changing.lock().await;
@@ -230,7 +230,7 @@ impl Certificates {
                 due => due,
             };
             if due != Due::No {
-                tracing::info!(kind = ?stored.kind, ?due, "a certificate is renewed");
+                tracing::info!(kind = ?stored.kind, ?due, "renewing a certificate");
                 self.renew_one(stored.kind).await?;
                 if let (Due::Revoked, Some(ends)) = (due, self.ends.get()) {
                     ends.link.leave_old_certificate();
@@ -277,7 +277,7 @@ impl Certificates {
     }
 
     async fn certify(self: &Arc<Self>, kind: CertificateKind, roles: &[Role]) -> Result<(), Fault> {
-        let attempted = "have a certificate made";
+        let attempted = "request a certificate";
         let failed = |error: IdentityError| identity_fault(attempted, &error);
         let key = NodeKey::generate().map_err(failed)?;
         let csr = key.request().map_err(failed)?;
@@ -317,9 +317,9 @@ impl Certificates {
         let handed = self.ask(ClusterKeyFetch {}, "ask for the cluster key").await?;
         let generation = handed.generation;
         keyring.accept_key(&handed).map_err(|error| {
-            Fault::from_error(FaultCode::EnvironmentError, "keep the cluster key", &error)
+            Fault::from_error(FaultCode::EnvironmentError, "store the cluster key", &error)
         })?;
-        tracing::info!(%generation, "the cluster key is here");
+        tracing::info!(%generation, "received the cluster key");
         Ok(())
     }
 

@@ -44,8 +44,8 @@ pub(crate) async fn choose(
     let Some(ip) = chosen.ip else { return Ok(chosen) };
     if is_own(ip) {
         return refused(format!(
-            "{ip} is an address of this machine itself; the master needs one that goes from node \
-             to node"
+            "{ip} is one of this machine's own addresses; the master IP must be able to move \
+             between nodes"
         ));
     }
     let there = |netdev: &String| Path::new("/sys/class/net").join(netdev).exists();
@@ -53,7 +53,7 @@ pub(crate) async fn choose(
         return refused(format!("Invalid master netdev given ({netdev}): it does not exist"));
     }
     if answers(ip).await {
-        return refused(format!("Cluster IP already active: somebody answers at {ip}"));
+        return refused(format!("Cluster IP already active: a host answers at {ip}"));
     }
     Ok(chosen)
 }
@@ -102,6 +102,6 @@ mod tests {
         assert_eq!(chosen(Some("none")).await, Ok(None));
         assert_eq!(chosen(None).await, Ok(None), "the name is that of this machine");
         let refused = chosen(Some("127.0.0.1")).await.expect_err("it does not move");
-        assert!(refused.contains("not one of a single machine"), "{refused}");
+        assert!(refused.contains("not identify a single machine"), "{refused}");
     }
 }

@@ -20,7 +20,7 @@ const COMMIT: &str = "commit";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CrashPointError {
     /// It begins like that of a commit.
-    #[error("{text:?} is no crash point of a commit; give commit:<number from 1>:before|after")]
+    #[error("{text:?} is not a crash point of a commit; give commit:<number from 1>:before|after")]
     Commit { text: String },
     /// It should be that of a node call.
     #[error("{text:?} names no commit, so it should name a node call")]

@@ -12,10 +12,10 @@ pub enum DaemonError {
     #[error("use the state directory")]
     StateDir(#[from] StateDirError),
     /// There is no node in the state directory.
-    #[error("{} belongs to no cluster", state_dir.display())]
+    #[error("{} does not belong to a cluster", state_dir.display())]
     NotANode { state_dir: std::path::PathBuf },
     /// A node could not come again into its old directory.
-    #[error("{} belongs to node {node} of cluster {cluster} already", state_dir.display())]
+    #[error("{} already belongs to node {node} of cluster {cluster}", state_dir.display())]
     Belongs {
         state_dir: std::path::PathBuf,
         /// Of which cluster it is.
@@ -27,20 +27,20 @@ pub enum DaemonError {
     },
     /// The log of a holder is gone. It may have promised its vote, and would not know.
     #[error(
-        "the log of node {node} is gone: {} is missing; the node must not vote without knowing how \
-         it has voted",
+        "the log of node {node} is gone: {} is missing; the node must not vote without the record \
+         of its earlier votes",
         log.display()
     )]
     LogLost { node: NodeName, log: std::path::PathBuf },
     /// The journal of a node is gone. What it was told to do would be done again.
     #[error(
-        "the journal of node {node} is gone: {} is missing or empty; the node must do nothing \
-         without knowing what it has done",
+        "the journal of node {node} is gone: {} is missing or empty; the node must not act \
+         without the record of its earlier actions",
         journal.display()
     )]
     JournalLost { node: NodeName, journal: std::path::PathBuf },
     /// The log has ended, and neither the disk nor another holder is why.
-    #[error("the log of node {node} has ended because of a fault in this program")]
+    #[error("the log of node {node} has stopped because of an internal error")]
     LogEnded { node: NodeName },
     /// Wrong input; names the field.
     #[error("{0}")]

@@ -49,7 +49,7 @@ pub(crate) async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     if stopping.is_empty() {
         return;
     }
-    tracing::info!(n_guests = stopping.len(), "the machine goes down: guests are shut down");
+    tracing::info!(n_guests = stopping.len(), "the machine is shutting down: stopping its guests");
     service::stopping_for(GUESTS_TIME_MAX + MARGIN, stopping.len());
     let n_stopping = stopping.len();
     let mut stopping = futures_util::stream::iter(stopping).buffer_unordered(n_stopping);

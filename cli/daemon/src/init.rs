@@ -83,7 +83,7 @@ pub async fn init(state_dir: &StateDir, options: InitOptions) -> Result<NodeFile
     state_dir.create()?;
     if let Some(node) = state_dir.load_node()? {
         let text = format!(
-            "{} belongs to cluster {} already (node {})",
+            "{} already belongs to cluster {} (node {})",
             state_dir.path().display(),
             node.cluster_name,
             node.name

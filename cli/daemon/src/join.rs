@@ -167,12 +167,14 @@ async fn ask_doors(link: &QuicLink, doors: &[Door], body: &Bytes) -> Result<Byte
                 if matches!(error, DialError::Timeout { .. }) && Instant::now() < reach_until {
                     next.push_back(door);
                 }
-                DaemonError::part("reach a master candidate of the join token")(error)
+                DaemonError::part("reach a master candidate named in the join token")(error)
             }
         };
         failure.get_or_insert(failed);
     }
-    Err(failure.unwrap_or_else(|| DaemonError::Input("the join token names nobody".to_owned())))
+    Err(failure.unwrap_or_else(|| {
+        DaemonError::Input("the join token names no master candidate".to_owned())
+    }))
 }
 
 fn check_node(credentials: &Credentials, node: NodeUuid) -> Result<(), DaemonError> {

@@ -225,8 +225,8 @@ fn decide(
     let name = account.map_or_else(|| format!("uid {}", who.uid), |a| format!("user {}", a.name));
     let LocalGroups { admin, reader, console } = groups;
     Err(format!(
-        "{name} is neither root nor in group {admin} (may do everything), {reader} (may look) or \
-         {console} (may look, also at serial consoles)"
+        "{name} is neither root nor in group {admin} (full access), {reader} (read-only) or \
+         {console} (read-only and serial consoles)"
     ))
 }
 

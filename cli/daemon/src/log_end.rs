@@ -123,14 +123,14 @@ async fn until_it_ends(
             LogEnd::Outdated => return put_away(&state_dir, &change),
             LogEnd::Told => return,
             LogEnd::Fault => {
-                tracing::error!("the log has ended because of a fault in this program");
+                tracing::error!("the log has stopped because of an internal error");
                 broken.send_replace(true);
                 return;
             }
         },
         () = keep_reserve(&reserve) => return,
     };
-    tracing::error!(reason, "the disk of the log has failed; it is tried until it works again");
+    tracing::error!(reason, "the disk of the log has failed; retrying until it works again");
     if begun.elapsed() < RAN_WELL {
         tokio::time::sleep(FAILED_AGAIN).await;
     }
@@ -138,7 +138,7 @@ async fn until_it_ends(
         let room = reserve.clone();
         match on_disk(move || room.release()).await {
             Ok(()) => break,
-            Err(error) => tracing::debug!(%error, "the disk of the log takes nothing yet"),
+            Err(error) => tracing::debug!(%error, "the disk of the log is still not writable"),
         }
         tokio::time::sleep(TRY_AGAIN).await;
     }
@@ -149,7 +149,7 @@ async fn until_it_ends(
 /// The node starts anew without the log: the new master may want it to hold the present one, and
 /// would otherwise take the old one for that.
 fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
-    tracing::warn!("the cluster was recovered without this node's log, which is put away");
+    tracing::warn!("the cluster was recovered without this node's log; moving it aside");
     let noted = state_dir.load_node().and_then(|file| match file {
         Some(file) => {
             state_dir.save_node(&NodeFile { holds_log: false, log_in_use: false, ..file })
@@ -160,7 +160,7 @@ fn put_away(state_dir: &StateDir, change: &watch::Sender<bool>) {
         Ok(()) => drop(change.send_replace(true)),
         Err(error) => {
             let error = ErrorChain(&error);
-            tracing::error!(%error, "the outdated log cannot be put away");
+            tracing::error!(%error, "the outdated log cannot be moved aside");
         }
     }
 }
@@ -174,7 +174,7 @@ async fn keep_reserve(reserve: &Reserve) {
             Ok(()) => is_said = false,
             Err(error) if !is_said => {
                 let (dir, error) = (reserve.file.display(), ErrorChain(&error));
-                tracing::warn!(%dir, %error, "the disk of the log is almost full: make room on it");
+                tracing::warn!(%dir, %error, "the disk of the log is almost full: free some space");
                 is_said = true;
             }
             Err(_) => {}

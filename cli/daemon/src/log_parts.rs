@@ -50,7 +50,7 @@ impl LogParts {
         first: InitCluster,
     ) -> Result<(), DaemonError> {
         let config = self.store_config(node, platform, Arc::new(Alone));
-        let store = Store::open(config).await.map_err(DaemonError::part("make the log"))?;
+        let store = Store::open(config).await.map_err(DaemonError::part("create the log"))?;
         let done = store.bootstrap(first).await;
         let done = done.map_err(DaemonError::part("write the first entry"));
         let closed = store.shutdown().await.map_err(DaemonError::part("close the log"));

@@ -56,7 +56,7 @@ impl Machine for LocalMachine {
     }
 
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {
-        Box::pin(async move { initialise(args).await.map_err(refused("make the cluster")) })
+        Box::pin(async move { initialise(args).await.map_err(refused("create the cluster")) })
     }
 
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
@@ -79,7 +79,7 @@ impl Machine for LocalMachine {
 
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
         Box::pin(async move {
-            let attempted = "go on with the log of this node";
+            let attempted = "continue with the log of this node";
             let state_dir = StateDir::new(absolute(state_dir).map_err(refused(attempted))?);
             recover(&state_dir).await.map_err(refused(attempted))
         })
@@ -158,7 +158,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
         Err(error) => {
             let error = ErrorChain(&error);
-            tracing::warn!(%error, "it will not be known which signals end guests");
+            tracing::warn!(%error, "cannot track which signals kill guests");
         }
     }
     let mut has_run = false;
@@ -167,7 +167,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             Ok(node) => node,
             // What has run a moment ago will run again, when its disk has room for it.
             Err(error) if has_run && error.may_pass() => {
-                tracing::error!(error = %ErrorChain(&error), "the node does not start again yet");
+                tracing::error!(error = %ErrorChain(&error), "could not restart the node yet");
                 tokio::select! {
                     biased;
                     _ = terminate.recv() => return Ok(()),
@@ -306,7 +306,7 @@ fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
 fn host_name() -> Result<NodeName, DaemonError> {
     let name = nix::unistd::gethostname().map_err(DaemonError::part("ask for the host's name"))?;
     NodeName::new(&name.to_string_lossy())
-        .map_err(DaemonError::part("use the host's name as the node's; give another"))
+        .map_err(DaemonError::part("use the host name as the node name; give another name"))
 }
 
 /// What is wrong with the files of a node so that trying again would not help, and its name.
@@ -370,8 +370,8 @@ impl Damage {
             ],
             Self::OlderLog => vec![
                 "put the newer log back if you still have it".to_owned(),
-                "otherwise 'gantry state recover' continues with this one; what is missing in it \
-                 is lost"
+                "otherwise 'gantry state recover' continues with this one; the missing entries \
+                 are lost"
                     .to_owned(),
             ],
         }
@@ -400,7 +400,7 @@ fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError 
                 MachineErrorKind::Failed
             }
             DaemonError::NotANode { .. } => {
-                hints.push("make a cluster with 'gantry cluster init'".to_owned());
+                hints.push("create a cluster with 'gantry cluster init'".to_owned());
                 hints.push("or join one with 'gantry join'".to_owned());
                 MachineErrorKind::NotACluster
             }

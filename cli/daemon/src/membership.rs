@@ -67,7 +67,7 @@ impl NodeMembership {
         let FollowMaster { master, address, hold_log, distrust, .. } = order;
         let _changing = self.changing.lock().await;
         let failed = |error: StateDirError| {
-            Fault::from_error(FaultCode::EnvironmentError, "note who leads", &error)
+            Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
         };
         let none = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
         let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(none)?;
@@ -106,7 +106,7 @@ impl NodeMembership {
             (file.holds_log, file.log_in_use) = (hold_log, false);
             self.state_dir.save_node(&file).map_err(failed)?;
         }
-        tracing::info!(hold_log, "the node's part in the log changes: its actors are restarted");
+        tracing::info!(hold_log, "this node's role has changed; restarting its actors");
         self.change.send_replace(true);
         Ok(self.held())
     }
@@ -130,8 +130,8 @@ impl Membership for NodeMembership {
         })
     }
 
-    fn believe<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        self.certificates.believe(bundle).boxed()
+    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
+        self.certificates.trust(bundle).boxed()
     }
 
     fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>> {

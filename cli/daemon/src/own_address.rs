@@ -22,7 +22,7 @@ pub(crate) async fn own_address(
     let address = given.unwrap_or_else(|| format!("{name}:{DEFAULT_PORT}"));
     if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
         return Err(DaemonError::Input(format!(
-            "{address} is no address by which others can reach this machine"
+            "other nodes cannot reach this machine at {address}"
         )));
     }
     let found = tokio::net::lookup_host(&address).await.map(Iterator::collect::<Vec<SocketAddr>>);
@@ -30,7 +30,7 @@ pub(crate) async fn own_address(
     let is_number = address.parse::<SocketAddr>().is_ok();
     if is_given && found.is_empty() {
         return Err(DaemonError::Input(format!(
-            "the host name in {address} has no IP address; check it, or give the address in numbers"
+            "the host name in {address} has no IP address; check it, or give an IP address"
         )));
     }
     if is_given && (is_number || !found.iter().any(is_of_this_machine_only)) {
@@ -42,8 +42,8 @@ pub(crate) async fn own_address(
     match route_outside() {
         Some(ip) if !is_given => Ok(SocketAddr::from((ip, DEFAULT_PORT)).to_string()),
         _ => Err(DaemonError::Input(format!(
-            "{address} is an address that only this machine reaches; give another one with \
-             --address, such as 192.0.2.1:{DEFAULT_PORT}"
+            "{address} is only reachable from this machine; give another one with --address, such \
+             as 192.0.2.1:{DEFAULT_PORT}"
         ))),
     }
 }

@@ -67,7 +67,11 @@ impl Handler<RaftRequest> for RaftActor {
             if NodeUuid::from(peer.node) != message.from {
                 // Without an answer: nobody says it by mistake.
                 let from = message.from;
-                return tracing::warn!(peer = %peer.node, %from, "spoke for another one");
+                return tracing::warn!(
+                    peer = %peer.node,
+                    %from,
+                    "a node sent a request in another node's name"
+                );
             }
             // A voter must be heard in any case: without it there may be no leader.
             let state = store.snapshot();
@@ -88,5 +92,5 @@ pub(crate) fn receive(system: &System, store: &Store) -> Result<(), DaemonError>
     system
         .spawn(raft_path(), options, move || RaftActor { store: store.clone() })
         .map(drop)
-        .map_err(DaemonError::part("start the carrier of the log"))
+        .map_err(DaemonError::part("start the transport of the log"))
 }

@@ -175,7 +175,7 @@ pub(crate) async fn import(
     state_dir.create()?;
     if let Some(there) = state_dir.load_node()? {
         let text = format!(
-            "{} belongs to cluster {} already (node {})",
+            "{} already belongs to cluster {} (node {})",
             state_dir.path().display(),
             there.cluster_name,
             there.name
@@ -186,7 +186,7 @@ pub(crate) async fn import(
     let _lock = state_dir.lock()?;
     let platform = platform()?;
     certify(state_dir, &kept.state, &node, (&options.cluster_key, &platform))?;
-    let instead = "to try a backup out, use a machine that reaches none of the nodes";
+    let instead = "to test a backup, use a machine that cannot reach any of the nodes";
     if let Err(lives) = check_is_dead(state_dir, &kept.state, instead).await {
         state_dir.destroy_keys()?;
         return Err(lives);
@@ -261,8 +261,7 @@ fn find_node(state: &ClusterState, name: &NodeName) -> Result<Arc<Node>, DaemonE
     }
     let names: Vec<&str> = state.node_names.keys().map(NodeName::as_str).collect();
     let text = format!(
-        "there is no node {name} in the saved state: say with --node-name which of {} this machine \
-         is",
+        "there is no node {name} in the saved state: use --node-name to choose one of {}",
         names.join(", ")
     );
     Err(DaemonError::Input(text))

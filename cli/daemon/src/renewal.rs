@@ -123,9 +123,13 @@ fn complain(fault: &Fault, remaining: Duration) {
     if remaining.is_zero() {
         tracing::error!(fault, "the certificate of this node has expired and cannot be renewed");
     } else if remaining < EXPIRY_WARNING {
-        tracing::warn!(fault, days, "the certificate of this node will expire and is not renewed");
+        tracing::warn!(
+            fault,
+            days,
+            "the certificate of this node will expire and has not been renewed"
+        );
     } else {
-        tracing::debug!(fault, days, "certificates could not be looked at");
+        tracing::debug!(fault, days, "certificates could not be checked");
     }
 }
 

@@ -59,12 +59,12 @@ impl ClusterRouter {
         let silent: Vec<NodeUuid> =
             voters.iter().filter(|node| !self.sees(**node)).copied().collect();
         if 2 * (voters.len() - silent.len()) > voters.len() {
-            return "the nodes that vote are electing one".to_owned();
+            return "the voting nodes are electing one".to_owned();
         }
         let state = store.snapshot();
         let names: Vec<String> = silent.into_iter().map(|node| state.name_of_node(node)).collect();
         let (names, n_voters) = (names.join(", "), voters.len());
-        format!("no connection to {names}, and most of the {n_voters} nodes that vote are needed")
+        format!("no connection to {names}, and a majority of the {n_voters} voting nodes is needed")
     }
 
     /// Another node leads, or nobody knows who.

@@ -206,7 +206,10 @@ impl RunningNode {
             Err(error) => {
                 // The next attempt needs the log and the address.
                 if let Err(also) = assembly.stop().await {
-                    tracing::warn!(error = %ErrorChain(&also), "a node that did not start stops");
+                    tracing::warn!(
+                        error = %ErrorChain(&also),
+                        "could not stop the node after its failed start"
+                    );
                 }
                 Err(error)
             }
@@ -268,7 +271,7 @@ impl RunningNode {
     }
 
     async fn stop(self, ending: Ending) -> Result<Ending, DaemonError> {
-        tracing::info!(node = %self.up.file.name, ?ending, "node stops");
+        tracing::info!(node = %self.up.file.name, ?ending, "node is stopping");
         self.up.keeping.send_replace(true);
         drop(self.up.metrics);
         let has_ended = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
@@ -291,7 +294,11 @@ impl RunningNode {
 fn free_shared_directory(file: &NodeFile) {
     let directory = &file.shared_file_storage_dir;
     if let Err(error) = SharedMark::new(file.cluster).remove(directory.as_ref()) {
-        tracing::debug!(directory, %error, "no mark was taken out of the shared directory");
+        tracing::debug!(
+            directory,
+            %error,
+            "could not remove the cluster's marker from the shared directory"
+        );
     }
 }
 
@@ -307,7 +314,9 @@ async fn until_known(assembly: &Assembly) {
     if !assembly.settle().await {
         tracing::warn!("no master is known yet; commands will wait");
     } else if !assembly.report().await {
-        tracing::warn!("the master has not taken a report yet; lists show none of this node");
+        tracing::warn!(
+            "the master has not accepted a report yet; lists show no live data for this node"
+        );
     }
 }
 
@@ -394,7 +403,7 @@ async fn follow_trust(
         revision.borrow_and_update();
         let state = store.snapshot();
         if state.divergence().is_some() {
-            return tracing::error!("authorities are not followed any more: the state is wrong");
+            return tracing::error!("no longer tracking the authorities: the state is wrong");
         }
         logging::know(state.clone());
         let trust = state.trust.clone();
@@ -402,7 +411,10 @@ async fn follow_trust(
             match certificates.follow(&trust).await {
                 Ok(()) => followed = Some(trust),
                 Err(fault) => {
-                    tracing::error!(fault = fault.one_line(), "the log's authorities are not used");
+                    tracing::error!(
+                        fault = fault.one_line(),
+                        "could not use the authorities from the log"
+                    );
                 }
             }
         }
@@ -432,7 +444,7 @@ async fn keep_key(
             false => certificates.fetch_key(&keyring, present).await,
         };
         if let Err(fault) = &fetched {
-            tracing::debug!(fault = fault.one_line(), "the cluster key is not here yet");
+            tracing::debug!(fault = fault.one_line(), "the cluster key has not been received yet");
         }
         tokio::select! {
             biased;

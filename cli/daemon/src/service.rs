@@ -20,7 +20,7 @@ pub(crate) fn stopping() {
 
 /// The daemon ends after the guests, which may take so long.
 pub(crate) fn stopping_for(time: Duration, n_guests: usize) {
-    let status = format!("{n_guests} guests are shut down with the machine");
+    let status = format!("shutting down {n_guests} guests with the machine");
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
     tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(&status)]);
 }
@@ -40,6 +40,6 @@ pub(crate) fn keep_alive(system: &System) {
 
 fn tell(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "the service manager could not be told");
+        tracing::warn!(%error, "the service manager could not be notified");
     }
 }

@@ -73,7 +73,7 @@ pub enum StateDirError {
     )]
     Orphaned { path: PathBuf },
     /// Written by a newer program.
-    #[error("{} has form {version}, this program knows {NODE_FILE_VERSION}", path.display())]
+    #[error("{} has format {version}, this program reads {NODE_FILE_VERSION}", path.display())]
     TooNew { path: PathBuf, version: u32 },
     /// Another daemon runs there.
     #[error("another daemon uses {}", path.display())]

@@ -9,7 +9,7 @@ use gantry_daemon::LocalMachine;
 
 const _: () = assert!(
     !gantry_daemon::FOR_TESTS || cfg!(debug_assertions),
-    "what is for tests is no part of a release: build the program without gantry-tests"
+    "test features must not be part of a release: build the program without gantry-tests"
 );
 
 fn main() -> ExitCode {

@@ -187,7 +187,10 @@ impl KvmHypervisor {
                 *slot = None;
                 return Ok(None);
             }
-            tracing::error!(instance = %dir.instance(), "the task of a guest did not note its end");
+            tracing::error!(
+                instance = %dir.instance(),
+                "the task of a guest did not record the guest's exit"
+            );
             *slot = None;
         }
         if !self.may_exist(dir).await? {
@@ -200,9 +203,16 @@ impl KvmHypervisor {
             }
             Found::Died { event, nics } => {
                 if let Err(error) = self.taps().remove(&nics).await {
-                    tracing::warn!(instance = %dir.instance(), %error, "a tap stays");
+                    tracing::warn!(
+                        instance = %dir.instance(),
+                        %error,
+                        "could not remove a tap interface"
+                    );
                 }
-                tracing::info!(instance = %dir.instance(), "a guest ended while nobody watched");
+                tracing::info!(
+                    instance = %dir.instance(),
+                    "a guest stopped while the daemon was down"
+                );
                 self.push(event);
             }
         }
@@ -252,7 +262,7 @@ impl KvmHypervisor {
         match tokio::time::timeout(LISTED_TIME_MAX, self.query_one(instance)).await {
             Ok(answer) => answer,
             Err(_) => {
-                tracing::warn!(%instance, "a guest does not say how it is: its monitor hangs");
+                tracing::warn!(%instance, "cannot query the state of a guest: its monitor hangs");
                 let on_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
                 match self.on_disk(&self.dir(instance), on_record).await? {
                     // It exists: never say that it does not because it would not talk.
@@ -313,7 +323,7 @@ impl KvmHypervisor {
                 // Whatever it was, it is not forgotten before somebody has looked at it.
                 Err(error) => {
                     let instance = dir.instance();
-                    tracing::warn!(%instance, %error, "the end of a guest cannot be read");
+                    tracing::warn!(%instance, %error, "the exit record of a guest cannot be read");
                     Ok(())
                 }
             })

@@ -409,7 +409,7 @@ async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
         }
         let is_coming = status_of(&attached.ask("query-migrate").await?).name == "active";
         let (limit, what) = match is_coming {
-            true => (LOAD_TIME_MAX, "not all of its memory came"),
+            true => (LOAD_TIME_MAX, "not all of its memory arrived"),
             false => (CONNECT_TIME_MAX, "its memory was not sent"),
         };
         if begun.elapsed() >= limit {

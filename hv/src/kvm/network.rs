@@ -79,7 +79,8 @@ pub(super) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
     }
     let more = nics.len().saturating_sub(SLOTS.len());
     if params.disk_type == "paravirtual" && n_disks + more > DISKS_MAX {
-        let accepted = format!("at most {} beside {n_disks} disks", NICS_MAX.min(nics.len() - 1));
+        let accepted =
+            format!("at most {} together with {n_disks} disks", NICS_MAX.min(nics.len() - 1));
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
     for nic in nics {

@@ -219,7 +219,7 @@ impl Program {
         let (program, listed) = (PathBuf::from(path), programs_in(allowed)?);
         if !listed.contains(&program) {
             let (file, listed) = (allowed.file().display(), gantry_host::listed(&listed));
-            let accepted = format!("a program that {file} of the node allows: {listed}");
+            let accepted = format!("a program allowed by the node's {file}: {listed}");
             return Err(invalid("kvm_path", path, &accepted));
         }
         if !may_execute(&program) {

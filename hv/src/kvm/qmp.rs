@@ -59,7 +59,7 @@ pub enum QmpError {
         description: String,
     },
     /// QEMU said something that is not the protocol.
-    #[error("not the machine protocol: {reason}")]
+    #[error("not valid QMP: {reason}")]
     Garbage {
         /// What is wrong with it.
         reason: String,
@@ -283,7 +283,9 @@ impl Lines {
             }
             return match serde_json::from_slice(&line) {
                 Ok(value @ Value::Object(_)) => Ok(Some(value)),
-                Ok(_) => Err(QmpError::Garbage { reason: "a line that is no object".into() }),
+                Ok(_) => {
+                    Err(QmpError::Garbage { reason: "a line that is not a JSON object".into() })
+                }
                 Err(error) => Err(QmpError::Garbage { reason: error.to_string() }),
             };
         }

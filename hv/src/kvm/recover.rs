@@ -65,7 +65,8 @@ impl KvmHypervisor {
                 None => Recovery::NotStarted,
                 Some(last) if last.done => Recovery::Done(CallOutcome::default()),
                 Some(_) => {
-                    let why = "QEMU was being told to reset it; whether it did cannot be seen";
+                    let why =
+                        "a reset was being sent to QEMU; Gantry cannot tell whether it happened";
                     Recovery::Unknown(format!("instance {instance} runs; {why}"))
                 }
             });

@@ -84,11 +84,11 @@ impl KvmHypervisor {
         attached.note_asked();
         process.terminate().map_err(failed("terminate"))?;
         if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {
-            tracing::warn!(%instance, pid = process.pid, "qemu does not end, killing it");
+            tracing::warn!(%instance, pid = process.pid, "qemu did not exit, killing it");
             self.kill_process(instance, process).await?;
         }
         if !attached.wait_ended().await {
-            tracing::error!(%instance, "the end of a guest was not noted in time");
+            tracing::error!(%instance, "the exit of a guest was not recorded in time");
         }
         Ok(())
     }

@@ -84,7 +84,7 @@ impl Taps<'_> {
                 (Some(mode), Some(why)) => {
                     planned.notes.push(format!(
                         "interface {nic_idx} has user mode networking instead of {mode}: {why}; \
-                         the guest reaches others, nobody reaches the guest"
+                         the guest can connect out, but cannot be reached"
                     ));
                     Cable::User
                 }

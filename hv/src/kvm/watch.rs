@@ -333,7 +333,11 @@ impl Watcher {
         let taps = Taps { runner: &*self.runner, script: None };
         if let Err(error) = taps.remove(&self.shared.record.spec.nics).await {
             // The next start of the guest removes them.
-            tracing::warn!(instance = %self.shared.dir.instance(), %error, "a tap stays");
+            tracing::warn!(
+                instance = %self.shared.dir.instance(),
+                %error,
+                "could not remove a tap interface"
+            );
         }
         let epoch = self.shared.record.spec.epoch;
         let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
@@ -342,7 +346,11 @@ impl Watcher {
         });
         let detail = noted.await.unwrap_or_else(|error| {
             // The next who looks finds no process and notes it then.
-            tracing::warn!(instance = %self.shared.dir.instance(), %error, "could not note an end");
+            tracing::warn!(
+                instance = %self.shared.dir.instance(),
+                %error,
+                "could not record the exit of a guest"
+            );
             String::new()
         });
         if self.began {

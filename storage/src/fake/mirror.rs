@@ -13,14 +13,14 @@ use super::world::{FakeDisk, View};
 
 /// What a half of a mirrored disk is, beside a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FakeHalf {
+pub struct FakeReplica {
     /// Its role; `None` after its machine lost its power.
     pub role: Option<MirrorRole>,
     /// Whether it has all that was written.
     pub in_sync: bool,
 }
 
-impl FakeHalf {
+impl FakeReplica {
     /// Whether something may be using it.
     #[must_use]
     pub fn is_used(&self) -> bool {
@@ -28,7 +28,7 @@ impl FakeHalf {
     }
 }
 
-fn half(disk: &FakeDisk) -> Option<FakeHalf> {
+fn half(disk: &FakeDisk) -> Option<FakeReplica> {
     disk.half.filter(|_| disk.whole)
 }
 
@@ -39,7 +39,7 @@ fn may_both(here: MirrorRole, there: MirrorRole) -> bool {
 
 impl View<'_, '_> {
     /// The halves of a disk on other nodes.
-    fn other_halves(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeHalf)>> {
+    fn other_halves(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
         let all = self.disks_of(disk)?.into_iter().filter(|other| other.node != node);
         Ok(all.filter_map(|other| Some((other.node.clone(), half(&other)?))).collect())
     }
@@ -48,7 +48,7 @@ impl View<'_, '_> {
         &mut self,
         node: &str,
         disk: DiskUuid,
-        change: impl FnOnce(&mut FakeHalf),
+        change: impl FnOnce(&mut FakeReplica),
     ) -> io::Result<()> {
         self.change(node, disk, |record| {
             if let Some(half) = &mut record.half {
@@ -62,7 +62,7 @@ impl View<'_, '_> {
     pub(super) fn begin_half(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let in_sync = self.other_halves(node, disk)?.is_empty();
         self.change_half(node, disk, |half| {
-            *half = FakeHalf { role: Some(MirrorRole::Secondary), in_sync };
+            *half = FakeReplica { role: Some(MirrorRole::Secondary), in_sync };
         })?;
         self.sync_halves(disk)
     }

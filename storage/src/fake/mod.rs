@@ -10,6 +10,6 @@ mod mirror;
 mod storage;
 mod world;
 
-pub use mirror::FakeHalf;
+pub use mirror::FakeReplica;
 pub use storage::FakeStorage;
 pub use world::{FakeDisk, FakeStore, FakeStoreEffect};

@@ -11,7 +11,7 @@ use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::mirror::FakeHalf;
+use super::mirror::FakeReplica;
 use crate::error::StorageError;
 
 /// Space of a fake node if nothing else is said: enough for every test that does not want to run
@@ -59,7 +59,7 @@ pub struct FakeDisk {
     /// How far it was wiped.
     pub wiped: MiB,
     /// What it is as a half, if it is one of two.
-    pub half: Option<FakeHalf>,
+    pub half: Option<FakeReplica>,
 }
 
 struct Inner {
@@ -258,7 +258,7 @@ impl View<'_, '_> {
             attached: false,
             image: None,
             wiped: MiB(0),
-            half: mirrored.then_some(FakeHalf { role: None, in_sync: false }),
+            half: mirrored.then_some(FakeReplica { role: None, in_sync: false }),
         };
         self.put(&disk_name(node, disk), &record)
     }

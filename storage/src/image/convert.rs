@@ -74,7 +74,7 @@ impl ImageFile {
         }
         let length_now = self.file().metadata().map_err(self.unreadable())?.len();
         if length_now < length {
-            let source = io::Error::other("it became shorter meanwhile");
+            let source = io::Error::other("it shrank while it was being read");
             return Err(self.unreadable()(source));
         }
         Ok(())

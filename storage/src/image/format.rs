@@ -121,7 +121,7 @@ pub enum ImageProblem {
         package: &'static str,
     },
     /// Found out only when it was unpacked.
-    #[error("has more than the {disk_size} of the disk when it is unpacked")]
+    #[error("is larger than the disk ({disk_size}) when unpacked")]
     LargerUnpacked {
         /// The size of the disk.
         disk_size: MiB,
@@ -151,7 +151,7 @@ pub(super) fn recognise(head: &[u8]) -> Result<ImageFormat, ImageProblem> {
         return Ok(format);
     }
     if has(head, 0, b"# Disk DescriptorFile") {
-        let reference = "it only describes them";
+        let reference = "it is only a descriptor";
         return Err(ImageProblem::RefersToFiles { format: ImageFormat::Vmdk, reference });
     }
     match is_disk(head) {
@@ -191,7 +191,7 @@ pub(super) fn is_disk(head: &[u8]) -> bool {
 /// What a file is that is no image for us.
 pub(super) fn describe(head: &[u8]) -> String {
     let known: [(usize, &[u8], &str); 13] = [
-        (257, b"ustar", "a tar archive (an OVA is one, too)"),
+        (257, b"ustar", "a tar archive (or an OVA)"),
         (0, b"PK\x03\x04", "a zip archive"),
         (0, b"7z\xbc\xaf\x27\x1c", "a 7z archive"),
         (0, b"BZh", "compressed by bzip2"),
@@ -199,10 +199,10 @@ pub(super) fn describe(head: &[u8]) -> String {
         (0, b"conectix", "a VHD image"),
         (0, b"cxsparse", "a VHD image"),
         (0, b"QED\0", "a QED image"),
-        (0, b"COWD", "a sparse image of ESX"),
-        (0, b"VMA\0", "a backup of Proxmox"),
+        (0, b"COWD", "an ESX sparse image"),
+        (0, b"VMA\0", "a Proxmox backup"),
         (0, b"\x7fELF", "a program"),
-        (0, b"<", "a text, such as the page of a web server"),
+        (0, b"<", "a text file, such as a web page"),
         (0, b"QFI\xfb", "a qcow2 image"),
     ];
     if let Some((_, _, found)) = known.into_iter().find(|(at, what, _)| has(head, *at, what)) {

@@ -61,7 +61,7 @@ pub(super) fn serve(
         let is_known = match request.kind {
             Kind::Disconnect => return Ok(()),
             Kind::Read | Kind::Write if request.length > DATA_BYTES_MAX => {
-                return Err(broken("a request for too much at once"));
+                return Err(broken("a request that is too large"));
             }
             kind => kind != Kind::Other,
         };
@@ -138,7 +138,7 @@ impl Request {
     fn read(client: &mut impl Read) -> io::Result<Option<Self>> {
         let Some(magic) = first_number(client)? else { return Ok(None) };
         if magic != REQUEST_MAGIC {
-            return Err(broken("something else than a request"));
+            return Err(broken("something other than a request"));
         }
         let [_, _, kind_high, kind_low] = number(client)?;
         let kind = match u16::from_be_bytes([kind_high, kind_low]) {
@@ -193,7 +193,7 @@ fn negotiate(client: &mut (impl Read + Write), export: &dyn Export) -> io::Resul
     loop {
         let Some(magic) = first_number(client)? else { return Ok(false) };
         if magic != u32::from_be_bytes(*b"IHAV") || number(client)? != *b"EOPT" {
-            return Err(broken("something else than an option"));
+            return Err(broken("something other than an option"));
         }
         let option = u32::from_be_bytes(number(client)?);
         let length = u32::from_be_bytes(number(client)?);

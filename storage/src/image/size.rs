@@ -130,7 +130,9 @@ fn vdi(header: &[u8]) -> Result<u64, ImageProblem> {
     match le32(header, 0x4c) {
         // Growing and of fixed size.
         Some(1 | 2) => {}
-        Some(3 | 4) => return Err(refers(format, "it only has what differs from another image")),
+        Some(3 | 4) => {
+            return Err(refers(format, "it only contains the differences from another image"));
+        }
         _ => return Err(damaged(format, "its type is unknown")),
     }
     le64(header, 0x170).ok_or_else(|| damaged(format, "its header is incomplete"))
@@ -148,7 +150,7 @@ fn vmdk(head: &[u8]) -> Result<u64, ImageProblem> {
         return Err(refers(format, "it is one of several files"));
     }
     if described_at != 1 {
-        return Err(damaged(format, "its description is not where it belongs"));
+        return Err(damaged(format, "its descriptor is not at the expected position"));
     }
     let end = head.len().min(SECTOR_BYTES as usize + DESCRIPTION_BYTES);
     let description = head.get(SECTOR_BYTES as usize..end).unwrap_or_default();
@@ -191,7 +193,7 @@ fn vhdx(image: &dyn Content) -> Result<u64, SizeError> {
         Ok(image.read(region.saturating_add(offset.into()), 8)?)
     };
     if le32(&item(PARAMETERS)?, 4).is_none_or(|flags| flags & HAS_PARENT != 0) {
-        return Err(refers(format, "it only has what differs from another image").into());
+        return Err(refers(format, "it only contains the differences from another image").into());
     }
     le64(&item(SIZE)?, 0).ok_or_else(lacks("its metadata is incomplete"))
 }

@@ -199,7 +199,11 @@ impl Tools {
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
                 Ok(_) => return Ok(()),
                 Err(error) if says(&error, "nsufficient") => {
-                    tracing::info!(%name, stripes, "no space for a volume with so many stripes");
+                    tracing::info!(
+                        %name,
+                        stripes,
+                        "not enough space for a volume with this number of stripes"
+                    );
                 }
                 Err(error) => return Err(failed("create", &name)(error)),
             }

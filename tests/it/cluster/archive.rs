@@ -146,6 +146,6 @@ fn a_job_may_depend_on_one_that_is_archived() {
         assert_eq!(well.status, JobStatus::Success);
         let ill = client.submit_and_wait(after(vec![JobStatus::Error])).await;
         let text = ill.fault.expect("it did not fail").message;
-        assert!(text.contains("is archived, and did not end as required"), "{text}");
+        assert!(text.contains("is archived and is not known to have ended"), "{text}");
     });
 }

@@ -112,8 +112,8 @@ fn a_canceled_shutdown_ends_at_once_and_leaves_the_guest_as_it_was() {
             let canceled = client.cancel_job(job, false).await.expect("answered");
             assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
             let Canceled::GaveUp(left) = canceled else { panic!("{canceled:?}") };
-            let expected = "stop instance web1: node node2.example: the guest still runs; it was \
-                            asked to shut down and may yet do so";
+            let expected = "stop instance web1: node node2.example: the guest is still running; \
+                            it was asked to shut down and may yet do so";
             assert_eq!(left, expected);
             assert_eq!(client.wait(job).await.status, JobStatus::Canceled);
             assert_eq!((n_running(&cluster).await, wanted(&cluster)), (1, AdminState::Up));
@@ -154,7 +154,10 @@ fn somebody_at_the_machine_need_not_wait_for_a_job() {
         let desk = cluster.system(NODE).actor_ref::<StopLocally>(local_path());
         let stop = StopLocally { instance, timeout: Millis(0), force: true };
         let notes = desk.ask(stop, AT_ONCE).await.expect("answered").expect("stopped");
-        assert_eq!(notes, ["it was being stopped already, and got no more time than you gave it"]);
+        assert_eq!(
+            notes,
+            ["it was already being stopped; your timeout was applied as an upper limit"]
+        );
         client.wait(job).await.expect_success();
         assert!(begun.elapsed() < AT_ONCE);
         assert_eq!(n_running(&cluster).await, 0);

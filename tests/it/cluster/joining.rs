@@ -52,7 +52,7 @@ fn a_token_that_was_used_is_refused_to_another_key() {
         let cluster = SimCluster::new(1, 2).await;
         let token = token(&cluster, 60_000).await;
         cluster.join(cluster.join_request(&token, 3)).await.expect("joins");
-        assert_refused(&cluster, cluster.join_request(&token, 4), "used already").await;
+        assert_refused(&cluster, cluster.join_request(&token, 4), "already been used").await;
     });
 }
 
@@ -163,11 +163,11 @@ fn a_token_has_one_job_at_a_time() {
             (refused, cluster.join(first.clone()).await)
         };
         let (joined, (refused, again)) = tokio::join!(cluster.join(first.clone()), late);
-        assert!(refused.retryable && refused.message.contains("with this join token already"));
+        assert!(refused.retryable && refused.message.contains("is already adding node"));
         assert_eq!(joined.as_ref().expect("joins").node_name, ops::node_name(NEWCOMER));
         assert_eq!(again, joined);
         assert_eq!(cluster.state().jobs.len(), n_jobs + 1);
-        assert_refused(&cluster, other, "used already").await;
+        assert_refused(&cluster, other, "already been used").await;
     });
 }
 

@@ -116,7 +116,7 @@ async fn rolling_upgrade(seed: u64) -> (SimCluster, [u8; 32]) {
     client.done(ops::create("web1", SECOND)).await;
     let fault = refused_opcode(&client).await;
     assert_eq!(fault.code, FaultCode::WrongState);
-    let text = format!("OP_TEST_NEXT belongs to state level {NEXT_LEVEL}");
+    let text = format!("OP_TEST_NEXT requires state level {NEXT_LEVEL}");
     assert!(fault.message.starts_with(&text), "{}", fault.message);
     let error = try_trial(&cluster, 1).await.expect_err("it belongs to the next level");
     assert!(matches!(error, ProposeError::NotPermitted(_)), "{error}");
@@ -174,7 +174,7 @@ fn a_holder_that_comes_back_with_the_old_program_refuses_to_start_and_the_others
         let error = cluster.try_restart(THIRD).await.expect_err("it does not know the level");
         let text = ErrorChain(&error).to_string();
         let words = format!(
-            "this program knows state levels up to {STATE_LEVEL}, the log is at {NEXT_LEVEL}: \
+            "this program supports state levels up to {STATE_LEVEL}, the log is at {NEXT_LEVEL}: \
              upgrade this node's gantry"
         );
         assert!(text.contains(&words), "{text}");
@@ -267,8 +267,10 @@ fn a_node_joins_only_with_a_program_that_knows_the_level() {
         let fault = cluster.join(Join { levels: other, ..request.clone() }).await;
         let fault = fault.expect_err("refused");
         assert_eq!(fault.code, FaultCode::WrongState);
-        let words =
-            format!("its gantry knows state levels {other}, the cluster is at level {STATE_LEVEL}");
+        let words = format!(
+            "its gantry supports state levels {other}, but the cluster is at level \
+                 {STATE_LEVEL}"
+        );
         assert!(fault.message.contains(&words), "{}", fault.message);
         cluster.join(request).await.expect("the token was not used up");
         assert_eq!(cluster.state().nodes.len(), 2);

@@ -102,7 +102,7 @@ fn what_a_node_still_runs_that_was_given_up_ends_when_it_comes_back() {
         cluster.heal(FIRST, SECOND);
         let back = cluster.client().done(offline(SECOND, false)).await;
         let said: Vec<&str> = back.log.iter().map(|line| line.text.as_str()).collect();
-        let named = "Node node2.example still runs instance web1 from before it was given up";
+        let named = "Node node2.example still runs an outdated guest of instance web1";
         assert!(said.iter().any(|line| line.contains(named)), "{said:?}");
         assert_eq!(runs_on(&cluster).await, [""; 0]);
         cluster.client().done(ops::startup("web1")).await;

@@ -36,5 +36,5 @@ fn was_said(state: &ClusterState, disk: &FakeDisk) -> bool {
     let lines = state.jobs.values().flat_map(|job| &job.ops).flat_map(|op| &op.log);
     lines
         .filter(|line| line.kind == LogKind::Warning)
-        .any(|line| line.text.starts_with("could not take back") && line.text.contains(&name))
+        .any(|line| line.text.starts_with("could not roll back") && line.text.contains(&name))
 }

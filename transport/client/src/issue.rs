@@ -38,7 +38,7 @@ impl Client {
     ) -> Result<IssuedCertificate, ClientError> {
         let mut kinds = CertificateKind::OF_OPERATORS.into_iter();
         let Some(kind) = kinds.find(|kind| kind.operator() == Some(role)) else {
-            let reason = format!("{role} is no role of an operator");
+            let reason = format!("{role} is not an operator role");
             return Err(ClientError::Protocol { message: CertificateIssue::WIRE_NAME, reason });
         };
         let failed =

@@ -164,7 +164,9 @@ impl Shared {
                     is_candidate = permits(&now);
                     self.keep(&mut heard.distrust, now);
                 }
-                Err(reason) => tracing::debug!(reason, "whom to distrust is not known anew"),
+                Err(reason) => {
+                    tracing::debug!(reason, "could not refresh the list of revoked certificates")
+                }
             }
         }
         if is_candidate {
@@ -194,7 +196,7 @@ impl Shared {
         if let Some(dir) = &self.state_dir
             && let Err(error) = distrust::save(dir, self.name().cluster, &now)
         {
-            tracing::warn!(%error, "the next command will not know whom to distrust");
+            tracing::warn!(%error, "could not save the list of revoked certificates");
         }
         *known = now;
     }
@@ -204,7 +206,7 @@ impl Shared {
         let Some(state_dir) = &self.state_dir else { return };
         let (credentials, trust) = match credentials_in(state_dir) {
             Ok(found) => found,
-            Err(error) => return tracing::debug!(%error, "credentials cannot be read again"),
+            Err(error) => return tracing::debug!(%error, "could not reload the credentials"),
         };
         let used = self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if credentials.chain() == used.chain() {

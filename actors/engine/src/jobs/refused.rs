@@ -80,7 +80,8 @@ impl JobMachine {
         });
         let mut fault = cause.or_else(|| self.unwinding.clone()).unwrap_or_else(|| refusal.clone());
         if fault != refusal {
-            let text = format!("the log does not take the rest of its record: {}", refusal.message);
+            let text =
+                format!("the log rejected the rest of the job's record: {}", refusal.message);
             fault.chain.push(text);
         }
         self.end_failed(fault)

@@ -133,7 +133,7 @@ pub fn readiness(state: &ClusterState, record: &JobRecord) -> Readiness {
         }
         let Some(other) = state.jobs.get(&id) else {
             let why = match id <= state.last_job {
-                true => "is archived, and did not end as required as far as is known",
+                true => "is archived and is not known to have ended with the required status",
                 false => "does not exist",
             };
             let text = format!("job {} depends on job {id}, which {why}", record.id);

@@ -88,7 +88,7 @@ impl JobMachine {
         record.undone = Some(result.clone());
         let name = record.step.name.clone();
         if let StepResult::Failed(fault) = &result {
-            let text = format!("could not take back '{name}': {}", fault.one_line());
+            let text = format!("could not roll back '{name}': {}", fault.one_line());
             self.log(LogKind::Warning, text, now);
         }
         self.pending.push(JobFact::UndoEnded { op_idx, seq, result });

@@ -91,13 +91,13 @@ pub enum LockEffect {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum LockRefusal {
     /// The table knows a newer placement of the job.
-    #[error("locks are asked for by an old attempt, the job runs as attempt {known}")]
+    #[error("an outdated attempt requested locks; the job now runs as attempt {known}")]
     StaleAttempt {
         /// The newest attempt known.
         known: JobAttempt,
     },
     /// The job waits for another request (L17).
-    #[error("locks are asked for while another request of the job is pending")]
+    #[error("the job requested locks while its previous request is still pending")]
     RequestPending,
     /// More changes than a request may have.
     #[error("{n_changes} locks in one request, at most {max} are possible")]
@@ -111,17 +111,19 @@ pub enum LockRefusal {
     #[error("lock {name} is named twice in one request")]
     NamedTwice { name: LockName },
     /// The lock comes before one that the job holds (L13).
-    #[error("lock {name} is asked for while {highest} is held, which comes after it")]
+    #[error("lock {name} was requested out of order: the job already holds {highest}")]
     OutOfOrder {
         name: LockName,
         /// The last of the locks held.
         highest: LockName,
     },
     /// An exclusive member is wanted while its set is held shared (L14).
-    #[error("lock {name} is asked for exclusively while its set is held shared")]
+    #[error("lock {name} was requested exclusively while its set is held shared")]
     SetHeldShared { name: LockName },
     /// Waiting would never end: the other one waits for this job in the same way (L15).
-    #[error("lock {name} cannot be taken, job {other} waits to upgrade against this job")]
+    #[error(
+        "lock {name} cannot be taken: job {other} is waiting for this job in order to upgrade it"
+    )]
     UpgradeContended {
         name: LockName,
         /// Who came first.

@@ -244,11 +244,14 @@ impl Test<'_> {
             }
             Self::Matches(_) => {
                 format!(
-                    "{WRONG_FILTER_FIELD} '{name}' is {what}, which no regular expression matches"
+                    "{WRONG_FILTER_FIELD} '{name}' is {what}, so it cannot be matched with a \
+                     regular expression"
                 )
             }
             Self::Contains(wanted) => {
-                format!("{WRONG_FILTER_FIELD} '{name}' is {what}, no list that {wanted} can be in")
+                format!(
+                    "{WRONG_FILTER_FIELD} '{name}' is {what}, not a list that can contain {wanted}"
+                )
             }
         }
     }

@@ -153,7 +153,7 @@ const CONFIGURED: &[Column<Node>] = &[
         "witness",
         "Witness",
         Bool,
-        "Whether node votes for a master but is never one",
+        "Whether node is a witness: it votes but never becomes master",
         |_, _, n| { flag(n.witness) }
     ),
     column!("powered", "Powered", Bool, "Whether node is thought to be powered on", |s, _, n| {
@@ -163,7 +163,7 @@ const CONFIGURED: &[Column<Node>] = &[
     column!("sip", "SecondaryIP", Text, "Secondary IP address", |_, _, n| {
         n.secondary_ip.map_or_else(|| text(n.host()), |ip| text(ip.to_string()))
     }),
-    column!("address", "Address", Text, "Where its daemon listens", |_, _, n| {
+    column!("address", "Address", Text, "Address of the node's daemon", |_, _, n| {
         text(n.address.clone())
     }),
     column!("group", "Group", Text, "Node group", |s, _, n| {

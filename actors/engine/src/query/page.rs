@@ -121,7 +121,7 @@ impl Page {
         for cell in cells {
             size.add_cell(&cell);
             if size.exceeds(max) {
-                let text = "one row has more than an answer can hold: ask for fewer fields";
+                let text = "a single row exceeds the size limit of an answer: ask for fewer fields";
                 return Err(Fault::new(FaultCode::WrongInput, text));
             }
             row.push(cell);

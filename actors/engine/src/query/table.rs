@@ -152,7 +152,7 @@ fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
     if n_asked <= n_max {
         return Ok(());
     }
-    let text = format!("{n_asked} {what} are asked for at once, at most {n_max} may be");
+    let text = format!("{n_asked} {what} were requested at once; the limit is {n_max}");
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 

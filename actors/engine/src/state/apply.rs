@@ -94,7 +94,7 @@ impl ClusterState {
 
     fn check_reign(&self, reign: ReignId) -> Result<(), Fault> {
         if reign != self.reign {
-            let text = format!("reign {reign} is over, the present one is {}", self.reign);
+            let text = format!("reign {reign} is over, the current one is {}", self.reign);
             return Err(Fault::new(FaultCode::StaleToken, text));
         }
         Ok(())
@@ -110,7 +110,7 @@ impl ClusterState {
 
     fn init(&mut self, init: &InitCluster) -> Result<Applied, Fault> {
         if self.cluster.is_some() || self.destroyed {
-            return Err(Fault::new(FaultCode::WrongState, "the cluster exists already"));
+            return Err(Fault::new(FaultCode::WrongState, "the cluster already exists"));
         }
         self.level = init.level;
         self.cluster = Some(Arc::new(init.cluster.clone()));
@@ -164,7 +164,7 @@ impl ClusterState {
         }
         let mut sealed = jobs.iter().flat_map(|job| &job.ops).filter_map(|op| op.op.secret());
         if let Some(name) = sealed.find(|name| !secrets.contains_key(*name)) {
-            let text = format!("the submission does not have the secret {name} that it names");
+            let text = format!("the submission refers to secret {name} but does not contain it");
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         self.add_secrets(secrets)?;

@@ -83,7 +83,7 @@ impl ClusterState {
             return refuse(FaultCode::UnknownEntity, format!("node {uuid} does not exist"));
         };
         if let Some(instance) = self.instances.values().find(|i| i.nodes().any(|n| n == uuid)) {
-            let text = format!("instance {} lives on node {}", instance.name, node.name);
+            let text = format!("instance {} is still on node {}", instance.name, node.name);
             return refuse(FaultCode::WrongState, text);
         }
         let name = node.name.clone();
@@ -114,7 +114,7 @@ impl ClusterState {
         }
         let takes_out = change.role.is_some_and(|role| role != NodeRole::Candidate);
         if master == Some(uuid) && (takes_out || change.master_capable == Some(false)) {
-            let text = format!("node {} is the master, which stays a candidate", node.name);
+            let text = format!("node {} is the master and must remain a candidate", node.name);
             return refuse(FaultCode::WrongState, text);
         }
         let node = Arc::make_mut(node);
@@ -259,7 +259,7 @@ impl ClusterState {
             return refuse(FaultCode::Forbidden, "the join token has expired");
         }
         if token.redeemed_by.as_deref().is_some_and(|used_by| used_by != key_hash) {
-            return refuse(FaultCode::Forbidden, "the join token has been used already");
+            return refuse(FaultCode::Forbidden, "the join token has already been used");
         }
         Arc::make_mut(token).redeemed_by = Some(key_hash.to_owned());
         Ok(())

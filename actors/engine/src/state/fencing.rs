@@ -260,7 +260,7 @@ impl ClusterState {
         let cluster = self.cluster.as_ref()?;
         let template = instance.disk_template;
         if !template.is_mirrored() && !template.is_everywhere() {
-            return Some(format!("no other node has its disks ({template})"));
+            return Some(format!("no other node can access its disks ({template})"));
         }
         // Ganeti's mark of what a cluster has room for after the loss of a node.
         if !instance.beparams.over(&cluster.beparams).auto_balance {
@@ -270,7 +270,7 @@ impl ClusterState {
         match self.oob_program(home) {
             Some(_) => None,
             None => Some(format!(
-                "nothing can prove that node {} is dead: it has no oob_program",
+                "Gantry cannot confirm that node {} is dead: it has no oob_program",
                 home.name
             )),
         }

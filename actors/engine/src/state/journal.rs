@@ -25,7 +25,7 @@ impl ClusterState {
         }
         if entry.attempt != job.attempt {
             let text = format!(
-                "job {}: attempt {} is over, the present one is {}",
+                "job {}: attempt {} is over, the current one is {}",
                 entry.job, entry.attempt, job.attempt
             );
             return Err(Fault::new(FaultCode::StaleToken, text));

@@ -45,8 +45,8 @@ pub const NEXT_LEVELS: Levels = Levels { lowest: STATE_LEVEL_LOWEST, newest: NEX
 /// Something does not belong to the level that the state is at.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{what} belongs to state level {needs}, the cluster is at {level}: it rises automatically \
-     when every holder of the log runs a program that knows it; `gantry cluster info` names those \
+    "{what} requires state level {needs}, but the cluster is at {level}. The level rises \
+     automatically when all nodes that hold the log support it; `gantry cluster info` lists those \
      that do not"
 )]
 pub struct NotPermitted {
@@ -68,18 +68,18 @@ impl Command {
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Init(_) => "the beginning of a cluster",
+            Self::Init(_) => "creating a cluster",
             Self::TakeOver { .. } => "a takeover",
             Self::Submit { .. } => "a submission",
             Self::Job(_) => "the progress of a job",
             Self::Place { .. } => "placing a job",
             Self::Config { .. } => "a change of the configuration",
             Self::Archive { .. } => "archiving jobs",
-            Self::Transitions { .. } => "noting transitions of guests",
+            Self::Transitions { .. } => "recording guest state changes",
             Self::Cancel { .. } => "canceling a job",
             Self::Acknowledge { .. } => "acknowledging jobs",
-            Self::Expire { .. } => "the end of jobs that nobody was told of",
-            Self::ChangePriority { .. } => "changing the urgency of a job",
+            Self::Expire { .. } => "expiring unacknowledged jobs",
+            Self::ChangePriority { .. } => "changing the priority of a job",
             Self::RaiseLevel { .. } => "raising the state level",
             #[cfg(feature = "next-version")]
             Self::Trial { .. } => "a trial",

@@ -55,10 +55,10 @@ impl ClusterState {
         (revision, at): (Revision, Timestamp),
     ) -> Result<Self, Fault> {
         if self.cluster.is_none() || self.destroyed {
-            return Err(Fault::new(FaultCode::WrongState, "there is no cluster in it"));
+            return Err(Fault::new(FaultCode::WrongState, "it contains no cluster"));
         }
         if !self.nodes.contains_key(&node) {
-            let text = format!("node {node} is none of the cluster");
+            let text = format!("node {node} is not in the cluster");
             return Err(Fault::new(FaultCode::UnknownEntity, text));
         }
         // Nobody else holds the new log, and this program knows its own level.

@@ -154,7 +154,7 @@ impl ClusterState {
 
     fn find_authority(&mut self, authority: &AuthorityRecord) -> Result<(), Fault> {
         if self.trust.signing.is_some() {
-            return refuse(FaultCode::AlreadyExists, "the cluster has an authority already");
+            return refuse(FaultCode::AlreadyExists, "the cluster already has an authority");
         }
         self.check_key(&authority.fingerprint)?;
         self.trust_mut().signing = Some(authority.clone());
@@ -178,7 +178,7 @@ impl ClusterState {
             return refuse(FaultCode::WrongState, "the cluster has no authority yet");
         }
         if self.trust.other.is_some() || self.trust.retiring.is_some() {
-            let text = "the authority is being replaced already";
+            let text = "the authority is already being replaced";
             return refuse(FaultCode::WrongState, text);
         }
         self.set_secret(&SecretName::authority(&authority.fingerprint), secret)?;
@@ -190,7 +190,7 @@ impl ClusterState {
     /// Also how an addition is taken back, so that it must not fail when there was none.
     fn drop_authority(&mut self, fingerprint: &str) -> Result<(), Fault> {
         if self.trust.signing.as_ref().is_some_and(|signing| signing.fingerprint == fingerprint) {
-            return refuse(FaultCode::WrongState, "the authority that signs cannot be dropped");
+            return refuse(FaultCode::WrongState, "the signing authority cannot be dropped");
         }
         if self.trust.other.as_ref().is_some_and(|other| other.fingerprint == fingerprint) {
             self.trust_mut().other = None;
@@ -221,7 +221,7 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         let old = self.trust.other.clone().filter(|other| other.fingerprint == fingerprint);
         let Some(authority) = old else {
-            let text = format!("authority {fingerprint} is not one that can be retired");
+            let text = format!("authority {fingerprint} cannot be retired");
             return refuse(FaultCode::WrongState, text);
         };
         let members = pending.iter().filter(|node| self.nodes.contains_key(*node));

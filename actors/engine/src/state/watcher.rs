@@ -171,7 +171,7 @@ fn start(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
     let node = state.name_of_node(instance.primary);
     let reason = Reason {
         source: WATCHER.to_owned(),
-        text: format!("should run on {node}, and does not"),
+        text: format!("should be running on {node}, but is not"),
         at_ns: now.0.saturating_mul(1000),
     };
     let op = InstanceStartup { if_wanted: true, ..InstanceStartup::new(instance.name.clone()) };

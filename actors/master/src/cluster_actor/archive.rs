@@ -89,7 +89,7 @@ fn archived_or_why(state: &ClusterState, gone: &[JobId], id: JobId) -> Result<()
     }
     Err(match state.jobs.get(&id) {
         Some(job) if job.status().is_final() => {
-            let text = format!("another job that has not ended depends on job {id}");
+            let text = format!("an unfinished job depends on job {id}");
             Fault::new(FaultCode::WrongState, text)
         }
         Some(job) => {

@@ -30,7 +30,7 @@ impl ClusterActor {
         let delivery = ctx.delivery();
         let asker = match &delivery.from {
             _ if delivery.passed_on => {
-                let text = "this is answered only to who asks it directly";
+                let text = "this request must be sent directly; it cannot be forwarded";
                 return Err(Fault::new(FaultCode::Forbidden, text));
             }
             Sender::Local => Asker { node: self.context.config.node, role: Role::Candidate },
@@ -65,7 +65,7 @@ impl ClusterActor {
             None => Ok(Role::Node),
             Some(role) if asker.role == Role::Candidate && may_have(role) => Ok(role),
             Some(_) => {
-                let text = "only a full candidate may ask for a certificate of an operator";
+                let text = "only a full candidate may request an operator certificate";
                 Err(Fault::new(FaultCode::Forbidden, text))
             }
         }
@@ -128,7 +128,7 @@ impl Handler<CertificateIssue> for ClusterActor {
         let asker = ctx.delivery().role();
         // A plain node must not be able to make itself an operator.
         if !matches!(asker, Role::Admin | Role::Candidate) {
-            let text = format!("role {asker} may not have certificates issued");
+            let text = format!("role {asker} may not request certificates");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
         let Some(role) = kind.operator() else {
@@ -191,7 +191,7 @@ impl Handler<CertificateRevoke> for ClusterActor {
         if !self.context.state().trust.issued.contains_key(&holder) {
             let text = format!(
                 "this cluster has issued no certificate with id {holder}; gantry cluster \
-                 list-certificates shows those of operators"
+                 list-certificates lists the operator certificates"
             );
             return reply.send(Err(Fault::new(FaultCode::UnknownEntity, text)));
         }
@@ -265,7 +265,7 @@ impl Handler<QueryTrust> for ClusterActor {
             match noted {
                 Ok(()) => tracing::info!(node = %asker.node, "a node has renewed its certificate"),
                 Err(fault) => tracing::warn!(node = %asker.node, fault = fault.one_line(),
-                    "that a node has renewed its certificate could not be noted"),
+                    "could not record that a node has renewed its certificate"),
             }
             reply.send(view);
         });
@@ -296,7 +296,7 @@ impl Handler<ClusterKeyFetch> for ClusterActor {
         let handing =
             async move { context.keys("hand over the cluster key", |k, s| k.cluster_key(s)).await };
         ctx.spawn_then(handing, move |_, handed, _| {
-            tracing::info!(%node, done = handed.is_ok(), "the cluster key was asked for");
+            tracing::info!(%node, done = handed.is_ok(), "the cluster key was requested");
             reply.send(handed);
         });
     }

@@ -36,7 +36,7 @@ impl Export {
         let size_bytes = self.bytes.len() as u64;
         let begin = usize::try_from(offset).unwrap_or(usize::MAX);
         if begin >= self.bytes.len() {
-            let text = format!("the state has {size_bytes} bytes, none from {offset} on");
+            let text = format!("the state has {size_bytes} bytes; offset {offset} is out of range");
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         let end = (begin + PIECE_BYTES).min(self.bytes.len());
@@ -68,8 +68,8 @@ impl Handler<ExportState> for ClusterActor {
         let piece = match self.export.as_mut().filter(|export| export.revision == revision) {
             Some(export) => export.piece(offset),
             None => {
-                let text =
-                    "this export was broken off, by another one or a new master; begin again";
+                let text = "this export was interrupted by another export or a master \
+                            failover; start it again";
                 Err(Fault::new(FaultCode::WrongState, text))
             }
         };

@@ -196,8 +196,8 @@ impl Handler<Join> for ClusterActor {
         let state = self.context.state();
         let secret_hash = hex(&Sha256::digest(&secret));
         let Some(token) = state.tokens.get(&secret_hash) else {
-            let text = "the join token is not known to this cluster, or no longer valid: make \
-                        another one with `gantry node add`";
+            let text = "the join token is not known to this cluster, or no longer valid: create a \
+                        new one with `gantry node add`";
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         };
         // The same request again is the same holder, whose answer may have been lost.
@@ -320,7 +320,7 @@ fn admission(
         return refuse("the join token has expired");
     }
     if token.redeemed_by.as_deref().is_some_and(|used_by| used_by != key_hash) {
-        return refuse("the join token has been used already");
+        return refuse("the join token has already been used");
     }
     match job_of(state, &token.secret_hash) {
         Some((job, add)) if add.key_hash == key_hash => Ok(Admission::Waits(job)),
@@ -343,7 +343,7 @@ fn job_of<'a>(state: &'a ClusterState, secret_hash: &str) -> Option<(JobId, &'a 
 
 fn in_use(by: &str, node: &NodeName) -> Fault {
     let text = format!(
-        "{by} is adding node {node} with this join token already: try again when that has ended"
+        "{by} is already adding node {node} with this join token: try again when it has finished"
     );
     Fault::new(FaultCode::TempInsufficientResources, text).retry_later()
 }
@@ -376,8 +376,8 @@ fn check_kept(
     let name = &token.node_name;
     let text = match (kept == token.node, &token.readd) {
         (true, Some(_)) => return Ok(()),
-        (true, None) => format!("node {name} has joined by this token already"),
-        (false, _) => format!("the join token is for node {name}, which is another one"),
+        (true, None) => format!("node {name} has already joined with this token"),
+        (false, _) => format!("the join token is for a different node, {name}"),
     };
     Err(Fault::new(FaultCode::Forbidden, text))
 }

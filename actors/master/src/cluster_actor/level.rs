@@ -49,7 +49,7 @@ impl ClusterActor {
 fn tell(standing: &LevelStanding) {
     let LevelStanding { level, newest, held_by } = standing;
     if held_by.is_empty() {
-        tracing::info!(level, "every holder of the log knows the state level");
+        tracing::info!(level, "all nodes that hold the log support the state level");
     } else {
         let held_by: Vec<String> = held_by.iter().map(ToString::to_string).collect();
         tracing::warn!(level, newest, ?held_by, "the state level is held back");
@@ -64,7 +64,7 @@ async fn raise(context: MasterContext) -> LevelStanding {
             return standing(&state, &known);
         };
         match context.commit(Command::RaiseLevel { reign: context.reign, to }).await {
-            Ok(_) => tracing::info!(to, "the state level is raised"),
+            Ok(_) => tracing::info!(to, "the state level was raised"),
             Err(fault) => {
                 tracing::warn!(to, fault = fault.one_line(), "the state level was not raised");
                 return standing(&state, &known);
@@ -94,8 +94,8 @@ pub(super) fn check_joiner(name: &NodeName, levels: Levels, level: u32) -> Resul
         return Ok(());
     }
     let text = format!(
-        "node {name} cannot join: its gantry knows state levels {levels}, the cluster is at level \
-         {level}; install the gantry of the other nodes on it and try again"
+        "node {name} cannot join: its gantry supports state levels {levels}, but the cluster is \
+         at level {level}; install the same version as on the other nodes and try again"
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }

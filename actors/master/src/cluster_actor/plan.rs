@@ -175,7 +175,7 @@ type Queries = Vec<(NodeUuid, FactQuery)>;
 fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Queries) {
     let (sockets, others): (Queries, Queries) =
         queries.into_iter().partition(|(_, query)| *query == FactQuery::DelaySocket);
-    let path = "a socket that the job will make";
+    let path = "a socket that the job will create";
     let answer = |(node, query)| (node, query, Fact::DelaySocket { path: path.to_owned() });
     (sockets.into_iter().map(answer).collect(), others)
 }

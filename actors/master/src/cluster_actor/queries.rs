@@ -192,7 +192,7 @@ impl Handler<QueryJobs> for ClusterActor {
         let n_jobs = message.jobs.len();
         if n_jobs > WHOLE_JOBS_MAX {
             let text =
-                format!("{n_jobs} jobs are asked for at once, at most {WHOLE_JOBS_MAX} may be");
+                format!("{n_jobs} jobs were requested at once; the limit is {WHOLE_JOBS_MAX}");
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
         let state = match self.context.believed_state() {
@@ -264,7 +264,7 @@ impl ClusterActor {
             // Sent from there: to encode a long list takes as long as to make it.
             let answer = move || reply.send(answer(found));
             if let Err(fault) = turn.compute(&context, (name, until), answer).await {
-                tracing::warn!(fault = fault.one_line(), "a question was not answered");
+                tracing::warn!(fault = fault.one_line(), "a query was not answered");
             }
         };
         ctx.spawn_then(answering, |_, (), _| {});
@@ -328,10 +328,13 @@ async fn archived_jobs(
             Fault::from_error(FaultCode::EnvironmentError, "read the archived jobs", &error)
         })?;
         if newest.being_fetched {
-            tracing::info!("a list of archived jobs lacks what is still being fetched");
+            tracing::info!("the list of archived jobs is incomplete: some are still being fetched");
         }
         for damage in &newest.damaged {
-            tracing::error!(damage, "a list of archived jobs lacks what nobody can read any more");
+            tracing::error!(
+                damage,
+                "the list of archived jobs is incomplete: some are no longer readable"
+            );
         }
         jobs = newest.jobs;
     }

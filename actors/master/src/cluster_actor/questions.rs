@@ -112,7 +112,7 @@ impl Questions {
     pub(super) fn admit(&self, delivery: &Delivery) -> Result<Place, Fault> {
         let queue = if is_looker(delivery) { &self.lookers } else { &self.others };
         queue.admit(Asker::of(delivery)).ok_or_else(|| {
-            let text = "too many questions wait for an answer of the master";
+            let text = "too many queries are waiting for the master";
             Fault::new(FaultCode::NotStarted, text)
         })
     }

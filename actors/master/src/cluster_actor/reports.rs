@@ -52,7 +52,8 @@ impl Handler<ReportLocal> for ClusterActor {
         }
         let ReportLocal { node, acts, known } = message;
         if !self.is_sent_by(node, ctx) {
-            let text = format!("node {node} is not in the cluster, or another one reports for it");
+            let text =
+                format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
         for act in Arc::make_mut(&mut self.picture).acted(node, acts) {
@@ -85,7 +86,7 @@ impl Handler<ConfirmMaster> for ClusterActor {
         let confirming = async move {
             let _place = place;
             let confirmed = context.store.read_index(CONFIRM_TIME_MAX).await;
-            let attempted = "too few of the nodes that vote can be reached";
+            let attempted = "too few voting nodes are reachable";
             let state = confirmed
                 .map_err(|error| Fault::from_error(FaultCode::NotMaster, attempted, &error))?;
             let this = state.nodes.get(&context.config.node);
@@ -103,7 +104,7 @@ fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
         return Ok(());
     }
     // The node still reports to the old master. The new one will contact it soon.
-    let text = "only the node itself reports what happens on it";
+    let text = "a node may only report its own events";
     Err(Fault::new(FaultCode::NotMaster, text).retry_later())
 }
 

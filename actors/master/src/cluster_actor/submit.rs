@@ -175,7 +175,7 @@ async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -
     let reign = context.reign;
     let mut ended = Vec::new();
     if !due.is_empty() {
-        tracing::warn!(?due, "nobody was told of these jobs; they will not begin");
+        tracing::warn!(?due, "these jobs were never acknowledged to a client and will not start");
         if let Ok(Applied::Jobs(ids)) = context.commit(Command::Expire { reign, jobs: due }).await {
             ended = ids;
         }

@@ -60,8 +60,9 @@ impl Handler<ChangeJobPriority> for ClusterActor {
     ) {
         let ChangeJobPriority { job, priority } = message;
         if !(PRIORITY_HIGHEST..=PRIORITY_LOWEST).contains(&priority) {
-            let text =
-                format!("priority {priority} is not {PRIORITY_HIGHEST} to {PRIORITY_LOWEST}");
+            let text = format!(
+                "priority {priority} is not between {PRIORITY_HIGHEST} and {PRIORITY_LOWEST}"
+            );
             reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
             return;
         }

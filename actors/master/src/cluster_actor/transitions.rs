@@ -35,7 +35,10 @@ impl ClusterActor {
             match done {
                 Ok(_) => tell_deaths(&actor.context.state(), &seen),
                 Err(fault) => {
-                    tracing::warn!(fault = fault.one_line(), "transitions were not written");
+                    tracing::warn!(
+                        fault = fault.one_line(),
+                        "could not record guest state changes"
+                    );
                     actor.sightings.put_back(&seen);
                 }
             }

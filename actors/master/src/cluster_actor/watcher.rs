@@ -40,20 +40,23 @@ impl ClusterActor {
         for effect in effects {
             match effect {
                 WatcherEffect::Start { instance, job } => {
-                    tracing::warn!(%instance, "an instance that should run is started again");
+                    tracing::warn!(%instance, "restarting an instance that should be running");
                     jobs.push(*job);
                 }
                 WatcherEffect::GivenUp { instance } => tracing::error!(
                     %instance,
-                    "an instance does not stay up, and is left alone until somebody starts it; its \
-                     jobs say why"
+                    "an instance keeps failing and must now be started manually; see its jobs for \
+                     the reason"
                 ),
             }
         }
         let request = RequestId(ctx.system().platform().random_uuid());
         self.submit(request, jobs, ctx, |_, submitted, _| {
             if let Err(fault) = submitted {
-                tracing::warn!(fault = fault.one_line(), "instances that are down stay so for now");
+                tracing::warn!(
+                    fault = fault.one_line(),
+                    "instances that are down will not be restarted for now"
+                );
             }
         });
     }

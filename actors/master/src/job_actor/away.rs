@@ -39,7 +39,7 @@ impl JobActor {
             }
             if let Err(fault) = over.unwrap_or_else(|error| Err(Fault::from_ask(&error))) {
                 let (trace, fault) = (actor.shown(), fault.one_line());
-                tracing::info!(%job, trace, %host, fault, "the job comes back to the master");
+                tracing::info!(%job, trace, %host, fault, "the job returns to the master");
             }
             actor.place_again(ctx);
         });
@@ -52,7 +52,7 @@ impl JobActor {
         let hosts = self.context.system.remote::<TouchHosted>(host.into(), job_host_path());
         if let Err(error) = hosts.tell(message) {
             // It will come back then, and be looked at here.
-            tracing::debug!(%job, trace = self.shown(), %error, "the host is not told");
+            tracing::debug!(%job, trace = self.shown(), %error, "could not notify the job's host");
         }
     }
 

@@ -55,7 +55,12 @@ impl JobActor {
                 for node in &nodes {
                     let guest = system.remote((*node).into(), instance_path(instance));
                     let told = guest.tell(HastenStop { haste: Haste::Within(left) });
-                    tracing::debug!(%instance, %node, ?told, "a guest is to be down sooner");
+                    tracing::debug!(
+                        %instance,
+                        %node,
+                        ?told,
+                        "shortening the shutdown timeout of a guest"
+                    );
                 }
             }
         }
@@ -72,7 +77,7 @@ impl JobActor {
         let asked = guest.ask(HastenStop { haste: Haste::GiveUp(step) }, NODE_ANSWER);
         let told = async move {
             let found = asked.await;
-            tracing::debug!(%instance, %step, ?found, "a guest is not waited for any longer");
+            tracing::debug!(%instance, %step, ?found, "no longer waiting for a guest");
             tokio::time::sleep(GIVE_UP_AGAIN).await;
         };
         self.later(ctx, told, |_, ()| JobEvent::Cancel);

@@ -95,7 +95,7 @@ pub(crate) async fn gather_facts(
             Ok(Ok(facts)) if facts.len() == queries.len() => {
                 facts.into_iter().map(Fact::shortened).collect()
             }
-            Ok(Ok(_)) => no_facts(&queries, "it gave another number of answers than questions"),
+            Ok(Ok(_)) => no_facts(&queries, "it returned the wrong number of answers"),
             Ok(Err(fault)) => no_facts(&queries, &fault.shortened().one_line()),
             Err(error) => no_facts(&queries, &error.reason()),
         };
@@ -114,7 +114,7 @@ fn patience(queries: &[FactQuery]) -> Duration {
 
 /// Makes an authority; until a step stores it, nothing has happened.
 async fn new_authority(context: &MasterContext) -> Fact {
-    match context.keys("make a new authority", |keys, state| keys.new_authority(state)).await {
+    match context.keys("create a new authority", |keys, state| keys.new_authority(state)).await {
         Ok(made) => Fact::NewAuthority(Box::new(made)),
         Err(fault) => Fact::No { reason: fault.one_line() },
     }

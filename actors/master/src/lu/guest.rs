@@ -70,10 +70,8 @@ pub(super) fn secondary<'a>(
     let found = instance.secondary.and_then(|node| state.nodes.get(&node));
     match found.filter(|node| node.offline) {
         Some(node) => {
-            let text = format!(
-                "node {} of instance {}, its secondary one, is offline",
-                node.name, instance.name
-            );
+            let text =
+                format!("secondary node {} of instance {} is offline", node.name, instance.name);
             Err(Fault::new(FaultCode::WrongState, text))
         }
         None => Ok(found),
@@ -254,7 +252,7 @@ pub(super) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
     // The instance may just have been marked as down.
     let delta = ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
     (stray.epoch > instance.run_epoch)
-        .then(|| Step::new(format!("note the run on node {}", stray.name), Act::change(delta)))
+        .then(|| Step::new(format!("record the run on node {}", stray.name), Act::change(delta)))
 }
 
 /// The step that stops a guest on another node.
@@ -284,8 +282,8 @@ pub(super) fn has_memory(
         return Ok(());
     }
     let text = format!(
-        "not enough memory on node {} for instance {}: needed {}, free {free}; what other \
-         instances may use is not free",
+        "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \
+         for other instances does not count as free",
         node.name, spec.name, spec.memory
     );
     Err(Fault::new(FaultCode::InsufficientResources, text))
@@ -354,7 +352,7 @@ pub(super) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
 /// was: nothing is taken back.
 pub(super) fn continue_step(spec: &GuestSpec, node: &Node) -> Step {
     let start = InstanceStart { spec: spec.clone(), paused: false };
-    Step::new(format!("continue instance {}", spec.name), Act::call(node.uuid, start))
+    Step::new(format!("resume instance {}", spec.name), Act::call(node.uuid, start))
 }
 
 /// Removes the remains of a guest that shut itself down (row I5) or was lost in a migration.

@@ -52,7 +52,7 @@ pub(super) fn set_role(node: NodeUuid, disk: &Disk, role: MirrorRole) -> Act {
 /// machine nothing else makes them.
 pub(super) fn follow(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
     let step = |disk: &Disk| {
-        let name = format!("let the replica of disk {} follow", disk.index);
+        let name = format!("make the replica of disk {} secondary", disk.index);
         Step::new(name, set_role(node, disk, MirrorRole::Secondary))
     };
     mirrored(disks).map(step).collect()
@@ -61,7 +61,7 @@ pub(super) fn follow(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
 /// A migration is over: the halves on a node are used there alone.
 pub(super) fn use_alone(disks: &[Disk], node: NodeUuid) -> Vec<Step> {
     let step = |disk: &Disk| {
-        let name = format!("use disk {} on one node alone", disk.index);
+        let name = format!("use disk {} on one node only", disk.index);
         Step::new(name, set_role(node, disk, MirrorRole::Primary))
     };
     mirrored(disks).map(step).collect()

@@ -225,8 +225,7 @@ fn guarded<T>(
     }));
     asked.unwrap_or_else(|_| {
         let id = op.op_id();
-        let text =
-            format!("{id}: a fault of this program (in '{stage}'); the master's log says where");
+        let text = format!("{id}: internal error (in '{stage}'); see the master's log");
         Err(Fault::new(FaultCode::InternalError, text))
     })
 }
@@ -241,7 +240,8 @@ pub fn replay(op: &OpCode, plan: &PlanRecord, steps: &[StepRecord]) -> Result<()
             Next::Step(step) if is_same(&step, &record.step) => {}
             _ => {
                 let text = format!(
-                    "{}: the journal has '{}' as step {seq}, the program would do something else",
+                    "{}: the journal has '{}' as step {seq}, but this program expects a different \
+                     step",
                     op.summary(),
                     record.step.name
                 );
@@ -361,7 +361,7 @@ pub(crate) fn need<'a, T>(
 ) -> Result<&'a T, Fault> {
     let fact = given(facts.get(node.uuid, question.query()), node)?;
     question.read(fact).ok_or_else(|| {
-        let text = format!("node {} has answered another question: {fact:?}", node.name);
+        let text = format!("node {} sent an unexpected answer: {fact:?}", node.name);
         Fault::new(FaultCode::InternalError, text)
     })
 }
@@ -380,7 +380,7 @@ pub(crate) fn given<'a>(fact: Option<&'a Fact>, node: &Node) -> Result<&'a Fact,
         }
         Some(fact) => Ok(fact),
         None => {
-            let text = format!("node {name} was not asked for what the check needs");
+            let text = format!("node {name} was not asked for a fact that the check needs");
             Err(Fault::new(FaultCode::InternalError, text))
         }
     }

@@ -193,7 +193,7 @@ pub(super) fn with_half_a_migration() -> Rig {
     let plan = rig.check(&op).expect("not refused");
     for step in all_steps(&op, &plan) {
         rig.act(&step.act).unwrap_or_else(|fault| panic!("{}: {fault}", step.name));
-        if step.name.starts_with("continue instance") {
+        if step.name.starts_with("resume instance") {
             return rig;
         }
     }

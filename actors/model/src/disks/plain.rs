@@ -53,13 +53,13 @@ const RESERVED_PARTS: [&str; 17] = [
 pub fn check_volume_name(name: &str) -> Result<(), &'static str> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
     if name.is_empty() || !name.chars().all(allowed) || name.starts_with('-') {
-        return Err("is no name in LVM: it may have letters, digits and + _ . -");
+        return Err("is not a valid LVM name: only letters, digits and + _ . - are allowed");
     }
     let is_reserved = [".", ".."].contains(&name)
         || RESERVED_BEGINNINGS.iter().any(|reserved| name.starts_with(reserved))
         || RESERVED_PARTS.iter().any(|reserved| name.contains(reserved));
     if is_reserved {
-        return Err("is a name that LVM keeps for itself");
+        return Err("is reserved by LVM");
     }
     if length(name) > BOTH_NAMES_MAX {
         return Err("is too long for LVM");
@@ -74,7 +74,7 @@ pub fn check_volume_name(name: &str) -> Result<(), &'static str> {
 pub fn check_group_name(name: &str) -> Result<(), &'static str> {
     check_volume_name(name)?;
     match length(name) + OWN_NAME > BOTH_NAMES_MAX {
-        true => Err("is too long: LVM could not name the volumes in it"),
+        true => Err("is too long: the names of its volumes would exceed LVM's limit"),
         false => Ok(()),
     }
 }

@@ -52,7 +52,7 @@ impl MasterIp {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MasterIpError {
     /// It is not that of one machine on a network.
-    #[error("{0} cannot be the address of the master: it is not one of a single machine")]
+    #[error("{0} cannot be the master IP: it does not identify a single machine")]
     Ip(IpAddr),
     /// In Ganeti's words.
     #[error("CIDR netmask ({0}) not valid")]
@@ -141,7 +141,7 @@ pub enum MasterIpChoice {
 
 /// A text is neither an address nor `none`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an IP address, or none")]
+#[error("{0:?} is neither an IP address nor none")]
 pub struct NoMasterIp(String);
 
 impl FromStr for MasterIpChoice {

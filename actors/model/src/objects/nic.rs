@@ -73,7 +73,7 @@ pub enum NicError {
     #[error("Specified VLAN parameter is invalid : {0:?} is not N, .N, :A:B or .N:A of 1 to 4094")]
     BadVlan(String),
     /// Not an address of an interface.
-    #[error("mac {0:?} is not an address of one interface, such as aa:00:00:12:34:56")]
+    #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
 }
 

@@ -150,7 +150,7 @@ pub enum NodeTermsError {
     #[error("Secondary IP ({0}) needs to be a valid IPv4 address")]
     SecondaryIp(IpAddr),
     /// No such parameter, or not of one node.
-    #[error("{0:?} is no parameter of a node")]
+    #[error("{0:?} is not a node parameter")]
     Parameter(String),
     /// Not a value of that parameter.
     #[error("node parameter {name}: {value:?} is not {expected}")]
@@ -161,7 +161,7 @@ pub enum NodeTermsError {
         expected: &'static str,
     },
     /// No such number.
-    #[error("{0:?} is nothing that a hypervisor or a storage has of a node")]
+    #[error("{0:?} is not a hypervisor or disk state parameter")]
     State(String),
     /// One or the other.
     #[error("a witness is never the master: it cannot be master capable (--master-capable=no)")]
@@ -261,8 +261,8 @@ mod tests {
         let refused = |terms: NodeTerms| terms.check().expect_err("no meaning").to_string();
         let with = |ndparams| NodeTerms { ndparams, ..NodeTerms::default() };
         assert_eq!(with(pair("ssh_port", "22")).check(), Ok(()));
-        assert!(refused(with(pair("colour", "red"))).contains("no parameter"));
-        assert!(refused(with(pair("exclusive_storage", "True"))).contains("no parameter"));
+        assert!(refused(with(pair("colour", "red"))).contains("not a node parameter"));
+        assert!(refused(with(pair("exclusive_storage", "True"))).contains("not a node parameter"));
         assert!(refused(with(pair("ovs", "maybe"))).contains("yes or no"));
         let stored_otherwise = refused(with(pair("ovs", "yes")));
         assert!(stored_otherwise.contains("yes or no"), "{stored_otherwise}");

@@ -129,7 +129,7 @@ impl TryFrom<f64> for Ratio {
     fn try_from(ratio: f64) -> Result<Self, Self::Error> {
         match (0.0..=RATIO_MAX).contains(&ratio) {
             true => Ok(Self((ratio * 1000.0).round() as u64)),
-            false => Err("a ratio is a number from 0 to 1000000"),
+            false => Err("a ratio must be a number from 0 to 1000000"),
         }
     }
 }

@@ -185,7 +185,7 @@ impl PlainParam {
     pub fn expected(&self) -> &'static str {
         match self.kind {
             PlainKind::Flag => "yes or no",
-            PlainKind::Number => "a whole number from 0 on",
+            PlainKind::Number => "a whole number (0 or more)",
             PlainKind::Port => "a whole number from 1 to 65535",
             PlainKind::Access => "kernelspace or userspace",
             PlainKind::Decimal => "a number with at most three decimals",

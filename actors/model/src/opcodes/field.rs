@@ -59,8 +59,8 @@ macro_rules! fields {
 fields! {
     bool: "true or false", such as true, else false;
     u8: "a whole number up to 255", such as 1;
-    u32: "a whole number from 0 on", such as 1;
-    u64: "a whole number from 0 on", such as 1;
+    u32: "a whole number (0 or more)", such as 1;
+    u64: "a whole number (0 or more)", such as 1;
     String: "text", such as "n1:1811";
     MiB: "a number of MiB", such as 1;
     Seconds: "a number of seconds from 0 to 366 days", such as 1.5;
@@ -85,10 +85,10 @@ fields! {
     PolicyChange: "an object as in the policy of a cluster", such as {};
     JobPlacement: "master or spread", such as "master";
     MasterIpChoice: "an IP address, or none", such as "none";
-    PrivateParams: "an object of texts", such as {}, else Self::default();
-    SecretParams: "an object of texts", such as {}, else Self::default();
-    NodeTerms: "what a join token brings", such as {}, else Self::default();
-    Box<NodeChange>: "what a join token brings", such as {};
+    PrivateParams: "an object of strings", such as {}, else Self::default();
+    SecretParams: "an object of strings", such as {}, else Self::default();
+    NodeTerms: "the node options of a join token", such as {}, else Self::default();
+    Box<NodeChange>: "the node options of a join token", such as {};
 }
 
 impl<T: Field> Field for Option<T> {

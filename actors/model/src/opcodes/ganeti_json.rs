@@ -36,7 +36,7 @@ pub enum OpJsonError {
     #[error("the OP_ID of the opcode is missing")]
     NoOpId,
     /// No such opcode.
-    #[error("OP_ID {op_id:?} is not supported, known are: {known}")]
+    #[error("OP_ID {op_id:?} is not supported; supported: {known}")]
     UnknownOpId {
         /// What was given.
         op_id: String,
@@ -297,8 +297,8 @@ impl GanetiFields {
         };
         let depends = match self.take("depends") {
             Some(value) => {
-                let expected = "a list of [job, [end states]], where a job is a number, or one \
-                                below 0 for a job before this one";
+                let expected = "a list of [job, [end states]], where a job is a number, or a \
+                                negative offset to an earlier job";
                 dependencies(&value).ok_or_else(|| self.bad("depends", &value, expected))?
             }
             None => Vec::new(),

@@ -30,7 +30,7 @@ macro_rules! on_tags {
                     "kind": fields.needed("kind", kind)?,
                     "name": fields.optional::<String>("name")?,
                 });
-                let expected = "the kind of something that has tags, with its name in \"name\"";
+                let expected = "a kind of object that can have tags, with its name in \"name\"";
                 let object = fields.object("kind", document, expected)?;
                 let tags = fields.optional("tags")?;
                 Ok(Self { object, tags: fields.needed("tags", tags)? })

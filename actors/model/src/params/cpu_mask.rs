@@ -61,7 +61,7 @@ pub enum CpuMask {
 
 /// A text is not a mask of processors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a mask of processors")]
+#[error("not a CPU mask")]
 pub struct NotACpuMask;
 
 impl CpuMask {

@@ -48,7 +48,7 @@ impl KvmParams {
 
     fn check_displays(&self) -> Result<(), ParamError> {
         if !self.vnc_bind_address.is_empty() && !self.spice_bind.is_empty() {
-            let why = "excludes vnc_bind_address, because a guest has one display";
+            let why = "cannot be used with vnc_bind_address, because a guest has only one display";
             return Err(conflict("spice_bind", &self.spice_bind, why));
         }
         if self.vnc_x509_verify && self.vnc_x509_path.is_empty() {
@@ -83,7 +83,8 @@ impl KvmParams {
             Err(_) => return Ok(()),
         };
         if self.spice_ip_version != 0 && self.spice_ip_version != family {
-            let why = format!("is not the family of spice_bind {}", self.spice_bind);
+            let why =
+                format!("does not match the address family of spice_bind {}", self.spice_bind);
             return Err(conflict("spice_ip_version", &self.spice_ip_version.to_string(), why));
         }
         Ok(())
@@ -173,12 +174,12 @@ mod tests {
             p.spice_bind = "127.0.0.1".into();
             p.vnc_bind_address = "127.0.0.1".into();
         });
-        assert!(both.contains("excludes vnc_bind_address"), "{both}");
+        assert!(both.contains("used with vnc_bind_address"), "{both}");
         let family = refused(|p| {
             p.spice_bind = "::1".into();
             p.spice_ip_version = 4;
         });
-        assert!(family.contains("is not the family"), "{family}");
+        assert!(family.contains("address family"), "{family}");
         let rootless = refused(|p| {
             p.kernel_path = "/k".into();
             p.root_path = String::new();

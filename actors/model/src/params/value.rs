@@ -17,7 +17,7 @@ const INTERFACE_BYTES_MAX: usize = 15;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParamError {
     /// No such parameter.
-    #[error("Unknown parameter '{name}', known are: {known}")]
+    #[error("Unknown parameter '{name}'; known parameters: {known}")]
     Unknown {
         /// What was given.
         name: String,
@@ -82,7 +82,7 @@ impl ParamKind {
     pub fn expected(self) -> String {
         match self {
             Self::Flag => "a valid boolean, which is true or false".into(),
-            ANY_NUMBER => "a valid integer from 0 on".into(),
+            ANY_NUMBER => "a valid integer (0 or more)".into(),
             Self::Number(least, most) => format!("a whole number from {least} to {most}"),
             Self::NumberOf(numbers) => {
                 let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();

@@ -27,7 +27,7 @@ pub const PATTERN_DEPTH_MAX: u32 = 50;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
     /// Longer than [`PATTERN_BYTES_MAX`].
-    #[error("it has {0} bytes and may have {PATTERN_BYTES_MAX}")]
+    #[error("it has {0} bytes but the limit is {PATTERN_BYTES_MAX}")]
     TooLong(usize),
     /// It would take more than [`PATTERN_MEMORY_BYTES_MAX`].
     #[error("it takes more than {PATTERN_MEMORY_BYTES_MAX} bytes of memory")]

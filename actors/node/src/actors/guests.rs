@@ -145,7 +145,12 @@ impl NodeActor {
             known.and_then(|known| known.get(&guest.instance)) != Some(*guest)
         };
         for UnreadableGuest { instance, hypervisor, reason } in now.iter().filter(is_new) {
-            tracing::error!(%instance, %hypervisor, reason, "a guest cannot be found out");
+            tracing::error!(
+                %instance,
+                %hypervisor,
+                reason,
+                "could not determine the state of a guest"
+            );
         }
     }
 
@@ -277,7 +282,7 @@ impl NodeActor {
                 Ok(()) => return,
                 // Passivated, or about to be made again: forgotten, so that a new one is made.
                 Err(why) => {
-                    tracing::debug!(%instance, %why, "an instance actor was not told");
+                    tracing::debug!(%instance, %why, "could not notify an instance actor");
                     self.env.instance_ended(instance);
                 }
             }

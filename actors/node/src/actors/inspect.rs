@@ -60,7 +60,7 @@ fn flight(system: &System, asked: &QueryFlight) -> Result<Vec<FlightRow>, Fault>
     for path in paths {
         let Some(records) = system.flight(&path) else {
             if asked.path.is_some() {
-                let text = format!("no actor lives at {path} on this node");
+                let text = format!("no actor exists at {path} on this node");
                 return refuse(FaultCode::UnknownEntity, text);
             }
             // It has ended since.

@@ -93,7 +93,11 @@ impl InstanceActor {
                 Ok(found) => actor.follow(found.as_ref(), ctx),
                 Err(fault) => {
                     let why = fault.one_line();
-                    tracing::warn!(instance = %actor.instance, why, "a guest was not found out");
+                    tracing::warn!(
+                        instance = %actor.instance,
+                        why,
+                        "could not query the state of a guest"
+                    );
                 }
             }
         });
@@ -141,7 +145,7 @@ impl InstanceActor {
         if let Some(node) = self.env.node_actor.get()
             && let Err(why) = node.act(told)
         {
-            tracing::debug!(instance = %self.instance, %why, "the node was not told of a call");
+            tracing::debug!(instance = %self.instance, %why, "could not notify the node of a call");
         }
     }
 
@@ -161,7 +165,7 @@ impl InstanceActor {
             Ok(hypervisor) => hypervisor,
             Err(error) => {
                 let why = guest_fault(&error, "follow a guest").one_line();
-                return tracing::warn!(instance = %self.instance, why, "a guest is not followed");
+                return tracing::warn!(instance = %self.instance, why, "could not monitor a guest");
             }
         };
         self.console.open();
@@ -277,7 +281,7 @@ impl Handler<ReadConsole> for InstanceActor {
         ctx: &mut Context<Self>,
     ) {
         if self.n_readers >= READERS_MAX {
-            let text = format!("{READERS_MAX} others wait for output of this console");
+            let text = format!("{READERS_MAX} other clients are already reading this console");
             return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
         }
         self.n_readers += 1;

@@ -66,7 +66,7 @@ impl LocalActor {
                 guest.act_past_master(what, forced, reply, ctx);
             });
             if let Err(why) = told {
-                tracing::warn!(%instance, %why, "an act past the master did not reach the guest");
+                tracing::warn!(%instance, %why, "a local action did not reach the guest");
             }
         });
     }

@@ -69,7 +69,10 @@ impl MasterIpActor {
                     actor.run_scripts(MasterHook::IpTurndown, HookPhase::Post, &has, ctx);
                 }
                 Err(fault) => {
-                    tracing::warn!(fault = fault.one_line(), "the master IP stays here for now");
+                    tracing::warn!(
+                        fault = fault.one_line(),
+                        "the master IP remains active on this node for now"
+                    );
                     actor.release_after(AGAIN, ctx);
                 }
             }
@@ -102,8 +105,8 @@ fn about(address: &MasterIp) -> Vec<(&'static str, String)> {
 
 async fn release(env: Arc<NodeEnv>, address: MasterIp) -> Done {
     env.master_address.release(&address).await?;
-    tracing::info!(ip = %address.ip, "the master IP is not here any more");
-    journal(&env, "note that the master IP is gone", |journal| journal.note_master_ip(None)).await
+    tracing::info!(ip = %address.ip, "deactivated the master IP on this node");
+    journal(&env, "record that the master IP is gone", |journal| journal.note_master_ip(None)).await
 }
 
 async fn journal<T: Send + 'static>(
@@ -133,7 +136,7 @@ async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Don
         Some(former) if former.address != address => {
             if let Err(fault) = env.master_address.release(&former.address).await {
                 let (ip, fault) = (former.address.ip, fault.one_line());
-                tracing::warn!(%ip, fault, "the former master IP may still be here");
+                tracing::warn!(%ip, fault, "the former master IP may still be active on this node");
             }
         }
         Some(_) | None => {}
@@ -145,10 +148,10 @@ async fn hold(env: &NodeEnv, has: &mut Option<Has>, wanted: HoldMasterIp) -> Don
     }
     let noted = address.clone();
     let note = move |journal: &Journal| journal.note_master_ip(Some(&noted));
-    journal(env, "note the master IP", note).await?;
+    journal(env, "record the master IP", note).await?;
     *has = Some(Has { address: address.clone(), cluster: cluster.clone(), since: None });
     env.master_address.take(&address, TERM).await?;
-    tracing::info!(ip = %address.ip, %reign, "the master IP is here");
+    tracing::info!(ip = %address.ip, %reign, "activated the master IP on this node");
     *has = Some(Has { address, cluster, since: Some(Instant::now()) });
     Ok(())
 }
@@ -173,7 +176,10 @@ impl Actor for MasterIpActor {
                 actor.release(|_| {}, ctx);
             }
             Err(fault) => {
-                tracing::warn!(fault = fault.one_line(), "a master IP may be left here");
+                tracing::warn!(
+                    fault = fault.one_line(),
+                    "a master IP may still be active on this node"
+                );
             }
         });
     }

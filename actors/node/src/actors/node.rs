@@ -89,7 +89,7 @@ impl NodeActor {
             Ok((info, all)) => actor.adopted(info, all, ctx),
             Err(fault) => {
                 let why = fault.one_line();
-                tracing::error!(why, "guests of an earlier run could not be looked for");
+                tracing::error!(why, "could not look for guests from before the daemon's restart");
                 actor.readiness.send_replace(Readiness::NotYet(fault));
                 let wait = async move { tokio::time::sleep(retry).await };
                 ctx.hold_then(wait, move |actor, (), ctx| {
@@ -232,11 +232,11 @@ impl Handler<InstallReign> for NodeActor {
             let install = move |journal: &crate::journal::Journal| {
                 journal.install_reign(message.reign, &message.steps)
             };
-            env.journal("install a reign", install).await
+            env.journal("record the new master", install).await
         };
         ctx.spawn_then(install, move |actor, installed, ctx| {
             if installed.is_ok() {
-                tracing::info!(%reign, "a reign is installed");
+                tracing::info!(%reign, "accepted a new master");
                 actor.report_to(reign, ctx);
             }
             let answer = match installed {
@@ -279,7 +279,9 @@ impl Handler<Depart> for NodeActor {
         let env = Arc::clone(&self.env);
         let departing = async move {
             obey(&env, message.reign).await?;
-            tracing::warn!("this node was removed from its cluster while it was off: it leaves");
+            tracing::warn!(
+                "this node was removed from its cluster while it was off; leaving the cluster"
+            );
             env.membership.forget().await
         };
         ctx.spawn_then(departing, move |actor, departed, ctx| {
@@ -295,7 +297,7 @@ impl Handler<Depart> for NodeActor {
 /// know yet that it was replaced.
 async fn obey(env: &NodeEnv, reign: ReignId) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_reign(reign, &[]);
-    let installed = env.journal("install a reign", install).await;
+    let installed = env.journal("record the new master", install).await;
     installed.map_err(|error| error.fault(&format!("follow the master of reign {reign}")))?;
     Ok(())
 }

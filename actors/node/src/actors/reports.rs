@@ -108,11 +108,11 @@ impl NodeActor {
         let env = Arc::clone(&self.env);
         let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
         let telling = async move {
-            let read = env.journal("read what was done here", |journal| {
+            let read = env.journal("read the local records", |journal| {
                 Ok((journal.local_acts()?, journal.last_starts()?))
             });
             let (acts, starts) =
-                read.await.map_err(|error| error.fault("read what was done past the master"))?;
+                read.await.map_err(|error| error.fault("read what was done without the master"))?;
             if acts.is_empty() && starts.is_empty() {
                 return Ok(());
             }
@@ -130,7 +130,10 @@ impl NodeActor {
         };
         ctx.spawn_then(telling, |_, told: Result<(), Fault>, _| {
             if let Err(fault) = told {
-                tracing::debug!(why = fault.one_line(), "what is known here alone was not told");
+                tracing::debug!(
+                    why = fault.one_line(),
+                    "could not report local events to the master"
+                );
             }
         });
     }
@@ -153,12 +156,12 @@ impl NodeActor {
                 }
                 Ok(())
             };
-            env.journal("settle acts past the master", settle).await
+            env.journal("settle local actions", settle).await
         };
         ctx.spawn_then(settling, |_, settled, _| {
             if let Err(error) = settled {
-                let why = error.fault("find out how acts past the master ended").one_line();
-                tracing::warn!(why, "some acts past the master stay without an end");
+                let why = error.fault("find out how local actions ended").one_line();
+                tracing::warn!(why, "the outcome of some local actions is still unknown");
             }
         });
     }
@@ -215,7 +218,7 @@ impl NodeActor {
                 Ok(info) => actor.feed(FeedEvent::Info(info), ctx),
                 Err(fault) => {
                     let why = fault.one_line();
-                    tracing::warn!(why, "the node could not be measured");
+                    tracing::warn!(why, "could not measure the node's resources");
                 }
             }
         });

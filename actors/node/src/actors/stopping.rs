@@ -42,7 +42,7 @@ impl InstanceActor {
             self.local_stops.push(LocalStop { until, forced, reply });
             return;
         }
-        let text = format!("a job or somebody else acts on instance {} now", self.instance);
+        let text = format!("a job or another user is operating on instance {}", self.instance);
         reply.send(Err(Fault::new(FaultCode::WrongState, text).retry_later()));
     }
 
@@ -62,7 +62,8 @@ impl InstanceActor {
             return false;
         }
         let Some(reply) = self.desk.withdraw(step) else { return false };
-        let text = "somebody at its node is stopping the guest; this job did not ask it";
+        let text =
+            "the guest is being stopped locally on its node; this job did not ask it to shut down";
         reply.send(Err(Fault::new(FaultCode::Canceled, text)));
         true
     }

@@ -123,11 +123,11 @@ pub(crate) fn take_call<A: CallActor>(
         return reply.send(Err(Fault::new(FaultCode::InternalError, text)));
     }
     if actor.env().is_closing() {
-        return tracing::info!(step = %message.step, "a call was not begun: the node shuts down");
+        return tracing::info!(step = %message.step, "call not started: the node is shutting down");
     }
     let desk = actor.desk();
     if desk.waiting.len() >= CALLS_WAITING_MAX {
-        return tracing::warn!(step = %message.step, "a call was not begun: too many wait");
+        return tracing::warn!(step = %message.step, "call not started: too many calls are waiting");
     }
     let deadline = ctx.delivery().deadline;
     let trace = ctx.delivery().trace.map(|context| context.trace);
@@ -155,7 +155,10 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
     while let Some(waiting) = actor.desk().next() {
         let Waiting { message, reply, deadline, trace } = waiting;
         if Instant::now() >= deadline || actor.env().is_closing() {
-            tracing::info!(step = %message.step, "a call was not begun: nobody waits for it");
+            tracing::info!(
+                step = %message.step,
+                "call not started: the caller is no longer waiting"
+            );
             continue;
         }
         actor.desk().at_work.insert(message.step);
@@ -200,7 +203,7 @@ fn answer<A: CallActor>(
         }
         Ended::Unsettled(fault) => {
             let why = fault.one_line();
-            tracing::error!(why, "the end of a node call is not known");
+            tracing::error!(why, "the outcome of a node call is unknown");
             actor.call_ended(message, None, ctx);
         }
     }

@@ -36,7 +36,7 @@ pub(super) fn name_of(disk: &Disk) -> String {
 }
 
 pub(super) async fn recover(env: &NodeEnv, disk: &Disk, intent: DiskIntent<'_>) -> Recovery {
-    match storage_of(env, disk, "find out what became of a disk") {
+    match storage_of(env, disk, "check the state of a disk") {
         Ok(storage) => storage.recover(intent).await,
         // The storage was taken out of the node's set-up meanwhile: its disks cannot be seen.
         Err(fault) => Recovery::Unknown(fault.one_line()),
@@ -154,7 +154,7 @@ const WORTH_A_LINE: Duration = Duration::from_secs(60);
 impl CallHandler for DiskWipe {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("wipe {} from {} on", name_of(&self.disk), self.offset);
+            let attempted = format!("wipe {} from offset {}", name_of(&self.disk), self.offset);
             let storage = storage_of(env, &self.disk, &attempted)?;
             let begun = Instant::now();
             let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;

@@ -110,7 +110,7 @@ async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
 
 /// Finds out how an intent ended, and does what has not been begun.
 async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
-    tracing::info!(call = call.wire_name(), "an intent without a result is looked into");
+    tracing::info!(call = call.wire_name(), "checking the outcome of an interrupted step");
     match recovered(recover(env, call).await?) {
         Some(result) => Ok(result),
         None => act(env, call).await,
@@ -120,7 +120,7 @@ async fn resume(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
 async fn recover(env: &NodeEnv, call: &NodeCall) -> Result<Recovery, Fault> {
     let limit = TimeoutClass::Urgent.duration();
     tokio::time::timeout(limit, handler(call).recover(env)).await.map_err(|_| {
-        let text = format!("no answer within {limit:?} on what became of {}", call.wire_name());
+        let text = format!("no answer within {limit:?} about the outcome of {}", call.wire_name());
         Fault::new(FaultCode::DeadlineExceeded, text)
     })
 }

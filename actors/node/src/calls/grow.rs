@@ -67,7 +67,7 @@ impl CallHandler for InstanceResizeDisk {
                 return Ok(CallOutcome::default());
             }
             let Some(resize) = hypervisor.capabilities().disk_resize else {
-                let what = "show a running guest the new size of a disk";
+                let what = "notify a running guest of the new size of a disk";
                 return Err(refused(HvError::Unsupported { kind: self.hypervisor, what }));
             };
             let storage = storage_of(env, disk, &attempted)?;

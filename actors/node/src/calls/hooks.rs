@@ -140,7 +140,7 @@ async fn run(
 ) -> Result<(), String> {
     let left = until.saturating_duration_since(Instant::now());
     if left.is_zero() {
-        return Err("not run: those before it have taken all the time there is".to_owned());
+        return Err("not run: earlier scripts used up the time limit".to_owned());
     }
     let command = Command::new(&script.path).only_env(variables.clone()).timeout(left);
     match env.scripts.run(command).await {

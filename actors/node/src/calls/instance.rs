@@ -33,7 +33,7 @@ pub(super) fn hypervisor(
 }
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: GuestIntent<'_>) -> Recovery {
-    match hypervisor(env, kind, "find out what became of a guest") {
+    match hypervisor(env, kind, "check the state of a guest") {
         Ok(hypervisor) => hypervisor.recover(intent).await,
         // The hypervisor was taken out of the node's set-up meanwhile: its guests cannot be seen.
         Err(fault) => Recovery::Unknown(fault.one_line()),
@@ -85,8 +85,8 @@ pub(super) async fn detach_all(env: &NodeEnv, disks: &[Disk]) -> Vec<String> {
             Err(error) => Err(error),
         };
         if let Err(error) = detached {
-            tracing::warn!(disk = %disk.uuid, %error, "a disk stays attached");
-            let fault = disk::fault(&error, &format!("disk {} stays attached", disk.index));
+            tracing::warn!(disk = %disk.uuid, %error, "could not detach a disk");
+            let fault = disk::fault(&error, &format!("disk {} is still attached", disk.index));
             notes.push(fault.one_line());
         }
     }

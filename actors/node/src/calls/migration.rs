@@ -23,7 +23,7 @@ pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
 }
 
 async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
-    let attempted = "find out what became of a migration";
+    let attempted = "check the outcome of a migration";
     match hypervisor(env, kind, attempted) {
         Ok(hypervisor) => match hypervisor.capabilities().live_migration {
             Some(moves) => moves.recover(intent).await,
@@ -110,7 +110,7 @@ fn part_of(progress: Progress) -> u64 {
 impl CallHandler for InstanceResume {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("continue instance {} after its migration", self.instance);
+            let attempted = format!("resume instance {} after its migration", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
             let Some(moves) = hypervisor.capabilities().live_migration else {
                 return Err(cannot_move(self.hypervisor, &attempted));
@@ -126,7 +126,7 @@ impl CallHandler for InstanceResume {
     /// One that does not execute may be continued again, also if it has ended since.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
-            let attempted = "find out whether a guest continues";
+            let attempted = "check whether a guest has resumed";
             let found = match hypervisor(env, self.hypervisor, attempted) {
                 Ok(hypervisor) => hypervisor.query(self.instance).await,
                 Err(fault) => return Recovery::Unknown(fault.one_line()),

@@ -53,7 +53,7 @@ impl CallHandler for NodeLeave {
 impl CallHandler for NodeTrust {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let believed = env.membership.believe(&self.bundle).await;
+            let believed = env.membership.trust(&self.bundle).await;
             believed.map_err(|fault| fault.within("store the cluster's authorities"))?;
             Ok(CallOutcome::default())
         }
@@ -74,7 +74,8 @@ impl CallHandler for NodeRenewCertificate {
             match env.membership.is_renewed(&self.authority, self.issued_from).await? {
                 true => Ok(CallOutcome::default()),
                 false => {
-                    let text = format!("the certificate is not of authority {}", self.authority);
+                    let text =
+                        format!("the certificate was not issued by authority {}", self.authority);
                     Err(Fault::new(FaultCode::WrongState, text))
                 }
             }

@@ -67,7 +67,7 @@ async fn ask(
     let written = written
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
     OobAnswer::read(action, &written.text()).map_err(|error| {
-        let attempted = format!("{attempted}: its answer has no meaning");
+        let attempted = format!("{attempted}: its answer is not valid");
         Fault::from_error(FaultCode::EnvironmentError, &attempted, &error)
     })
 }

@@ -49,7 +49,7 @@ pub(crate) async fn act_past_master(
     match what {
         PastMaster::Start => start(env, instance, guest, last, forced).await,
         PastMaster::Stop { after_another: true, .. } if guest.is_none() => {
-            let note = "it was being stopped already, and got no more time than you gave it";
+            let note = "it was already being stopped; your timeout was applied as an upper limit";
             Ok(vec![note.to_owned()])
         }
         PastMaster::Stop { timeout, .. } => stop(env, guest, last, timeout, forced).await,
@@ -75,14 +75,15 @@ async fn start(
     let is_paused = is(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
     if is(GuestState::Moved).is_some() {
         let text = format!(
-            "instance {} has moved to another node, and may run there; if it certainly does not, \
-             stop what is left of it here, and start it again",
+            "instance {} has moved to another node, and may be running there; if you are sure \
+             that it is not, stop what is left of it here, and start it again",
             spec.name
         );
         return refuse(FaultCode::WrongState, text);
     }
     if let (Some(guest), None, false) = (&guest, ended, is_paused) {
-        let text = format!("instance {} runs here already (epoch {})", spec.name, guest.epoch);
+        let text =
+            format!("instance {} is already running here (epoch {})", spec.name, guest.epoch);
         return refuse(FaultCode::WrongState, text);
     }
     let act = act_of(env, LocalActKind::Start, &spec.name, (instance, spec.epoch), forced);
@@ -152,18 +153,19 @@ async fn recorded(
     effect: impl Future<Output = Result<CallOutcome, Fault>>,
 ) -> Result<Vec<String>, Fault> {
     let (kind, instance, epoch) = (act.kind, act.instance, act.epoch);
-    tracing::warn!(?kind, %instance, %epoch, "a guest is acted on past the master");
-    let begun = env.journal("begin an act", move |journal| journal.begin_local(&act)).await;
-    let number = begun.map_err(|error| error.fault("write down what is to be done"))?;
+    tracing::warn!(?kind, %instance, %epoch, "operating on a guest without the master");
+    let begun = env.journal("begin a local action", move |journal| journal.begin_local(&act)).await;
+    let number = begun.map_err(|error| error.fault("record the planned action"))?;
     let done = effect.await;
     let end = match &done {
         Ok(_) => LocalActEnd::Done,
         Err(fault) => LocalActEnd::Failed(fault.one_line()),
     };
-    let ended = env.journal("end an act", move |journal| journal.end_local(number, end)).await;
+    let ended =
+        env.journal("finish a local action", move |journal| journal.end_local(number, end)).await;
     let mut notes = done?.notes;
     if let Err(error) = ended {
-        let fault = error.fault("it was done, but that could not be written down");
+        let fault = error.fault("the action was carried out, but could not be recorded");
         notes.push(fault.one_line());
     }
     Ok(notes)

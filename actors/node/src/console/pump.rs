@@ -122,7 +122,7 @@ impl Console {
     /// Writes to the guest; returns when the guest's console has taken it.
     pub(crate) async fn write(&self, bytes: Vec<u8>, until: Instant) -> Result<(), Fault> {
         if self.with(|output| output.closed) {
-            return Err(Fault::new(FaultCode::WrongState, "the instance does not run"));
+            return Err(Fault::new(FaultCode::WrongState, "the instance is not running"));
         }
         let (written, done) = oneshot::channel();
         let write = async {
@@ -132,9 +132,10 @@ impl Console {
         match tokio::time::timeout_at(until, write).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(Fault::new(FaultCode::WrongState, "the console was closed meanwhile")),
-            Err(_) => {
-                Err(Fault::new(FaultCode::OutcomeUnknown, "the guest's console takes no input"))
-            }
+            Err(_) => Err(Fault::new(
+                FaultCode::OutcomeUnknown,
+                "the guest's console does not accept input",
+            )),
         }
     }
 
@@ -229,7 +230,7 @@ fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Op
             Err(HvError::NoConsole { .. }) => Opened::HasNone,
             Err(error) => {
                 let why = guest_fault(&error, "open the console").one_line();
-                tracing::warn!(%instance, why, "a console is not read");
+                tracing::warn!(%instance, why, "could not read a console");
                 Opened::NotNow
             }
         }

@@ -29,14 +29,17 @@ pub enum JournalError {
         seen: JobAttempt,
     },
     /// The job has ended and is forgotten here.
-    #[error("job {job} is settled: all below job {below} are")]
+    #[error("job {job} is settled, like all jobs before job {below}")]
     Settled {
         job: JobId,
         /// The first that is not settled.
         below: JobId,
     },
     /// A newer start of the instance has been here.
-    #[error("start of epoch {given} of instance {instance} is over, epoch {seen} was begun here")]
+    #[error(
+        "the start in epoch {given} of instance {instance} is outdated: epoch {seen} has begun \
+         here"
+    )]
     StaleEpoch {
         instance: InstanceUuid,
         /// The start that was asked for.
@@ -57,7 +60,7 @@ pub enum JournalError {
     #[error("step {step} was never begun here")]
     NotBegun { step: StepId },
     /// Two results of one step.
-    #[error("step {step} has ended before, and differently")]
+    #[error("step {step} has already ended with a different result")]
     OtherResult { step: StepId },
     /// The file was written by another version.
     #[error("journal {path} has format {found}, this version reads format {supported}")]
@@ -93,7 +96,7 @@ pub enum JournalError {
         source: Arc<CodecError>,
     },
     /// Another writer of the same flush panicked; nothing of it was committed.
-    #[error("the flush was given up")]
+    #[error("the flush was abandoned")]
     Lost,
     /// The file cannot be used.
     #[error("could not {attempt} journal {path}")]

@@ -169,7 +169,7 @@ pub(super) fn forget_with(tables: &mut Tables<'_>, call: &NodeCall) -> Result<()
 }
 
 fn put_act(tables: &mut Tables<'_>, act: &LocalAct) -> Result<(), Stop> {
-    let bytes = encode("act past the master", act)?;
+    let bytes = encode("local action", act)?;
     tables.local_acts.insert(act.number, bytes.as_slice())?;
     tables.changed = true;
     Ok(())
@@ -180,7 +180,7 @@ fn start_of(instance: InstanceUuid, bytes: &[u8]) -> Result<LastStart, Stop> {
 }
 
 fn act_of(number: u64, bytes: &[u8]) -> Result<LocalAct, Stop> {
-    read(bytes, || format!("act {number} past the master"))
+    read(bytes, || format!("local action {number}"))
 }
 
 pub(super) fn read<T: DeserializeOwned>(

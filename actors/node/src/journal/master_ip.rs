@@ -19,7 +19,7 @@ impl Journal {
     pub fn master_ip(&self) -> Result<Option<MasterIp>, JournalError> {
         self.disk.submit(|tables| {
             let found = tables.addresses.get(MASTER_IP)?;
-            let what = || "the note of the address of the master".to_owned();
+            let what = || "the master IP record".to_owned();
             found.map(|bytes| read(bytes.value(), what)).transpose()
         })
     }

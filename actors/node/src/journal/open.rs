@@ -83,7 +83,7 @@ impl Medium {
         if !path.try_exists().map_err(at("look for"))? {
             let fresh = path.with_extension("redb.new");
             if fresh.try_exists().map_err(at("look for"))? {
-                std::fs::remove_file(&fresh).map_err(at("remove the half-made"))?;
+                std::fs::remove_file(&fresh).map_err(at("remove the incomplete"))?;
             }
             let db = builder().create(&fresh).map_err(|error| self.error("make", error))?;
             self.write_format(&db)?;

@@ -275,7 +275,7 @@ impl Membership for FakeMembership {
         async move { Ok(is_forgotten) }.boxed()
     }
 
-    fn believe<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
+    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
         *self.believed.lock().expect("no panic inside") = bundle.to_owned();
         async { Ok(()) }.boxed()
     }

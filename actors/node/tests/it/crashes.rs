@@ -18,7 +18,7 @@ use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;
 use gantry_storage::Storage;
 use gantry_storage::conformance::{bootable, new_disk};
-use gantry_storage::fake::{FakeHalf, FakeStorage, FakeStoreEffect};
+use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
 use crate::bench::{
@@ -155,7 +155,7 @@ async fn executing(bench: &Bench) -> Vec<(&'static str, bool)> {
 async fn assert_half(bench: &Bench, role: MirrorRole) {
     let disks = bench.store.disks().await.expect("readable");
     let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.half);
-    assert_eq!(found, Some(FakeHalf { role: Some(role), in_sync: true }));
+    assert_eq!(found, Some(FakeReplica { role: Some(role), in_sync: true }));
 }
 
 async fn assert_disk(bench: &Bench, call: &NodeCall) {

@@ -60,7 +60,7 @@ fn a_guest_that_runs_is_not_started_a_second_time() {
         node.done(&message(1, start(1))).await;
         let fault = start_locally(&node, true).await.expect_err("it runs");
         assert_eq!(fault.code, FaultCode::WrongState);
-        assert!(fault.one_line().contains("runs here already"), "{}", fault.one_line());
+        assert!(fault.one_line().contains("already running here"), "{}", fault.one_line());
         assert_eq!(bench.running().await, [RunEpoch(1)]);
         bench.assert_no_violation().await;
     });
@@ -208,7 +208,7 @@ fn a_call_at_work_that_does_not_stop_the_guest_keeps_others_away() {
         let call = message(1, start(1));
         let (started, past_master) = tokio::join!(node.call(&call), stop_locally(&node, false));
         started.expect("answered").expect("started");
-        assert!(past_master.expect_err("refused").one_line().contains("acts on instance"));
+        assert!(past_master.expect_err("refused").one_line().contains("operating on instance"));
     });
 }
 

@@ -118,8 +118,8 @@ fn a_helper_that_fails_or_talks_nonsense_has_done_nothing_that_counts() {
         let bench = Bench::new();
         let node = bench.boot().await;
         let cases = [
-            (OobAction::PowerOff, Ok("{\"powered\": false}"), "is expected to give nothing"),
-            (OobAction::PowerStatus, Ok(""), "is expected to give {\"powered\""),
+            (OobAction::PowerOff, Ok("{\"powered\": false}"), "must return nothing"),
+            (OobAction::PowerStatus, Ok(""), "must return {\"powered\""),
             (OobAction::PowerOn, Err(1), "no route to the management"),
             (OobAction::Health, Err(1), "exit code 1"),
         ];

@@ -57,7 +57,7 @@ fn once<'a, T>(
     kind: &str,
 ) -> Result<(), JsonError> {
     match known.insert(name, value) {
-        Some(_) => Err(JsonError(format!("{kind} '{name}' is there twice"))),
+        Some(_) => Err(JsonError(format!("{kind} '{name}' appears twice"))),
         None => Ok(()),
     }
 }

@@ -29,9 +29,8 @@ impl<'a> Fields<'a> {
         let fields: Vec<&str> = text.split('|').collect();
         let this = Self { line, kind, fields };
         match this.fields.len() {
-            n if n < n_min => {
-                Err(this.wrong(format!("a {kind} has at least {n_min} columns, this one {n}")))
-            }
+            n if n < n_min => Err(this
+                .wrong(format!("a {kind} needs at least {n_min} columns, but this one has {n}"))),
             _ => Ok(this),
         }
     }

@@ -94,7 +94,7 @@ fn limit(section: &[(usize, &str)], n_max: usize, what: &str) -> Result<(), Text
 }
 
 fn twice(line: usize, kind: &str, name: &str) -> TextError {
-    TextError { line, problem: format!("{kind} '{name}' is there twice") }
+    TextError { line, problem: format!("{kind} '{name}' appears twice") }
 }
 
 fn read_group(line: (usize, &str)) -> Result<(String, Group), TextError> {

@@ -37,8 +37,8 @@ fn read_spec(fields: &Fields<'_>, text: &str) -> Result<Spec, TextError> {
             Ok(Spec { memory_mib, n_cpus, disk_mib, n_disks, n_nics, spindle_use })
         }
         _ => Err(fields.wrong(format!(
-            "a bound of a policy has six numbers (memory, processors, disk size, disks, \
-             interfaces, spindles), not '{text}'"
+            "a policy bound needs six numbers (memory, processors, disk size, disks, interfaces, \
+             spindles), not '{text}'"
         ))),
     }
 }

@@ -86,8 +86,8 @@ fn what_is_wrong_is_named_with_its_line() {
         "line 8: Instance web has same primary and secondary node - node1",
     );
     check_wrong("|N|g1|2||N", "|N|g9|2||N", "line 5: Unknown group 'g9' for node node2");
-    check_wrong("node2|4096", "node1|4096", "line 5: node 'node1' is there twice");
-    check_wrong("db|512", "web|512", "line 9: instance 'web' is there twice");
+    check_wrong("node2|4096", "node1|4096", "line 5: node 'node1' appears twice");
+    check_wrong("db|512", "web|512", "line 9: instance 'web' appears twice");
     check_wrong(
         "|plain||2",
         "|tape||2",
@@ -96,13 +96,13 @@ fn what_is_wrong_is_named_with_its_line() {
     check_wrong(
         "other|g2|last_resort||net1",
         "other|g2",
-        "line 2: a group has at least 4 columns, this one 2",
+        "line 2: a group needs at least 4 columns, but this one has 2",
     );
     check_wrong("other|128", "nobody|128", "line 15: policy of unknown group 'nobody'");
     check_wrong(
         "\n|128,1,",
         "\n|128,",
-        "line 13: a bound of a policy has six numbers (memory, processors, disk size, disks, \
+        "line 13: a policy bound needs six numbers (memory, processors, disk size, disks, \
          interfaces, spindles), not '128,1024,1,1,1'",
     );
 }

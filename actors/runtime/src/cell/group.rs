@@ -62,7 +62,7 @@ impl Seat {
             }
             let reached = turn.wait_for(|turn| *turn > place);
             if tokio::time::timeout(SEAT_WAIT_MAX, reached).await.is_err() {
-                tracing::warn!(place, "restarting without waiting for the siblings before");
+                tracing::warn!(place, "restarting without waiting for earlier siblings");
             }
         }
     }

@@ -90,7 +90,7 @@ pub enum BlockingError {
         waiting: usize,
     },
     /// No place was free before the deadline. It was not started.
-    #[error("did not start {name}: no place in the {class:?} pool before the deadline")]
+    #[error("did not start {name}: no free slot in the {class:?} pool before the deadline")]
     NotStarted {
         /// The work.
         name: &'static str,
@@ -106,7 +106,7 @@ pub enum BlockingError {
         text: String,
     },
     /// The platform ended first; whether it ran is not known.
-    #[error("the platform ended while {name} was at work")]
+    #[error("the platform ended while {name} was running")]
     Ended {
         /// The work.
         name: &'static str,
@@ -272,7 +272,7 @@ impl Watchdog {
                 work.warn_after *= 2;
                 let (name, who) = (work.name, work.who.as_str());
                 let took_ms = took.as_millis() as u64;
-                tracing::warn!(name, actor = who, took_ms, "blocking work takes long");
+                tracing::warn!(name, actor = who, took_ms, "blocking work is taking a long time");
             }
         }
         n_slow

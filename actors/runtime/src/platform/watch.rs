@@ -218,7 +218,7 @@ impl Listeners {
         if !known {
             let Stuck { during, took, word, .. } = stuck;
             let (took_ms, is_over) = (took.as_millis() as u64, word == Word::Over);
-            tracing::warn!(during, took_ms, is_over, "a task occupies a thread");
+            tracing::warn!(during, took_ms, is_over, "a task is blocking a thread");
         }
     }
 

@@ -59,7 +59,7 @@ impl Dispatcher {
                 if envelope.hops >= HOPS_MAX {
                     return Err(NotDelivered::Unreachable {
                         node: node.to_string(),
-                        reason: format!("{} was passed on {HOPS_MAX} times", envelope.to),
+                        reason: format!("{} was forwarded {HOPS_MAX} times", envelope.to),
                     });
                 }
                 // It may wait in a queue, where it must not hold the whole buffer that it came in.

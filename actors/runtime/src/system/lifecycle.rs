@@ -85,10 +85,10 @@ impl Inner {
         let is_over = word == Word::Over;
         facts.flight.note_stall(Stall { during, since, took, is_over }, word == Word::First);
         if is_over {
-            tracing::info!(path, during, took_ms, "an actor has left its thread to others again");
+            tracing::info!(path, during, took_ms, "an actor is no longer blocking its thread");
             return;
         }
-        tracing::warn!(path, during, took_ms, "an actor occupies its thread");
+        tracing::warn!(path, during, took_ms, "an actor is blocking its thread");
         self.say(SystemEvent::Stuck { path: facts.path.clone(), during, took });
     }
 }
@@ -281,7 +281,7 @@ impl System {
 
     pub(crate) fn actor_restarted(&self, facts: &Facts) {
         let restarts = facts.flight.restarts();
-        tracing::info!(path = facts.path.as_str(), restarts, "an actor was made again");
+        tracing::info!(path = facts.path.as_str(), restarts, "an actor was restarted");
         self.say(SystemEvent::Restarted { path: facts.path.clone(), restarts });
         self.tell_watchers(&facts.path, &ActorEvent::Restarted);
     }

@@ -45,7 +45,7 @@ pub enum DiskError {
         known: u32,
     },
     /// The program does not know the level that it is of.
-    #[error("{what} is not for this program")]
+    #[error("{what} is not compatible with this program")]
     Level {
         /// Which part: `the snapshot`.
         what: &'static str,
@@ -54,7 +54,7 @@ pub enum DiskError {
         source: LevelError,
     },
     /// An entry that is whole, and says something that this program has no word for.
-    #[error("log entry {index} is none that this program knows: {detail}")]
+    #[error("log entry {index} is unknown to this program: {detail}")]
     UnknownEntry {
         index: u64,
         /// What the codec said.

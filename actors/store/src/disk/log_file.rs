@@ -97,7 +97,7 @@ impl LogFile {
         if unfinished::begin_anew(backend.as_ref())
             .map_err(|e| DiskError::io("read", "the log", e))?
         {
-            tracing::warn!(%node, "the making of the log was cut short before; it is made anew");
+            tracing::warn!(%node, "creation of the log was interrupted earlier; creating it again");
         }
         Self::open_on(backend, node, levels)
     }
@@ -312,7 +312,10 @@ fn unsummed(index: u64, kept: &[u8]) -> Result<RecordForm, DiskError> {
     let record: RecordForm =
         gantry_wire::decode(bytes).map_err(|e| DiskError::corrupt(&*what, e.to_string()))?;
     if record.id.index != index {
-        return Err(DiskError::corrupt(what, format!("it calls itself {}", record.id.index)));
+        return Err(DiskError::corrupt(
+            what,
+            format!("it identifies itself as {}", record.id.index),
+        ));
     }
     Ok(record)
 }

@@ -82,9 +82,9 @@ pub(crate) fn decode_head(bytes: &[u8], levels: Levels) -> Result<SnapshotHead, 
 }
 
 fn split_head(bytes: &[u8], levels: Levels) -> Result<(SnapshotHead, &[u8]), DiskError> {
-    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt("it is no snapshot".into()))?;
+    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt("it is not a snapshot".into()))?;
     let Some((version, rest)) = rest.split_first_chunk() else {
-        return Err(corrupt("it ends in its version".into()));
+        return Err(corrupt("it is truncated in its version field".into()));
     };
     let found = u32::from_be_bytes(*version);
     if found != SNAPSHOT_VERSION {
@@ -173,7 +173,7 @@ fn add(state: &mut ClusterState, item: SnapshotItem) -> Result<(), DiskError> {
         SnapshotItem::Job(id, job) => drop(state.jobs.insert(id, Arc::from(job))),
         SnapshotItem::Op(id, op) => match state.jobs.get_mut(&id) {
             Some(job) => Arc::make_mut(job).ops.push(*op),
-            None => return Err(corrupt(format!("an opcode stands before its job {id}"))),
+            None => return Err(corrupt(format!("an opcode appears before its job {id}"))),
         },
         SnapshotItem::Unfinished(id) => drop(state.unfinished.insert(id)),
         SnapshotItem::Locks(id, held) => drop(state.locks.insert(id, held)),

@@ -56,12 +56,20 @@ impl Store {
         match reply.map(|reply| reply.answer) {
             Ok(RaftAnswer::Levels(answer)) => Some(answer),
             Ok(RaftAnswer::Refused { reason }) => {
-                tracing::debug!(%node, reason, "a holder of the log does not say what it knows");
+                tracing::debug!(
+                    %node,
+                    reason,
+                    "a node that holds the log did not report its state levels"
+                );
                 None
             }
             Ok(_) => None,
             Err(error) => {
-                tracing::debug!(%node, %error, "a holder of the log does not say what it knows");
+                tracing::debug!(
+                    %node,
+                    %error,
+                    "a node that holds the log did not report its state levels"
+                );
                 None
             }
         }

@@ -205,7 +205,7 @@ impl Store {
         let inner = &self.inner;
         inner.ends.store(true, Ordering::Release);
         if let Err(error) = inner.context.clone().enter(inner.raft.shutdown()).await {
-            tracing::error!(%error, "raft ended badly");
+            tracing::error!(%error, "raft stopped with an error");
         }
         let mut ended = inner.writer_ended.clone();
         let waited = tokio::time::timeout(SHUTDOWN_WAIT, ended.wait_for(|ended| *ended)).await;

@@ -86,7 +86,7 @@ impl Store {
             Applied::Reign(reign) => Ok(reign),
             Applied::Refused(fault) => Err(StoreError::Refused(fault)),
             Applied::Done | Applied::Jobs(_) => {
-                let text = "a takeover was answered with something else than a reign";
+                let text = "a takeover was answered with something other than a reign";
                 Err(StoreError::Refused(Fault::new(FaultCode::InternalError, text)))
             }
         }

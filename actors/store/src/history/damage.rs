@@ -60,7 +60,7 @@ impl History {
     pub(super) fn replace(&self, damaged: &Summary, records: &[Bytes]) -> Result<(), FillError> {
         let (whole, bytes) = sealed_segment(damaged.before.clone(), records)?;
         if whole.after != damaged.after {
-            let text = "its records are not those that were there";
+            let text = "its records differ from the original ones";
             return Err(FillError::Wrong(text.into()));
         }
         let name = file_name(damaged.before.count);

@@ -33,7 +33,7 @@ pub(super) enum FillError {
     #[error("{0}")]
     Wrong(String),
     /// It could not be kept.
-    #[error("cannot keep it")]
+    #[error("cannot store it")]
     Disk(#[source] DiskError),
 }
 
@@ -139,7 +139,7 @@ impl Fetcher {
 }
 
 fn not_taken(from: NodeUuid, error: &FillError) {
-    tracing::error!(%from, error = %ErrorChain(error), "a piece of history was not taken");
+    tracing::error!(%from, error = %ErrorChain(error), "a piece of history was rejected");
 }
 
 /// A piece must end where it was asked to, and lead to the chain that is known there.
@@ -151,7 +151,7 @@ fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillEr
     }
     let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
     if answer.records.iter().fold(begin, |head, encoded| head.after(encoded)) != *until {
-        let text = "its records are not those that this node's state counts";
+        let text = "its records do not match this node's state";
         return Err(FillError::Wrong(text.into()));
     }
     Ok(())
@@ -166,7 +166,7 @@ impl History {
         let n_below = usize::try_from(n_below).unwrap_or(usize::MAX).min(answer.records.len());
         let (below, missing) = answer.records.split_at(n_below);
         if missing.is_empty() {
-            return Err(FillError::Wrong("it holds nothing of what is missing".into()));
+            return Err(FillError::Wrong("it has none of the missing records".into()));
         }
         let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
         let before = below.iter().fold(begin, |head, encoded| head.after(encoded));

@@ -167,11 +167,7 @@ impl History {
             let Some(summary) = oldest else { return Ok(()) };
             let name = file_name(summary.before.count);
             self.files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
-            tracing::info!(
-                segment = name,
-                records = summary.count(),
-                "history removed for its age"
-            );
+            tracing::info!(segment = name, records = summary.count(), "removed expired history");
         }
     }
 

@@ -29,7 +29,7 @@ impl History {
         let listed = files.list().map_err(|e| DiskError::io("list", "the history", e))?;
         for (name, len) in listed {
             let Some(first) = position_in(&name) else {
-                return Err(DiskError::corrupt("the history", format!("{name} is no segment")));
+                return Err(DiskError::corrupt("the history", format!("{name} is not a segment")));
             };
             let Some(summary) = open_segment(files.as_ref(), first, len, kept)? else { continue };
             check_follows(end.as_ref(), &summary, kept)?;
@@ -38,7 +38,7 @@ impl History {
         }
         let durable = end.unwrap_or_default();
         if durable.count == kept.count && durable.chain != kept.chain {
-            let detail = format!("its {} records are not those of the snapshot", kept.count);
+            let detail = format!("its {} records do not match the snapshot", kept.count);
             return Err(DiskError::corrupt("the history", detail));
         }
         let inner = Inner {
@@ -106,7 +106,7 @@ fn open_segment(
     match scanned {
         Ok(summary) => {
             if summary.len < len {
-                tracing::warn!(segment = name, at = summary.len, "a torn end was cut off");
+                tracing::warn!(segment = name, at = summary.len, "truncated an incomplete record");
                 let cut = files.append(&name, summary.len, &[]);
                 cut.map_err(|e| DiskError::io("repair", &name, e))?;
             }
@@ -114,7 +114,7 @@ fn open_segment(
         }
         // Not even its head reached the disk, and nothing in it was counted on.
         Err(DiskError::Corrupt { .. }) if first >= kept.count => {
-            tracing::warn!(segment = name, "a torn segment was removed");
+            tracing::warn!(segment = name, "removed an incomplete segment");
             files.remove(&name).map_err(|e| DiskError::io("remove", &name, e))?;
             Ok(None)
         }
@@ -155,7 +155,10 @@ fn scan(first: u64, bytes: &[u8], kept: &HistoryHead) -> Result<Summary, DiskErr
     loop {
         let position = summary.after.count;
         if position == kept.count && summary.after.chain != kept.chain {
-            return Err(corrupt(first, format!("record {position}: its chain is not the state's")));
+            return Err(corrupt(
+                first,
+                format!("record {position}: its chain does not match the state"),
+            ));
         }
         match frames.next(position) {
             Ok(Found::Record(range)) => {

@@ -194,7 +194,7 @@ impl History {
             }
         }
         if head != summary.after {
-            return Err(corrupt(first, "its records do not lead to its chain"));
+            return Err(corrupt(first, "its records do not match its chain"));
         }
         Ok(Some(Records { first, bytes, ranges }))
     }

@@ -201,10 +201,10 @@ fn next_frame(bytes: &[u8], at: usize) -> Result<Frame, &'static str> {
     let rest = bytes.get(at..).unwrap_or_default();
     let Some((kind, rest)) = rest.split_first() else { return Err("it ends before a frame") };
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err("it ends in a length");
+        return Err("it is truncated in a length field");
     };
     let Some((sum, rest)) = rest.split_first_chunk::<RECORD_SUM_BYTES>() else {
-        return Err("it ends in a checksum");
+        return Err("it is truncated in a checksum");
     };
     let length = u32::from_be_bytes(*length) as usize;
     if rest.len() < length {
@@ -233,9 +233,10 @@ pub(super) enum Found {
 
 impl<'a> Frames<'a> {
     pub(super) fn begin(first: u64, bytes: &'a [u8]) -> Result<Self, DiskError> {
-        let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt(first, "it is no segment"))?;
+        let rest =
+            bytes.strip_prefix(MAGIC).ok_or_else(|| corrupt(first, "it is not a segment"))?;
         let Some((version, _)) = rest.split_first_chunk() else {
-            return Err(corrupt(first, "it ends in its version"));
+            return Err(corrupt(first, "it is truncated in its version field"));
         };
         let found = u32::from_be_bytes(*version);
         if found != HISTORY_VERSION {
@@ -281,7 +282,7 @@ impl<'a> Frames<'a> {
                 Ok(Found::Record(frame.content))
             }
             SEAL if self.bytes.len() == frame.content.end + TRAILER_BYTES => Ok(Found::Seal),
-            _ => Err(bad("it is no record")),
+            _ => Err(bad("it is not a record")),
         }
     }
 }

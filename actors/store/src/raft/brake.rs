@@ -46,15 +46,15 @@ impl std::fmt::Display for Halt {
             Self::Level(error) => error.fmt(f),
             Self::Outdated { by } => write!(
                 f,
-                "the cluster was recovered without this holder of its log, as node {by} says; its \
-                 master will take this node as one that does not vote"
+                "node {by} reports that the cluster was recovered without this node; the master \
+                 will add this node back without a vote"
             ),
             Self::Ahead { entry, committed } => write!(
                 f,
-                "the other holders of the log have something else as entry {entry}, although \
-                 entries up to {committed} were committed: they have lost a part of the log. To \
-                 keep what this node has, stop the others and run `gantry state recover` here; to \
-                 give it up, add this node again with `gantry node add --readd`"
+                "the other nodes have a different entry {entry}, although entries up to \
+                 {committed} were committed: they have lost a part of the log. To keep this \
+                 node's log, stop the others and run `gantry state recover` here; to discard it, \
+                 add this node again with `gantry node add --readd`"
             ),
         }
     }
@@ -95,11 +95,15 @@ impl Brake {
         };
         match self.node.blocking(marking).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "why it stops could not be noted on disk"),
-            Err(error) => tracing::error!(%error, "why it stops could not be noted on disk"),
+            Ok(Err(error)) => {
+                tracing::error!(%error, "could not record the reason for stopping on disk")
+            }
+            Err(error) => {
+                tracing::error!(%error, "could not record the reason for stopping on disk")
+            }
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "raft ended badly");
+            tracing::error!(%error, "raft stopped with an error");
         }
         self.leadership.send_replace(Leadership::Stopped);
     }

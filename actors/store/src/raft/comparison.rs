@@ -62,7 +62,7 @@ impl Points {
         }
         // What is applied again after a restart comes faster than it is hashed.
         if self.queue.try_send(Point { index, state: state.clone() }).is_err() {
-            tracing::debug!(index, "this state is not compared: earlier ones still are");
+            tracing::debug!(index, "skipping a state comparison: earlier ones are still running");
         }
     }
 
@@ -232,7 +232,7 @@ impl Comparison {
             tracing::error!(
                 %node,
                 index = current.index,
-                "another holder of the log has another state"
+                "another node that holds the log has a different state"
             );
         }
     }
@@ -241,7 +241,7 @@ impl Comparison {
     async fn stop(&self, current: &Undecided, others: &[NodeUuid]) {
         let named: Vec<String> = others.iter().map(ToString::to_string).collect();
         let reason = format!(
-            "after entry {} the state of node {} is not that of {}",
+            "after entry {} the state of node {} differs from that of {}",
             current.index,
             self.this,
             named.join(", ")

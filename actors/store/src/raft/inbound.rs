@@ -192,7 +192,7 @@ async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer
 /// Whether what has come in is what was announced.
 fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, DiskError> {
     if hex(&file_sum(&snapshot)) != id.digest {
-        let detail = "it does not have the digest it was announced with";
+        let detail = "its digest differs from the announced one";
         return Err(DiskError::corrupt("the snapshot", detail));
     }
     let head = snapshot_codec::decode_head(&snapshot, levels)?;
@@ -219,7 +219,7 @@ impl Receiver<'_> {
         let partial = self.brake.partial.clone();
         let noted = self.node.blocking(move || partial.reaches(last)).await;
         if noted.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())? {
-            tracing::info!(last = last.index, "the whole log is here");
+            tracing::info!(last = last.index, "this node now has the whole log");
             self.raft.runtime_config().elect(true);
         }
         Ok(())

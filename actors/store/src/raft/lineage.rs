@@ -66,7 +66,7 @@ pub(crate) async fn admit(brake: &Brake, from: NodeUuid, theirs: u64) -> Result<
         return Ok(());
     }
     if theirs < ours {
-        return Err("the cluster was recovered without this holder of its log".to_owned());
+        return Err("the cluster was recovered without this node".to_owned());
     }
     if brake.log.is_initialised() {
         brake.stop(Halt::Outdated { by: from }).await;

@@ -174,7 +174,10 @@ impl LogShared {
         let earlier = earlier.unwrap_or_else(|unchanged| unchanged);
         if stamped(earlier) < earlier {
             let behind_s = Timestamp(earlier).seconds() - now.seconds();
-            tracing::warn!(behind_s, "the clock is behind the log: it is wrong now, or was before");
+            tracing::warn!(
+                behind_s,
+                "the clock is behind the log's timestamps: it is wrong now, or was wrong earlier"
+            );
         }
         Timestamp(stamped(earlier))
     }
@@ -236,7 +239,7 @@ impl LogShared {
     pub(crate) fn halt(&self, halt: Halt) {
         let reason = halt.to_string();
         if self.halt.set(halt).is_ok() {
-            tracing::error!(reason, "this node takes no part any more; the store stops");
+            tracing::error!(reason, "this node no longer takes part in the log; the store stops");
             self.state().failure.get_or_insert(reason);
         }
     }
@@ -259,7 +262,7 @@ impl LogShared {
     fn unreadable(&self, error: DiskError) -> DiskError {
         if let Some(unknown) = error.level_error(self.levels) {
             if let Err(error) = self.level_file.reached(unknown.needs()) {
-                tracing::error!(%error, "why it stops could not be noted on disk");
+                tracing::error!(%error, "could not record the reason for stopping on disk");
             }
             self.halt(Halt::Level(unknown));
         }

@@ -305,7 +305,7 @@ impl RaftSnapshotBuilder<Config> for Builder {
                 // The entries that gave these records out are not applied again after a restart.
                 history.flush()?;
                 snapshots.keep(last, &bytes)?;
-                tracing::info!(index = last.index, bytes = bytes.len(), "snapshot made");
+                tracing::info!(index = last.index, bytes = bytes.len(), "snapshot created");
                 Ok::<_, DiskError>(bytes)
             })
             .await??;

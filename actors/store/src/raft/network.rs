@@ -160,7 +160,7 @@ impl Peer {
                 n_restarts += 1;
             }
         }
-        let text = format!("{} takes no snapshot", self.target);
+        let text = format!("{} does not accept the snapshot", self.target);
         Err(RPCError::Network(NetworkError::from_string(text)))
     }
 }
@@ -176,7 +176,7 @@ fn unexpected(answer: &RaftAnswer) -> RpcError {
         RaftAnswer::Levels(_) => "levels",
         RaftAnswer::Refused { .. } => "refused",
     };
-    RPCError::Network(NetworkError::from_string(format!("{kind} is the answer to something else")))
+    RPCError::Network(NetworkError::from_string(format!("unexpected answer: {kind}")))
 }
 
 impl RaftNetworkV2<Config> for Peer {

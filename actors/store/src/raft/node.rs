@@ -323,7 +323,11 @@ fn check_recent(
     if is_alone {
         return Err(OpenError::Older { dir: config.dir.clone(), last, known });
     }
-    tracing::warn!(%last, %known, "the log lacks what this node has acted on; others must have it");
+    tracing::warn!(
+        %last,
+        %known,
+        "the log lacks entries that this node has acted on; they must come from other nodes"
+    );
     partial.lacks(known.0);
     Ok(())
 }
@@ -393,7 +397,7 @@ async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), Strin
     }
     raft.trigger().elect(false).await.map_err(|e| e.to_string())?;
     if let Err(error) = raft.wait_for_recovery(Some(RECOVERY_WAIT)).await {
-        tracing::warn!(%error, "the log is not wholly applied yet");
+        tracing::warn!(%error, "the log is not fully applied yet");
     }
     Ok(())
 }

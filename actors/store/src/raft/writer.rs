@@ -60,7 +60,7 @@ pub(super) async fn run(shared: Arc<LogShared>, mut orders: mpsc::Receiver<Write
     if let (None, Some(committed)) = (shared.failure(), shared.take_committed(durable_end))
         && let Err(error) = shared.file().write(&[], Some(committed))
     {
-        tracing::warn!(error = %ErrorChain(&error), "the last commit was not noted in the log");
+        tracing::warn!(error = %ErrorChain(&error), "the last commit was not recorded in the log");
     }
     shared.file().close();
 }

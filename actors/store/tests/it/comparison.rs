@@ -103,7 +103,7 @@ async fn a_follower_whose_state_was_tampered_with_stops_and_the_others_go_on() {
     stopped(&store).await;
 
     let reason = store.failure().expect("says why");
-    assert!(reason.contains(&format!("the state of node {bad} is not that of")), "{reason}");
+    assert!(reason.contains(&format!("the state of node {bad} differs from that of")), "{reason}");
     let error = store.propose(submit(reign, 900), SOON).await.expect_err("takes no part");
     assert!(matches!(error, ProposeError::Diverged { .. }), "{error:?}");
     let error = store.read_index(SOON).await.expect_err("serves nothing");

@@ -162,8 +162,8 @@ async fn a_level_survives_the_power_and_an_older_program_refuses_the_directory()
     assert_eq!(
         chain(&error),
         format!(
-            "cannot use the log in simulated: this program knows state levels up to {STATE_LEVEL}, \
-             the log is at {NEXT}: upgrade this node's gantry"
+            "cannot use the log in simulated: this program supports state levels up to \
+             {STATE_LEVEL}, the log is at {NEXT}: upgrade this node's gantry"
         )
     );
     let store = Store::open(new()).await.expect("opens");
@@ -210,11 +210,11 @@ async fn a_node_whose_program_does_not_know_the_level_gets_no_log() {
     cluster.start_anew(node(3)).await;
     let error = leader.add_learner(node(3), SOON).await.expect_err("it is refused");
     let text = chain(&error);
-    assert!(text.contains(&format!("knows state levels {STATE_LEVELS}")), "{text}");
+    assert!(text.contains(&format!("supports state levels {STATE_LEVELS}")), "{text}");
     assert!(text.contains(&format!("the log is at state level {NEXT}")), "{text}");
     assert!(!leader.members().learners.contains(&node(3)));
     cluster.kill(node(3));
     let error = leader.add_learner(node(3), SOON).await.expect_err("nor one that is silent");
-    assert!(chain(&error).contains("does not say which state levels"), "{}", chain(&error));
+    assert!(chain(&error).contains("does not report which state levels"), "{}", chain(&error));
     leader.propose(submit(reign, 9), SOON).await.expect("the others go on");
 }

@@ -54,7 +54,7 @@ async fn a_survivor_goes_on_with_all_it_has_and_old_voters_stop() {
             let stopped = leadership.wait_for(|now| *now == Leadership::Stopped);
             tokio::time::timeout(SOON, stopped).await.expect("it stops").expect("it is there");
             let why = store.failure().expect("it says why");
-            assert!(why.contains("recovered without this holder"), "{why}");
+            assert!(why.contains("recovered without this node"), "{why}");
         }
         submit_one(&alone, new_reign, 101).await.expect("the new one goes on");
 

@@ -29,7 +29,7 @@ const QUESTION: &str = "This will disable the master IP. All the open connection
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let asks = !args.yes && !args.job.submit.plan && !args.job.dry_run.dry_run;
-    if asks && !confirm(ctx, QUESTION, "Take it down").await? {
+    if asks && !confirm(ctx, QUESTION, "Deactivate the master IP").await? {
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
     let request = ctx.request(ClusterDeactivateMasterIp {}, &args.job.op());

@@ -9,7 +9,7 @@ use crate::options::JobArgs;
 
 /// Destroy the cluster
 ///
-/// Remove all instances, and all nodes except the master, before.
+/// First remove all instances, and all nodes except the master.
 ///
 /// Example: gantry cluster destroy --yes-do-it
 #[derive(Clone, Copy, Debug, clap::Args)]

@@ -108,7 +108,7 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         rows.push(("Automatic failover", Info::flag(true)));
     }
     if cluster.settings.job_placement == JobPlacement::Spread {
-        rows.push(("Jobs run on", Info::text("all master candidates that vote")));
+        rows.push(("Jobs run on", Info::text("all master candidates with a vote")));
     }
     if let Some(held_back) = held_back(&info.level) {
         rows.push(("State level", Info::text(held_back)));

@@ -113,11 +113,11 @@ pub(crate) fn address_argument(text: &str) -> Result<String, ParseError> {
 /// Reads the size of a candidate pool for clap.
 pub(crate) fn pool_size_argument(text: &str) -> Result<u32, ParseError> {
     let size = text.parse().ok().filter(|size| *size > 0);
-    size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes from 1 on"))
+    size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes (1 or more)"))
 }
 
 fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
-    let expected = "three bytes in hexadecimal with colons, of which the first is even";
+    let expected = "three hexadecimal bytes separated by colons, with an even first byte";
     let refuse = || ParseError::new("MAC prefix", text, expected);
     let bytes: Vec<u8> = text
         .split(':')
@@ -221,7 +221,7 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
     let params = backend_overrides(pairs)?.over(&defaults);
     match params.nothing() {
         Some(name) => {
-            let text = format!("backend parameter {name} of 0 is not possible");
+            let text = format!("backend parameter {name} must not be 0");
             Err(CommandError::argument(text))
         }
         None => Ok(params),

@@ -36,7 +36,7 @@ const NO_VOTING: &str = "--no-voting is refused: a master without a majority cou
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if args.no_voting {
-        let hint = "start more of the voting nodes: as soon as most of them run, they elect a \
+        let hint = "start more of the voting nodes: as soon as a majority is up, they elect a \
                     master automatically";
         return Err(CommandError::argument(NO_VOTING).hint(hint));
     }

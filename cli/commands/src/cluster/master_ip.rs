@@ -10,7 +10,8 @@ use crate::parse::number::whole_number;
 /// How the address is set up; what it is, each command says itself.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct MasterIpArgs {
-    /// Network interface for the master IP; the default is the interface that leads to this address
+    /// Network interface for the master IP; the default is the interface with a route to this
+    /// address
     #[arg(long, value_name = "NETDEV", value_parser = interface_argument)]
     pub(crate) master_netdev: Option<String>,
     /// Prefix length of the master IP; the default is 32, or 128 for IPv6

@@ -86,7 +86,7 @@ enum PlacementArg {
 
 fn jobs_argument(text: &str) -> Result<u32, ParseError> {
     let jobs = text.parse().ok().filter(|jobs| *jobs > 0);
-    jobs.ok_or_else(|| ParseError::new("number", text, "a whole number of jobs from 1 on"))
+    jobs.ok_or_else(|| ParseError::new("number", text, "a whole number of jobs (1 or more)"))
 }
 
 /// Elsewhere the word stands for what is changed here.

@@ -19,7 +19,7 @@ use crate::options::JobArgs;
 /// Example: gantry cluster renew-crypto --new-cluster-certificate
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Create a new certificate authority, and new certificates for all
+    /// Create a new certificate authority, and replace all certificates
     #[arg(long)]
     new_cluster_certificate: bool,
     /// Create new keys and certificates for all nodes
@@ -80,7 +80,8 @@ struct WithoutMeaning {
 
 const NO_RAPI: &str = "the remote API has no certificate of its own yet";
 const NO_CONFD: &str = "there is no confd whose key could be replaced";
-const NO_MOVES: &str = "instances cannot be moved between clusters yet, which is what it is for";
+const NO_MOVES: &str =
+    "it is only needed to move instances between clusters, which is not implemented yet";
 const NO_SPICE: &str = "SPICE consoles are not supported";
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";
 

@@ -48,7 +48,7 @@ pub(crate) struct Args {
     each: bool,
     #[command(flatten)]
     dry_run: DryRunArgs,
-    /// Priority of the jobs, instead of that of their opcodes
+    /// Priority of the jobs; overrides the priority in their opcodes
     #[arg(long, value_enum)]
     priority: Option<Priority>,
 }

@@ -172,16 +172,16 @@ impl LaterArgs {
             self.helper_startup_timeout.is_some() || self.helper_shutdown_timeout.is_some();
         let given = [
             (self.node_group.is_some(), "--node-group", "groups", "name the node with -n"),
-            (self.ip_check, "--ip-check", "looking names up", "leave it out"),
-            (self.name_check, "--name-check", "looking names up", "leave it out"),
+            (self.ip_check, "--ip-check", "name resolution", "leave it out"),
+            (self.name_check, "--name-check", "name resolution", "leave it out"),
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
             (self.commit, "--commit", "forthcoming instances", "leave it out"),
-            (communicates, "--communication", "instance communication", "say -c no"),
+            (communicates, "--communication", "instance communication", "use -c no"),
             (helper, "--helper-*-timeout", "installing in a helper guest", "leave it out"),
         ];
         match given.into_iter().find(|(given, ..)| *given) {
             Some((_, option, with, instead)) => {
-                let text = format!("{option} is not available yet: it comes with {with}");
+                let text = format!("{option} is not available yet: it needs support for {with}");
                 Err(CommandError::argument(text).hint(instead))
             }
             None => Ok(()),

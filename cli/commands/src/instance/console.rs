@@ -38,7 +38,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return if ctx.json() { Ok(()) } else { ctx.say(&command.join(" ")) };
     }
     if ctx.json() {
-        let text = "a console is no document: --json goes with --show-cmd only";
+        let text = "--json can only be used with --show-cmd";
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
@@ -56,7 +56,7 @@ pub(crate) async fn connect(
 ) -> Result<(), CommandError> {
     let raw = match ctx.io.stdin_is_terminal {
         true => {
-            ctx.warn(&format!("Connected to the console of {name}, Ctrl-] ends it."))?;
+            ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
             let terminal = ctx.io.terminal.clone();
             Some(terminal.raw().map_err(|source| {
                 let action = "switch the terminal to raw mode";

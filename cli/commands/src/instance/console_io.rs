@@ -135,7 +135,7 @@ fn print_chunk(
 ) -> Result<u64, CommandError> {
     if chunk.offset > offset && offset > 0 {
         let n_lost = chunk.offset - offset;
-        ctx.warn(&format!("\r\n[{n_lost} bytes of output came too fast and are lost]\r"))?;
+        ctx.warn(&format!("\r\n[{n_lost} bytes of output came too fast and were dropped]\r"))?;
     }
     ctx.io.stdout.write_all(&chunk.bytes)?;
     ctx.io.stdout.flush()?;

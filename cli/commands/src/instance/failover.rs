@@ -55,7 +55,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     one_of_both(args.iallocator.is_some(), args.target_node.is_some())?;
     if args.cleanup {
-        let text = "--cleanup is not for failovers: they leave nothing to clean up";
+        let text = "--cleanup does not apply to failovers: they leave nothing to clean up";
         return Err(CommandError::argument(text).hint("gnt-instance migrate --cleanup"));
     }
     let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;

@@ -17,7 +17,7 @@ use crate::options::{JobArgs, size_argument};
 /// Example: gantry instance grow-disk web1 0 10g
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Instance to which the disk belongs
+    /// Instance name
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Number of the disk, from 0

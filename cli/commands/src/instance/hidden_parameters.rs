@@ -20,7 +20,7 @@ pub(super) struct HiddenParameters {
     /// OS parameters that are never displayed
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters_private: Option<KeyValuesArgument>,
-    /// Read such parameters from a file, one KEY=VALUE per line; `-` is standard input
+    /// Read these parameters from a file, one KEY=VALUE per line; `-` is standard input
     ///
     /// Other users of this machine can see the arguments of a command, but not its input.
     #[arg(long, value_name = "FILE")]
@@ -30,7 +30,7 @@ pub(super) struct HiddenParameters {
     /// They are not used yet, because OS scripts are not implemented.
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters_secret: Option<KeyValuesArgument>,
-    /// Read such parameters from a file, one KEY=VALUE per line; `-` is standard input
+    /// Read these parameters from a file, one KEY=VALUE per line; `-` is standard input
     #[arg(long, value_name = "FILE")]
     os_parameters_secret_from: Option<PathBuf>,
 }

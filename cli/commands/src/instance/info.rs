@@ -205,7 +205,7 @@ fn local_act(instance: &Record<'_>, zone: &TimeZone) -> String {
         (None, _) => format!("{done} on {node} at {at}"),
     };
     match epoch < current {
-        true => format!("{text}; that guest is of epoch {epoch}, the cluster is at {current}"),
+        true => format!("{text}; that guest is from epoch {epoch}, the cluster is at {current}"),
         false => text,
     }
 }

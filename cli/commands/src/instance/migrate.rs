@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Stop the guest while its memory is copied
+    /// Pause the guest while its memory is copied
     #[arg(long)]
     non_live: bool,
     /// Migration mode; the default is the hypervisor's setting

@@ -37,7 +37,7 @@ pub(crate) struct Args {
 fn type_argument(text: &str) -> Result<RebootType, String> {
     RebootType::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or_else(|| {
         let known = RebootType::ALL.map(RebootType::as_str).join(", ");
-        format!("unknown type, known are: {known}")
+        format!("unknown type; valid types: {known}")
     })
 }
 

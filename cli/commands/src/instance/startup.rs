@@ -13,7 +13,7 @@ use crate::parse::params::{backend_overrides, hypervisor_overrides};
 
 /// Start instances
 ///
-/// A guest that was started with `--paused`, or was stopped by a full disk, continues.
+/// This also resumes a guest that was started with `--paused` or was paused by a full disk.
 ///
 /// Example: gantry instance startup web1
 #[derive(Clone, Debug, clap::Args)]
@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Do not record that the instance should run
     #[arg(long)]
     no_remember: bool,
-    /// Pause the guest before its first instruction; a `startup` without this option continues it
+    /// Pause the guest before its first instruction; a `startup` without this option resumes it
     #[arg(long)]
     paused: bool,
     #[command(flatten)]

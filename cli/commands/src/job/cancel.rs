@@ -9,7 +9,7 @@ use crate::error::CommandError;
 /// Cancel jobs
 ///
 /// Jobs that are queued or wait for locks end at once. So does a job that waits for a guest to shut
-/// down: the guest keeps running, unless it still follows the request. Any other running job
+/// down: the guest keeps running, but may still act on the shutdown request. Any other running job
 /// finishes its current opcode and then stops.
 ///
 /// Example: gantry job cancel 12

@@ -23,7 +23,7 @@ pub(super) async fn show_plans(
         let plan = client.plan(job).await?;
         if ctx.json() {
             let document = serde_json::to_value(&plan).map_err(|error| {
-                let bug = Failure::Bug(format!("the plan is no JSON: {error}"));
+                let bug = Failure::Bug(format!("the plan cannot be written as JSON: {error}"));
                 CommandError::new(CommandErrorKind::Internal, bug)
             })?;
             documents.push(document);
@@ -77,7 +77,7 @@ fn step(step: &PlannedStep) -> String {
         text.push_str(&format!(" on {node}"));
     }
     if let Some(undo) = &step.undo {
-        text.push_str(&format!(", taken back by {undo}"));
+        text.push_str(&format!(", rolled back by {undo}"));
     }
     if step.may_fail {
         text.push_str(", may fail");

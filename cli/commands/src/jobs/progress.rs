@@ -52,7 +52,7 @@ impl JobEnd {
             }
             (JobStatus::Error, Some(fault)) => Err(CommandError::job(self.job, fault)),
             (JobStatus::Error, None) => {
-                let text = format!("job {} failed and does not say why", self.job);
+                let text = format!("job {} failed without an error message", self.job);
                 Err(CommandError::new(CommandErrorKind::Internal, Failure::Bug(text)))
             }
             _ => Ok(self),
@@ -180,13 +180,13 @@ impl Notices {
             (change.status, &change.waits_for, self.waiting)
         {
             self.waiting = true;
-            lines.push(format!("Job {job} waits for {what}"));
+            lines.push(format!("Job {job} is waiting for {what}"));
         }
         if change.status == JobStatus::Waiting && !self.waiting {
             self.waiting = true;
             lines.push(format!("Job {job} is trying to acquire all necessary locks"));
             if let Some(what) = &change.waits_for {
-                lines.push(format!("Job {job} waits for {what}"));
+                lines.push(format!("Job {job} is waiting for {what}"));
             }
         }
         lines

@@ -19,7 +19,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if ctx.json() {
-        return Err(CommandError::argument("a console is no document: --json is not for it"));
+        return Err(CommandError::argument("--json cannot be used with a console"));
     }
     let guest = named(&guests(ctx, false).await?, &args.name)?;
     let line = Line::here(ctx.client().await?, guest.instance);

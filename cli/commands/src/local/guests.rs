@@ -79,7 +79,7 @@ pub(super) fn refusal(code: FaultCode, text: String) -> CommandError {
 
 /// What is said when something was done here and not there.
 pub(super) const TOLD_LATER: &str =
-    "The master learns this as soon as the node reaches it; see `gantry instance info`.";
+    "The master will be informed as soon as the node reaches it; see `gantry instance info`.";
 
 #[cfg(test)]
 mod tests {

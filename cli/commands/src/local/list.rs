@@ -49,7 +49,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let (node, master) = (&all.node, &all.master);
     ctx.warn(&match master {
         MasterSeen::Reachable { master } => format!("{node} reaches master {master}."),
-        MasterSeen::Unreachable { reason } => format!("{node} reaches no master: {reason}"),
+        MasterSeen::Unreachable { reason } => format!("{node} cannot reach a master: {reason}"),
         MasterSeen::NotAsked => return Ok(()),
     })
 }

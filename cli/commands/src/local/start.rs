@@ -12,10 +12,10 @@ use crate::output::time::format_time;
 
 /// Start a guest on this machine without the master, with the parameters of its last start here
 ///
-/// Without the master, Gantry cannot check whether another node runs the instance. Two guests on
-/// the same disks destroy them, so make sure that no other machine runs this instance or will start
-/// it. To confirm this, type the name of the instance. The command refuses if the master is
-/// reachable, or if the guest is already running.
+/// Without the master, Gantry cannot check whether another node runs the instance. Two guests that
+/// write to the same disks destroy the data, so make sure that no other machine runs this instance
+/// or will start it. To confirm this, type the name of the instance. The command refuses if the
+/// master is reachable, or if the guest is already running.
 ///
 /// When the cluster starts the instance again, this guest becomes outdated. It is then shown as an
 /// error, and you must stop it.

@@ -11,7 +11,7 @@ use crate::parse::duration::parse_duration;
 /// Stop a guest on this machine without the master
 ///
 /// The guest is asked to shut down, and killed if it does not do so in time. If it is already
-/// shutting down, it gets no more time than this.
+/// shutting down, the timeout can only shorten the time it has left.
 ///
 /// The cluster still expects the instance to run. It shows an error until you stop or start the
 /// instance with the master.

@@ -60,7 +60,7 @@ pub(crate) struct Args {
     /// IP address for disk replication (not implemented yet)
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters (only oob_program is used yet)
+    /// Node parameters (only oob_program is used so far)
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Resources that the hypervisor itself uses (not implemented yet)

@@ -18,8 +18,8 @@ use crate::plain_params::{
 /// Change the settings of a node
 ///
 /// A node is a master candidate, drained, offline, or none of these. Master candidates store the
-/// cluster's state. If a node is to be one no longer, the command ends when you can safely switch
-/// the node off. To choose another master, use `gantry cluster master-failover`.
+/// cluster's state. When you demote a candidate, the command returns once it is safe to switch the
+/// node off. To choose another master, use `gantry cluster master-failover`.
 ///
 /// Example: gantry node modify --drained yes node2.example
 #[derive(Clone, Debug, clap::Args)]
@@ -58,7 +58,7 @@ pub(crate) struct Args {
     /// IP address for disk replication (not implemented yet)
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters; `default` restores the cluster's value (only oob_program is used yet)
+    /// Node parameters; `default` restores the cluster's value (only oob_program is used so far)
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Record whether the machine of the node is powered; requires the node parameter `oob_program`

@@ -11,7 +11,7 @@ use crate::rows::{Column, column};
 
 /// List the LVM volumes of nodes
 ///
-/// Volumes that are no disks of instances are listed too. A volume on several devices has a line
+/// Volumes that do not belong to an instance are listed too. A volume on several devices has a line
 /// for each of them.
 ///
 /// Example: gantry node volumes node1.example

@@ -10,7 +10,7 @@ pub(crate) const TIME: &str = "time";
 const EXPECTED: &str = "a time such as 90, 90s, 5m, 2h, 1d or 1w";
 const EXPECTED_LESS: &str = "at most 5200w";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
-const EXPECTED_FEWER: &str = "at most 3144960000, which are 5200 weeks";
+const EXPECTED_FEWER: &str = "at most 3144960000 (5200 weeks)";
 
 /// The longest time that is taken: 5,200 weeks, a hundred years. Less would refuse somebody's way
 /// to say "for ever"; more is a slip of the keyboard, and ends where instants overflow.

@@ -78,7 +78,9 @@ impl ParseError {
         let Self { what, given, expected, .. } = self;
         match self.noticed_by {
             NoticedBy::Keys => format!("Duplicate key '{given}'"),
-            NoticedBy::Types => format!("Unknown parameter '{given}' of {what}: it has {expected}"),
+            NoticedBy::Types => {
+                format!("Unknown parameter '{given}' of {what}: known parameters are {expected}")
+            }
             NoticedBy::OptionParser | NoticedBy::Command => {
                 format!("{what}: {given:?} is not {expected}")
             }

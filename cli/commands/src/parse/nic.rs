@@ -26,7 +26,7 @@ pub struct NicOption {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NicsError {
     /// Both ways to say it.
-    #[error("--net and --no-nics exclude each other")]
+    #[error("--net and --no-nics cannot be used together")]
     BothForms,
     /// A place given twice.
     #[error("interface {0} is given twice")]
@@ -59,7 +59,8 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
             "name" => request.name = name(&value)?,
             "mode" | "link" | "vlan" => set(&mut how, &key, &value)?,
             "network" => {
-                let expected = "available yet: networks come later; give link, mode and ip";
+                let expected =
+                    "available yet: networks are not implemented; give link, mode and ip";
                 return Err(ParseError::new(format!("{what}: network"), &value, expected));
             }
             _ => {
@@ -124,9 +125,11 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
 fn ip(text: &str) -> Result<Option<std::net::IpAddr>, ParseError> {
     match text {
         "none" => Ok(None),
-        "pool" => {
-            Err(ParseError::new("interface ip", text, "available yet: pools come with networks"))
-        }
+        "pool" => Err(ParseError::new(
+            "interface ip",
+            text,
+            "available yet: pools need networks, which are not implemented",
+        )),
         "auto" => {
             let expected = "available: names are not looked up; give the address, or none";
             Err(ParseError::new("interface ip", text, expected))

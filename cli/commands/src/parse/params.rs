@@ -35,7 +35,7 @@ pub enum ParamsError {
         source: ParseError,
     },
     /// No such hypervisor.
-    #[error("unknown hypervisor {name:?}, known are: {known}")]
+    #[error("unknown hypervisor {name:?}; known hypervisors: {known}")]
     Hypervisor {
         /// What was given.
         name: String,
@@ -43,7 +43,7 @@ pub enum ParamsError {
         known: String,
     },
     /// One of Ganeti's that comes with later work.
-    #[error("hypervisor {name} is not available yet, there are: {known}")]
+    #[error("hypervisor {name} is not available yet; available: {known}")]
     LaterHypervisor {
         /// What was given.
         name: String,

@@ -24,10 +24,10 @@ pub enum TemplateWord {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// Nobody's.
-    #[error("unknown disk template, known are: {}", known())]
+    #[error("unknown disk template; known templates: {}", known())]
     Unknown,
     /// Ganeti's.
-    #[error("this disk template is not available yet, there are: {}", known())]
+    #[error("this disk template is not available yet; available: {}", known())]
     Later,
 }
 

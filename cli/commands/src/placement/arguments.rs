@@ -36,7 +36,7 @@ pub(super) struct LimitArgs {
     /// Maximum number of virtual CPUs per physical CPU of a node
     #[arg(long, value_name = "RATIO", value_parser = above_zero)]
     max_cpu: Option<f64>,
-    /// Part of the disk space of each node that must stay free, from 0 to 1
+    /// Fraction of each node's disk space that must stay free, from 0 to 1
     #[arg(long, value_name = "RATIO", default_value_t = 0.0, value_parser = number)]
     min_disk: f64,
 }
@@ -62,7 +62,7 @@ pub(super) struct MoveArgs {
     /// Do not move these instances
     #[arg(long, value_name = "INSTANCE,...", value_delimiter = ',')]
     exclude_instances: Vec<String>,
-    /// Keep instances apart that share a tag with this prefix
+    /// Keep instances on different nodes if they share a tag with this prefix
     #[arg(long, value_name = "PREFIX,...", value_delimiter = ',')]
     exclusion_tags: Vec<String>,
 }

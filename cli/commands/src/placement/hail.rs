@@ -67,7 +67,7 @@ pub(crate) struct Args {
     /// Memory that the system of a KVM node uses, in MiB; 0 means what the nodes report
     #[arg(long, value_name = "N", default_value_t = KVM_NODE_MEMORY_MIB)]
     static_kvm_node_memory: i64,
-    /// Judge the cluster like this version of Ganeti
+    /// Use the rules of this Ganeti version
     #[arg(long, value_name = "VERSION", value_enum, default_value_t)]
     rules: RulesArg,
 }

@@ -23,7 +23,7 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 /// Example: gantry placement hcheck -t cluster.data
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,

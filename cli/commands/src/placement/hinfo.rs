@@ -22,7 +22,7 @@ use crate::error::CommandError;
 /// Example: gantry placement hinfo -t cluster.data -p
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,

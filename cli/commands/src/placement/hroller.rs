@@ -21,12 +21,12 @@ use crate::error::CommandError;
 /// Find out which nodes can be rebooted at the same time
 ///
 /// Each line lists nodes that can be rebooted together; the master comes last. Their guests are
-/// migrated before. Instances without a copy on another node must fit elsewhere.
+/// migrated away first. Instances without a copy on another node must fit elsewhere.
 ///
 /// Example: gantry placement hroller -t cluster.data
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,
@@ -116,7 +116,7 @@ fn check_master(ctx: &mut Context<'_>, cluster: &Cluster, force: bool) -> Result
     let none = "No master node found (maybe not supported by backend).";
     match masters.as_slice() {
         [] if force => ctx.warn(&format!("Warning: {none}")),
-        [] => Err(error(none).hint("--force goes on without")),
+        [] => Err(error(none).hint("use --force to continue without one")),
         [_] => Ok(()),
         several => Err(error(format_args!("Found more than one master node: {several:?}"))),
     }

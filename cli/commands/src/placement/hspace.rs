@@ -34,7 +34,7 @@ use crate::error::CommandError;
 /// Example: gantry placement hspace --simulate p,20,8t,64g,16 --disk-template drbd
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,

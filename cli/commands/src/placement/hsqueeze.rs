@@ -28,7 +28,7 @@ use crate::error::CommandError;
 /// Example: gantry placement hsqueeze -t cluster.data -C
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,

@@ -28,8 +28,8 @@ pub(super) fn print_keys(
 /// A switch that may have `yes` or `no` behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum YesNo {
-    /// Do
+    /// Enable
     Yes,
-    /// Do not
+    /// Disable
     No,
 }

@@ -91,7 +91,7 @@ async fn complete_info(
             )));
         }
         if ctx.io.stderr_is_terminal && !ctx.json() {
-            ctx.show_status(&format!("waiting for reports of {nodes}"))?;
+            ctx.show_status(&format!("waiting for reports from {nodes}"))?;
         }
         sleep(REPORTS_EVERY).await;
     }

@@ -116,7 +116,7 @@ impl Picture<'_> {
 
     fn draw_legend(&self, text: &mut String) {
         let names = self.states.iter().map(|(name, _)| *name).zip(COLOURS);
-        let more = [("kept free for the worst other node", RESERVED), ("too much", TOO_MUCH)];
+        let more = [("reserved for failover", RESERVED), ("too much", TOO_MUCH)];
         let mut left = MARGIN;
         for (name, colour) in names.chain(more) {
             rectangle(text, (left, 38), (10.0, 10), colour);

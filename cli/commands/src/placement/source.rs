@@ -54,7 +54,7 @@ pub(super) struct SourceArgs {
     /// default is 4096, and 0 with -L.
     #[arg(help_heading = HEADING, long, value_name = "N")]
     static_kvm_node_memory: Option<i64>,
-    /// Judge the cluster like this version of Ganeti
+    /// Use the rules of this Ganeti version
     #[arg(long, value_name = "VERSION", value_enum, default_value_t, display_order = LAST)]
     rules: RulesArg,
 }
@@ -68,7 +68,7 @@ pub(super) fn read_text(path: &Path) -> Result<String, CommandError> {
     String::from_utf8(bytes).map_err(|why| {
         let valid = &why.as_bytes()[..why.utf8_error().valid_up_to()];
         let line = 1 + valid.iter().filter(|&&byte| byte == b'\n').count();
-        error(format_args!("{}: line {line}: it is not text in UTF-8", path.display()))
+        error(format_args!("{}: line {line}: it is not valid UTF-8", path.display()))
     })
 }
 

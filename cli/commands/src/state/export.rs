@@ -82,15 +82,15 @@ async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, Command
             return Ok(document);
         }
     }
-    let text = "the cluster key changes all the time: look at the log of the master";
+    let text = "the cluster key keeps changing: see the master's log";
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text.to_owned())))
 }
 
 async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
     let document = match ctx.client().await {
         Ok(client) => client.export_state().await.map_err(|error| {
-            let hint = "where no master can be had, stop the daemon of a master candidate: then \
-                        this reads its own log";
+            let hint = "if no master is available, stop the daemon of a master candidate and run \
+                        this command there: it then reads the local log";
             CommandError::from(error).hint(hint)
         })?,
         // Nobody answers, but the log may be here.

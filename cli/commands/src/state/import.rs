@@ -20,7 +20,7 @@ use crate::state::{LOOK_FIRST, NEW_KEY};
 /// machine that can reach none of them.
 ///
 /// Start the daemon afterwards. Nodes that still have their state directories reconnect
-/// automatically. Each other node needs `gantry node add --readd NAME`.
+/// automatically. All other nodes need `gantry node add --readd NAME`.
 ///
 /// Example: gantry state import --cluster-key /backup/cluster.key /backup/cluster.gantry-state
 #[derive(Clone, Debug, clap::Args)]

@@ -10,8 +10,8 @@ use crate::error::CommandError;
 /// What is to be done before anything is started on a cluster that has begun anew.
 const LOOK_FIRST: &str = "Instances are not started automatically until you run `gantry cluster \
                           watcher continue`. First start the daemons of all nodes and look at \
-                          `gantry instance list`: a recently moved instance may run on another \
-                          node than this state says (ERROR_wrongnode)";
+                          `gantry instance list`: a recently moved instance may be running on a \
+                          different node than recorded (ERROR_wrongnode)";
 
 /// What becomes of copies of the cluster key.
 const NEW_KEY: &str = "The first start creates a new cluster key. Back it up again: the old copy \

@@ -16,7 +16,7 @@ use crate::state::{LOOK_FIRST, NEW_KEY};
 /// the command shows how recent the log is, and asks for confirmation. If several nodes are left,
 /// use the one with the most recent log.
 ///
-/// It also continues with an older copy of the log, and without the journal of this node.
+/// The command also works if this node has only an older copy of the log, or has lost its journal.
 ///
 /// Stop the daemon of this node first. If one of the other nodes can still be started, start that
 /// node instead, because then nothing is lost. Voting nodes that return later put their log aside
@@ -85,7 +85,7 @@ fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {
     ];
     match kept.known {
         Some(known) if known > kept.last => lines
-            .push(format!("Something is missing: this node has already acted on entry {known}.",)),
+            .push(format!("Entries are missing: this node has already acted on entry {known}.",)),
         Some(_) => {}
         None => lines.push(
             "The journal of this node is missing or damaged, and will be replaced: unfinished jobs \
@@ -95,7 +95,7 @@ fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {
     }
     if !kept.has_cluster_key {
         lines.push(
-            "This node does not have the cluster key of that time: no node can join and no \
+            "This node does not have the cluster key for this log: no node can join and no \
              certificate can be renewed until you copy the file cluster.key to its state \
              directory, from another candidate or from the same backup as the log."
                 .into(),

@@ -68,7 +68,8 @@ async fn read_list(ctx: &mut Context<'_>, path: &Path) -> Result<Vec<String>, Co
     }
     if bytes.len() > LIST_BYTES_MAX {
         let text = format!(
-            "{} is longer than {LIST_BYTES_MAX} bytes, which is more than an object can have tags",
+            "{} is longer than {LIST_BYTES_MAX} bytes, more than the tags of one object can take \
+             up",
             path.display()
         );
         return Err(CommandError::argument(text));

@@ -22,7 +22,7 @@ pub(crate) struct Args {
     /// Listen on this address only
     ///
     /// By default, the daemon listens on all addresses of the machine, on the port of the node's
-    /// address in the cluster. So the master also answers on the master IP.
+    /// address in the cluster. This lets the master answer on the master IP too.
     #[arg(long, value_name = "IP:PORT", value_parser = listen_argument)]
     listen: Option<SocketAddr>,
     /// Serve metrics for Prometheus under /metrics at this address, which only this machine can
@@ -61,7 +61,7 @@ enum LogFormat {
 /// The lowest level of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum LogLevel {
-    /// Somebody must act.
+    /// An administrator must act.
     Error,
     /// The daemon has handled a problem.
     Warn,

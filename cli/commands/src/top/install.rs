@@ -89,7 +89,7 @@ fn check_free(
         ),
     };
     Err(CommandError::argument(text)
-        .hint("uninstall the program that has them, or choose another directory with --prefix"))
+        .hint("uninstall the program that owns them, or choose another directory with --prefix"))
 }
 
 /// The directories that must be created, after checking that all can be written to.

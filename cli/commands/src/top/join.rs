@@ -54,6 +54,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "address": joined.address,
     }));
     let (cluster, name, address) = (&joined.cluster, &joined.node_name, &joined.address);
-    ctx.say(&format!("Joined cluster {cluster} as node {name}, reached at {address}"))?;
+    ctx.say(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
     ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))
 }

@@ -34,7 +34,7 @@ pub(crate) fn certificates() -> Result<Bytes, AskError> {
 /// Two turns of an actor, which is the only one.
 pub(crate) fn flight(asked: &QueryFlight) -> Result<Bytes, AskError> {
     if let Some(path) = asked.path.as_ref().filter(|path| *path != "/cluster") {
-        let text = format!("no actor lives at {path} on this node");
+        let text = format!("no actor exists at {path} on this node");
         return reply::<QueryFlight>(&Err(Fault::new(FaultCode::UnknownEntity, text)));
     }
     let row = |message: &str, before_us, took_ns| FlightRow {

@@ -132,7 +132,7 @@ impl Machine for FakeMachine {
         say(found("kvm", Verdict::Warning, "/dev/kvm cannot be used", Some(load)));
         if state_dir.ends_with("broken") {
             let start = "`systemctl start gantry`";
-            say(found("daemon", Verdict::Failed, "does not run", Some(start)));
+            say(found("daemon", Verdict::Failed, "not running", Some(start)));
         }
         self.note(format!("doctor {}", state_dir.display()), ())
     }

@@ -152,7 +152,7 @@ async fn a_wrong_file_is_refused_with_line_and_field() {
         (refused(replaced("|1024|", "|nan|")).await, "line 3: "),
         (refused(replaced("|1024|", "|99999999999999999999|")).await, "line 3: "),
         (refused(replaced("\nn0001|", "\nn0000|")).await, "line 4: "),
-        (refused(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not text in UTF-8"),
+        (refused(|_| b"\xff\xfe\n".to_vec()).await, "line 1: it is not valid UTF-8"),
         (refused(|_| Vec::new()).await, "line 1: "),
     ];
     for (said, part) in cases {

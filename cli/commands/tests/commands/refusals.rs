@@ -196,7 +196,7 @@ async fn options_of_what_comes_later_are_refused() {
         let session = Session::new();
         let ran = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
         let said = sentence(&ran).unwrap_or_else(|why| panic!("{option}: {why}: {ran:?}"));
-        assert!(said.contains(" is not available yet: it comes with "), "{option}: {said}");
+        assert!(said.contains(" is not available yet: it needs support for "), "{option}: {said}");
         assert_eq!(words(option)[0][..8], said[..8], "{said}");
         assert!(session.cluster.submitted().is_empty());
     }

@@ -53,15 +53,15 @@ async fn show(stage: &mut Stage, say: Say<'_>) -> Result<(), DaemonError> {
     let hypervisor = if Path::new(QEMU).exists() {
         HypervisorKind::Kvm
     } else {
-        say(&format!("{QEMU} is not there: install the Debian package qemu-system-x86."));
-        say("Going on with the fake hypervisor, which runs no real guests.");
+        say(&format!("{QEMU} is missing: install the Debian package qemu-system-x86."));
+        say("Continuing with the fake hypervisor, which runs no real guests.");
         HypervisorKind::Fake
     };
     stage.headline("A cluster of three nodes", say);
     stage.make_cluster(hypervisor, say).await?;
     let mut guests = Guests::new(hypervisor);
     guests.create(stage, say).await?;
-    stage.headline("What there is now", say);
+    stage.headline("The cluster now", say);
     for command in [
         &["node", "list"][..],
         &["instance", "list"],

@@ -172,7 +172,7 @@ impl Stage {
         command: &[&str],
         say: Say<'_>,
     ) -> Result<(), DaemonError> {
-        let at = if node == 1 { String::new() } else { format!("   (asked of node{node})") };
+        let at = if node == 1 { String::new() } else { format!("   (sent to node{node})") };
         say(&format!("$ gantry {}{at}", command.join(" ")));
         let output = self.quietly(&self.on(node, command)).await?;
         output.lines().for_each(|line| say(&format!("  {line}")));
@@ -240,7 +240,7 @@ impl Stage {
         daemon
             .wait_gone(STOP_WAIT)
             .await
-            .map_err(DaemonError::part("wait for the daemon's end"))?;
+            .map_err(DaemonError::part("wait for the daemon to exit"))?;
         Ok(())
     }
 
@@ -299,7 +299,7 @@ impl Stage {
         }
         for daemon in &daemons {
             let gone = daemon.wait_gone(STOP_WAIT).await;
-            if !gone.map_err(DaemonError::part("wait for a daemon's end"))? {
+            if !gone.map_err(DaemonError::part("wait for a daemon to exit"))? {
                 say(&format!("daemon {} did not stop in time and is killed", daemon.pid));
                 daemon.kill().map_err(DaemonError::part("kill a daemon"))?;
             }

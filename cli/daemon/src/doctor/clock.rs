@@ -34,10 +34,10 @@ pub(super) async fn kept(patient: &Patient) -> Finding {
         .args(["show", "--property=NTPSynchronized", "--value"])
         .timeout(ANSWER_TIME_MAX);
     match patient.runner.run(command).await {
-        Ok(output) if output.text().trim() == "yes" => ok(CHECK, "kept by a time service"),
-        Ok(_) => warning(CHECK, "no time service keeps it", install),
+        Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
+        Ok(_) => warning(CHECK, "not synchronised by a time service", install),
         // Without systemd another may keep it; nothing says so.
-        Err(_) => warning(CHECK, "nobody says whether it is kept", install),
+        Err(_) => warning(CHECK, "cannot tell whether it is synchronised", install),
     }
 }
 
@@ -47,8 +47,8 @@ const CHECK: &str = "clock of master";
 pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Finding {
     let Some(client) = daemon else {
         return match &patient.node {
-            None => ok(CHECK, "there is none before this machine is a node"),
-            Some(_) => warning(CHECK, "not asked: no daemon answers here", "start the daemon"),
+            None => ok(CHECK, "skipped: this machine is not a node yet"),
+            Some(_) => warning(CHECK, "skipped: no daemon answers here", "start the daemon"),
         };
     };
     let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(patient, client)).await;
@@ -63,7 +63,7 @@ pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Fin
         }
         Err(_) => {
             let text = format!("no answer within {} s", MASTER_TIME_MAX.as_secs());
-            warning(CHECK, text, "look at the network to the master")
+            warning(CHECK, text, "check the network connection to the master")
         }
     }
 }
@@ -97,10 +97,10 @@ fn judge(reading: &Reading) -> Finding {
         None => (here.saturating_sub(there), "ahead of"),
     };
     let text = match apart.saturating_sub(*took / 2).is_zero() {
-        true => format!("no difference to {master} that could be seen"),
+        true => format!("no measurable difference from {master}"),
         false => format!("{:.3} s {word} {master}", apart.as_secs_f64()),
     };
-    let advice = "set the clock that is wrong, and let chrony or systemd-timesyncd keep both";
+    let advice = "correct the wrong clock, and synchronise both with chrony or systemd-timesyncd";
     match apart.saturating_sub(*took / 2) {
         apart if apart > SKEW_MAX => {
             let limit = SKEW_MAX.as_secs();
@@ -146,6 +146,6 @@ mod tests {
     fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
         let (verdict, text) = judged(1_003_000, 1_000_500, 5_000);
         assert_eq!(verdict, Verdict::Ok, "{text}");
-        assert!(text.starts_with("no difference"), "{text}");
+        assert!(text.starts_with("no measurable difference"), "{text}");
     }
 }

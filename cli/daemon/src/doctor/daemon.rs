@@ -31,8 +31,8 @@ const DAY_S: u64 = 24 * 3600;
 const EXPIRES_SOON_S: u64 = 30 * DAY_S;
 
 /// How to make a node.
-const BECOME_NODE: &str = "`gantry cluster init NAME` makes a cluster, `gantry join TOKEN` joins \
-                           one";
+const BECOME_NODE: &str =
+    "`gantry cluster init NAME` creates a cluster, `gantry join TOKEN` joins one";
 
 /// How a node gets new keys. It must keep its directory, which says what its guests are.
 const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node prints a token \
@@ -43,7 +43,7 @@ pub(super) fn identity(patient: &Patient) -> Finding {
     const CHECK: &str = "node";
     match patient.state_dir.load_node() {
         Ok(Some(node)) => ok(CHECK, format!("{} of cluster {}", node.name, node.cluster_name)),
-        Ok(None) => warning(CHECK, "this machine is in no cluster", BECOME_NODE),
+        Ok(None) => warning(CHECK, "this machine is not in a cluster", BECOME_NODE),
         Err(StateDirError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
             warning(CHECK, "this user may not read the state directory", "run this as root")
         }
@@ -60,7 +60,7 @@ pub(super) fn certificates(patient: &Patient) -> Finding {
     const CHECK: &str = "certificates";
     let Some(node) = &patient.node else { return ok(CHECK, "none needed yet") };
     let own = if node.holds_log { Role::Candidate } else { Role::Node };
-    let renew = "start the daemon: it renews them; or `gantry cluster renew-crypto \
+    let renew = "start the daemon, which renews them, or run `gantry cluster renew-crypto \
                  --new-node-certificates`";
     let dir = match patient.state_dir.identity() {
         Ok(dir) => dir,
@@ -93,9 +93,9 @@ pub(super) fn certificates(patient: &Patient) -> Finding {
 fn judge_expiry(role: Role, until_unix_s: u64, now_unix_s: u64, renew: &str) -> Finding {
     const CHECK: &str = "certificates";
     let Some(left) = until_unix_s.checked_sub(now_unix_s) else {
-        return failed(CHECK, format!("that of role {role} has expired"), renew);
+        return failed(CHECK, format!("the {role} certificate has expired"), renew);
     };
-    let text = format!("valid for {} days, that of role {role} the shortest", left / DAY_S);
+    let text = format!("valid for {} days; the {role} certificate expires first", left / DAY_S);
     match left < EXPIRES_SOON_S {
         true => warning(CHECK, text, renew),
         false => ok(CHECK, text),
@@ -146,11 +146,13 @@ impl Reached {
         match &self.hello {
             Ok(_) => ok(CHECK, format!("answers on {}", show(&self.path))),
             Err(LocalDialError::Absent { .. }) if patient.node.is_none() => {
-                warning(CHECK, "does not run", BECOME_NODE)
+                warning(CHECK, "not running", BECOME_NODE)
             }
-            Err(LocalDialError::Absent { .. }) => {
-                failed(CHECK, "does not run", format!("{start}; if it ends again, it says why"))
-            }
+            Err(LocalDialError::Absent { .. }) => failed(
+                CHECK,
+                "not running",
+                format!("{start}; if it exits again, it prints the reason"),
+            ),
             Err(error @ LocalDialError::Refused { .. }) => warning(
                 CHECK,
                 error.to_string(),
@@ -169,7 +171,7 @@ impl Reached {
 pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterInfo>) {
     const CHECK: &str = "master";
     let Some(client) = daemon else {
-        return (ok(CHECK, "not asked: no daemon answers here"), None);
+        return (ok(CHECK, "skipped: no daemon answers here"), None);
     };
     let finding = match client.ask(&cluster_path(), &QueryCluster {}, MASTER_TIME_MAX).await {
         Ok(Ok(info)) => {
@@ -181,9 +183,9 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
             let why = why.unwrap_or_else(|| ErrorChain(&error).to_string());
             failed(
                 CHECK,
-                format!("none can be asked: {why}"),
-                "start the nodes that are missing; if they are gone for good, `gantry state \
-                 recover` lets one that is left go on alone. Guests keep running",
+                format!("not reachable: {why}"),
+                "start the missing nodes; if they are lost for good, `gantry state recover` lets \
+                 one remaining node continue alone. Guests keep running",
             )
         }
     };
@@ -194,7 +196,7 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
 pub(super) fn others(cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "other nodes";
     match cluster.holders.silent.as_slice() {
-        [] => ok(CHECK, "those with the configuration answer"),
+        [] => ok(CHECK, "all nodes that hold the log respond"),
         silent => warning(
             CHECK,
             format!("no answer from {}", silent.join(", ")),
@@ -207,7 +209,7 @@ pub(super) fn others(cluster: &ClusterInfo) -> Finding {
 /// or that belongs to a lost part of the log still uses memory and disks.
 pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
-    let Some(client) = daemon else { return ok(CHECK, "not asked: no daemon answers here") };
+    let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
     let known = client.query(Resource::Instance, &["uuid"], &[]).await;
     let (Ok(here), Ok(known)) = (client.local_guests(false).await, known) else {
         return warning(CHECK, "could not be compared with the configuration", "run this as root");
@@ -218,11 +220,11 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     let named = |guest: &LocalGuest| format!("{} ({})", guest.name, guest.instance);
     let strange: Vec<String> = running.filter(|guest| !is_known(guest)).map(named).collect();
     match strange.as_slice() {
-        [] => ok(CHECK, "those that run here are in the configuration"),
+        [] => ok(CHECK, "all guests running here are in the configuration"),
         names => warning(
             CHECK,
-            format!("run here, but are not in the configuration: {}", names.join(", ")),
-            "`gantry local stop --force UUID` stops one that nobody needs",
+            format!("running here, but not in the configuration: {}", names.join(", ")),
+            "stop unwanted guests with `gantry local stop --force UUID`",
         ),
     }
 }
@@ -246,11 +248,12 @@ pub(super) fn watcher(patient: &Patient, cluster: &ClusterInfo) -> Finding {
     let now = (patient.clock)().as_secs();
     let pause = cluster.cluster.settings.watcher_pause;
     match pause.filter(|pause| pause.until().seconds() > now) {
-        None => ok(CHECK, "starts instances again that have failed"),
+        None => ok(CHECK, "restarts failed instances"),
         Some(_) => warning(
             CHECK,
-            "was paused, by somebody or by a recovery",
-            "`gnt-cluster watcher info` says until when, `gnt-cluster watcher continue` ends it",
+            "paused by an administrator or by a recovery",
+            "`gnt-cluster watcher info` shows when the pause ends, `gnt-cluster watcher continue` \
+             ends it now",
         ),
     }
 }
@@ -268,9 +271,9 @@ pub(super) async fn port(patient: &Patient) -> Finding {
         }
     };
     match UdpSocket::bind(addrs.as_slice()) {
-        Ok(_) => ok(CHECK, format!("{address} is of this machine, and free")),
+        Ok(_) => ok(CHECK, format!("{address} belongs to this machine and is free")),
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-            ok(CHECK, format!("{address} is in use, by the daemon if it runs"))
+            ok(CHECK, format!("{address} is in use (expected if the daemon is running)"))
         }
         Err(error) => failed(
             CHECK,

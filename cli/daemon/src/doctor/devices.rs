@@ -25,8 +25,8 @@ fn device(
         Ok(()) => ok(check, format!("{path} can be used")),
         Err(ErrorKind::PermissionDenied) => warning(
             check,
-            format!("{path} is closed to this user: {without}"),
-            "run the daemon as root, or give its user the group of the device",
+            format!("{path} is not accessible to this user: {without}"),
+            "run the daemon as root, or add its user to the group of the device",
         ),
         Err(_) => warning(
             check,
@@ -46,23 +46,24 @@ pub(super) async fn kvm(patient: &Patient) -> Finding {
         return device;
     }
     match (patient.kvm_trial)(patient).await {
-        Ok(()) => ok(CHECK, "a guest executes under /dev/kvm"),
+        Ok(()) => ok(CHECK, "a test guest runs with /dev/kvm"),
         Err(reason) => warning(
             CHECK,
-            format!("/dev/kvm is there and of no use ({reason}): {without}"),
-            "switch on virtualization in the firmware or, in a virtual machine, let its host nest",
+            format!("/dev/kvm exists but does not work ({reason}): {without}"),
+            "enable virtualization in the firmware or, in a virtual machine, nested \
+             virtualization on its host",
         ),
     }
 }
 
 /// Whether guests can be on a bridge.
 pub(super) fn tun(patient: &Patient) -> Finding {
-    device(patient, ("tun", "/dev/net/tun"), "guests have no network but user mode", "tun")
+    device(patient, ("tun", "/dev/net/tun"), "guests only have user mode networking", "tun")
 }
 
 /// Whether the network of guests is fast.
 pub(super) fn vhost_net(patient: &Patient) -> Finding {
-    let without = "the network of guests with vhost_net does not start";
+    let without = "networking fails for guests with vhost_net";
     device(patient, ("vhost_net", "/dev/vhost-net"), without, "vhost_net")
 }
 
@@ -75,7 +76,7 @@ pub(super) fn bridges(patient: &Patient) -> Finding {
         true => warning(
             CHECK,
             "this machine has none",
-            "make one for interfaces in mode bridged, such as with `ip link add br0 type bridge`",
+            "create one for bridged interfaces, for example with `ip link add br0 type bridge`",
         ),
     }
 }
@@ -84,13 +85,13 @@ pub(super) fn bridges(patient: &Patient) -> Finding {
 pub(super) fn cgroup(patient: &Patient) -> Finding {
     const CHECK: &str = "cgroup";
     if !patient.is_there("/sys/fs/cgroup/cgroup.controllers") {
-        let advice = "boot with systemd.unified_cgroup_hierarchy=1; without it guests have a \
-                      process group of their own only";
+        let advice = "boot with systemd.unified_cgroup_hierarchy=1; without it guests are only \
+                      separated by process group";
         return warning(CHECK, "no unified hierarchy (version 2)", advice);
     }
     let has_systemd = patient.is_there("/run/systemd/system");
     match has_systemd && patient.is_there("/usr/bin/systemd-run") {
-        true => ok(CHECK, "version 2, with scopes of systemd"),
-        false => ok(CHECK, "version 2, without systemd: guests share the daemon's"),
+        true => ok(CHECK, "version 2, with systemd scopes"),
+        false => ok(CHECK, "version 2, without systemd: guests share the daemon's cgroup"),
     }
 }

@@ -52,8 +52,8 @@ pub(super) fn state_dir(patient: &Patient) -> Finding {
     let path = patient.state_dir.path();
     let shown = show(path);
     if !path.is_dir() {
-        let advice = "`gantry cluster init` or `gantry join` makes it";
-        return warning(CHECK, format!("{shown} is not there yet"), advice);
+        let advice = "`gantry cluster init` or `gantry join` creates it";
+        return warning(CHECK, format!("{shown} does not exist yet"), advice);
     }
     if let Err(error) = try_write(path) {
         let advice = "run it as the user of the daemon, often root";
@@ -63,7 +63,7 @@ pub(super) fn state_dir(patient: &Patient) -> Finding {
     match mode {
         Ok(mode) if mode & 0o066 != 0 => failed(
             CHECK,
-            format!("{shown} is open to others (mode {mode:o})"),
+            format!("{shown} is accessible to other users (mode {mode:o})"),
             format!("`chmod 700 {shown}`: it holds the keys of this node"),
         ),
         Ok(_) => ok(CHECK, shown),
@@ -78,10 +78,11 @@ pub(super) fn space(patient: &Patient) -> Finding {
     let shown = show(dir);
     let free = match DiskSpace::of(dir) {
         Ok(space) => space.free_bytes,
-        Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "see with `df`"),
+        Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "check with `df`"),
     };
     let text = format!("{} MiB on the file system of {shown}", free >> 20);
-    let advice = "make room: the daemon stops taking changes when the disk of its log is full";
+    let advice =
+        "free some space: the daemon stops accepting changes when the disk of its log is full";
     match free {
         0..SPACE_NEEDED_BYTES => failed(CHECK, text, advice),
         SPACE_NEEDED_BYTES..SPACE_WANTED_BYTES => warning(CHECK, text, advice),
@@ -108,7 +109,7 @@ fn judge_speed(mut times: Vec<Duration>) -> Finding {
     let median = times[times.len() / 2];
     let worst = times[times.len() - 1];
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
-    let text = format!("{:.1} ms in the middle, {:.1} ms at worst", ms(median), ms(worst));
+    let text = format!("median {:.1} ms, maximum {:.1} ms", ms(median), ms(worst));
     let advice = "put the state directory on a faster disk, or one with a protected cache: every \
                   change of the cluster waits for it";
     if median >= FLUSH_TOO_SLOW {
@@ -139,18 +140,18 @@ fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
 pub(super) fn file_storage(patient: &Patient) -> Finding {
     const CHECK: &str = "file storage";
     let Some(node) = &patient.node else {
-        return ok(CHECK, "not known before this machine is a node");
+        return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = Path::new(&node.file_storage_dir);
     if !dir.is_dir() {
-        let advice = format!("`mkdir -p {}`, if disks are to be files", show(dir));
+        let advice = format!("`mkdir -p {}`, if you use file-based disks", show(dir));
         return warning(CHECK, format!("{} is missing", show(dir)), advice);
     }
     match try_write(dir) {
         Ok(_) => ok(CHECK, show(dir)),
         Err(error) => {
             let text = format!("{} cannot be written: {error}", show(dir));
-            failed(CHECK, text, "give it to the user of the daemon")
+            failed(CHECK, text, "make the daemon's user its owner")
         }
     }
 }
@@ -170,12 +171,12 @@ pub(super) async fn volume_group(patient: &Patient, cluster: &Cluster) -> Findin
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
-        return warning(CHECK, "the cluster has none, and disks may be volumes of LVM", advice);
+        return warning(CHECK, "the cluster has none, but LVM disks are enabled", advice);
     };
     match LvmStorage::new(patient.runner.clone()).room(group).await {
         Ok(room) => ok(CHECK, format!("{group} with {} free", room.free)),
         Err(error) => {
-            let advice = format!("`lvmstrap create --vg-name {group}` makes it of free disks");
+            let advice = format!("`lvmstrap create --vg-name {group}` creates it from free disks");
             failed(CHECK, ErrorChain(&error).to_string(), advice)
         }
     }
@@ -185,14 +186,14 @@ pub(super) async fn volume_group(patient: &Patient, cluster: &Cluster) -> Findin
 pub(super) fn allowed_paths(patient: &Patient) -> Finding {
     const CHECK: &str = "allowed paths";
     let Some(node) = &patient.node else {
-        return ok(CHECK, "not known before this machine is a node");
+        return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let (dir, list) = (&node.file_storage_dir, patient.state_dir.storage_paths());
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
         Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", show(&list))),
         Err(error) => {
             let advice =
-                format!("add the line `{dir}` to {}, if disks are to be files", show(&list));
+                format!("add the line `{dir}` to {}, if you use file-based disks", show(&list));
             warning(CHECK, ErrorChain(&error).to_string(), advice)
         }
     }

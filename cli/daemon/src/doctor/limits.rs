@@ -43,7 +43,7 @@ impl Limits {
         let advice = "LimitMEMLOCK=infinity in the unit of the daemon (`gantry install` \
                       installs it), or `ulimit -l unlimited` before it is started by hand";
         let of = |limits: ProcessLimits| (limits.locked_memory_bytes, UNLIMITED);
-        self.judge("locked memory", of, "guests that lock theirs", advice)
+        self.judge("locked memory", of, "guests that lock their memory", advice)
     }
 
     fn judge(
@@ -67,7 +67,7 @@ impl Limits {
         };
         match soft >= wanted {
             true => ok(check, shown),
-            false => warning(check, format!("{shown}, too few for {whom}"), advice),
+            false => warning(check, format!("{shown}, too low for {whom}"), advice),
         }
     }
 }
@@ -87,7 +87,7 @@ mod tests {
     fn a_limit_below_what_is_wanted_is_a_warning_with_advice() {
         let low = limits(1024, 8 << 20);
         assert_eq!(low.open_files().verdict, Verdict::Warning);
-        assert_eq!(low.open_files().found, "1024 of the daemon, too few for guests and commands");
+        assert_eq!(low.open_files().found, "1024 of the daemon, too low for guests and commands");
         assert!(low.locked_memory().advice.expect("advice").contains("LimitMEMLOCK"));
         for enough in [limits(FILES_MIN, UNLIMITED), limits(UNLIMITED, UNLIMITED)] {
             for fine in [enough.open_files(), enough.locked_memory()] {

@@ -35,7 +35,7 @@ pub(super) async fn qemu(patient: &Patient) -> Finding {
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     match major {
         Some(major) if major >= QEMU_MAJOR_MIN => ok(CHECK, first),
-        Some(_) => failed(CHECK, first, format!("version {QEMU_MAJOR_MIN} is needed at least")),
+        Some(_) => failed(CHECK, first, format!("version {QEMU_MAJOR_MIN} or later is required")),
         None => warning(CHECK, format!("{QEMU} says {first:?}"), "its version is not known"),
     }
 }

@@ -63,7 +63,7 @@ async fn a_machine_with_everything_passes() {
     }
     assert_eq!(of(&findings, "bridges").found, "br0");
     assert!(of(&findings, "qemu").found.contains("7.2.15"));
-    assert!(of(&findings, "kvm").found.contains("executes"));
+    assert!(of(&findings, "kvm").found.contains("guest runs"));
 }
 
 #[tokio::test]

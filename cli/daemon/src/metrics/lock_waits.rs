@@ -15,11 +15,10 @@ use super::page::gauge;
 /// Adds what was counted since the daemon was started, and what is now.
 pub(super) fn add(seen: &LockWaitsSeen, registry: &mut Registry) {
     let histogram = WaitHistogram(seen.clone());
-    let help = "How long requests of jobs for locks waited until they were granted, while this \
-                node was the master";
+    let help = "Time that jobs waited for locks while this node was the master";
     registry.register("lock_wait_seconds", help, histogram);
-    gauge(registry, ("lock_waiters", "Jobs that wait for locks now"), seen.waiting);
-    let help = "Locks that jobs hold now, once for each job, on the master";
+    gauge(registry, ("lock_waiters", "Jobs currently waiting for locks"), seen.waiting);
+    let help = "Locks currently held on the master, counted once per job";
     gauge(registry, ("locks_granted", help), seen.held);
 }
 

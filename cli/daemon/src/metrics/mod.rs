@@ -33,7 +33,6 @@ pub(crate) fn check_address(address: SocketAddr) -> Result<(), DaemonError> {
     if address.ip().is_loopback() {
         return Ok(());
     }
-    let text =
-        format!("metrics address {address} is not of this machine alone; use 127.0.0.1:PORT");
+    let text = format!("metrics address {address} is not a loopback address; use 127.0.0.1:PORT");
     Err(DaemonError::Input(text))
 }

@@ -83,7 +83,7 @@ fn add_actors(sources: &Sources, registry: &mut Registry) {
         stalls.get_or_create(&of).inc_by(u64::from(actor.stalls));
     }
     registry.register("actors", "Live actors", actors);
-    registry.register("mailbox_messages", "Messages that have not begun", waiting);
+    registry.register("mailbox_messages", "Messages waiting to be handled", waiting);
     registry.register("turns", "Turns of the live actors", handled);
     registry.register("actor_restarts", "Restarts of the live actors", restarts);
     registry.register("actor_stalls", "Turns that held their thread for too long", stalls);
@@ -108,10 +108,14 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
         }
     }
     registry.register("link_up", "Nodes that are connected", up);
-    registry.register("link_rtt_seconds", "Time to the node and back", rtt);
-    registry.register("link_sent_bytes", "Bytes sent over the present connection", sent);
-    registry.register("link_received_bytes", "Bytes received over it", received);
-    registry.register("link_lost_packets", "Packets of ours that were lost", lost);
+    registry.register("link_rtt_seconds", "Round-trip time to the node", rtt);
+    registry.register("link_sent_bytes", "Bytes sent over the current connection", sent);
+    registry.register(
+        "link_received_bytes",
+        "Bytes received over the current connection",
+        received,
+    );
+    registry.register("link_lost_packets", "Sent packets that were lost", lost);
 }
 
 fn is_node(role: Role) -> bool {
@@ -126,7 +130,7 @@ fn add_flushes(store: &Store, registry: &mut Registry) {
     registry.register("log_flushes", "Transactions of the log that the disk has flushed", flushes);
     let seconds = Counter::<f64, AtomicU64>::default();
     seconds.inc_by(took.as_secs_f64());
-    registry.register("log_flush_seconds", "How long the disk took for them", seconds);
+    registry.register("log_flush_seconds", "Time spent flushing the log", seconds);
 }
 
 /// What the replicated state of this node says; nothing on a node without the log.
@@ -153,7 +157,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     }
     registry.register("jobs", "Jobs that are not archived, by their status in the log", jobs);
     let held: usize = state.locks.values().map(|locks| locks.len()).sum();
-    gauge(registry, ("locks_held", "Locks that jobs have acted under"), held as u64);
+    gauge(registry, ("locks_held", "Locks of jobs, as recorded in the log"), held as u64);
     let guests = Family::<OfState, Gauge>::default();
     for guest in state.guests.values() {
         let word = match guest.last.state {

@@ -52,7 +52,7 @@ impl MetricsServer {
         let address = listener.local_addr().map_err(DaemonError::part("know the address"))?;
         listener.set_nonblocking(true).map_err(DaemonError::part("listen without blocking"))?;
         let task = sources.system.clone().spawn_task(serve(listener, Arc::new(sources)));
-        tracing::info!(%address, "metrics are answered");
+        tracing::info!(%address, "serving metrics");
         Ok(Self { address, task })
     }
 
@@ -71,7 +71,7 @@ impl Drop for MetricsServer {
 async fn serve(listener: std::net::TcpListener, sources: Arc<Sources>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "metrics cannot be answered"),
+        Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
     let seats = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -128,10 +128,10 @@ async fn respond(
         }
         Ok(Err(error)) => {
             tracing::error!(%error, "the metrics could not be written");
-            plain(StatusCode::INTERNAL_SERVER_ERROR, "the numbers could not be written\n")
+            plain(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written\n")
         }
         Err(error) => {
-            tracing::warn!(%error, "the metrics could not be made");
+            tracing::warn!(%error, "the metrics could not be collected");
             plain(StatusCode::SERVICE_UNAVAILABLE, "too busy\n")
         }
     })

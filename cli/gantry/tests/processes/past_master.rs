@@ -30,7 +30,7 @@ fn a_guest_is_stopped_and_started_at_its_machine_and_the_master_hears_of_it() {
     cluster.gantry_on(2, &["local", "start", "--yes-do-it", "web1"]).success();
     assert_eq!(states(&cluster, 2), "web1.t,running,1");
     let twice = cluster.gantry_on(2, &["local", "start", "--yes-do-it", "web1"]);
-    assert!(twice.failure(1).contains("runs here already"), "{twice}");
+    assert!(twice.failure(1).contains("already running here"), "{twice}");
     // The desk is for this machine alone.
     let address = cluster.node(2).address.clone();
     let far = cluster.gantry_on(2, &["local", "list", "--endpoint", &address]);

@@ -94,7 +94,7 @@ fn a_node_whose_journal_is_still_open_when_it_starts_anew_starts_a_moment_later(
     let waits = cluster.spawn_on(cluster.all_but(node)[0], &modify);
     eventually("the daemon cannot start", || {
         let said = cluster.node(node).daemon.as_ref().expect("it runs").stderr();
-        said.contains("the node does not start again yet").then_some(())
+        said.contains("could not restart the node yet").then_some(())
     });
     drop(holder.join().expect("has it"));
     waits.finish().success();

@@ -39,7 +39,7 @@ pub struct BulkOpen {
 #[serde(rename_all = "kebab-case")]
 pub enum BulkRefusal {
     /// Nobody there takes that kind.
-    #[error("it takes no bulk data of kind {kind}")]
+    #[error("it does not accept bulk data of kind {kind}")]
     UnknownKind {
         /// The kind.
         kind: String,
@@ -94,13 +94,13 @@ pub enum BulkError {
     },
     /// The connection was lost, or the other end gave the transfer up. Of what was written last it
     /// is not known whether it arrived.
-    #[error("the transfer was cut: {reason}")]
+    #[error("the transfer was interrupted: {reason}")]
     Cut {
         /// What ended it.
         reason: String,
     },
     /// Nothing moved for too long.
-    #[error("nothing moved for {ms} ms")]
+    #[error("no data was transferred for {ms} ms")]
     Idle {
         /// The limit.
         ms: u64,

@@ -60,7 +60,7 @@ pub(crate) enum CompactError {
     #[error("unknown {0}")]
     Unknown(&'static str),
     /// A path or a name that breaks the rules of paths or names.
-    #[error("its {0} is not one")]
+    #[error("its {0} is not valid")]
     BadText(&'static str),
 }
 

@@ -27,7 +27,7 @@ pub enum SealError {
     #[error("not a key or nonce of the right length")]
     Length,
     /// Sealed with another key, for another place, or damaged. AEAD does not say which.
-    #[error("sealed with another key, for another place, or damaged")]
+    #[error("sealed with another key, for another purpose, or damaged")]
     Refused,
 }
 

@@ -27,7 +27,7 @@ use crate::limits::{ASKS_PER_PEER_MAX, READ_CHUNK_BYTES, SEND_QUEUE_BYTES_MAX};
 #[derive(Debug, thiserror::Error)]
 pub enum LocalDialError {
     /// Nobody listens there: there is no socket, or its daemon is gone.
-    #[error("nobody listens on {}", path.display())]
+    #[error("nothing is listening on {}", path.display())]
     Absent {
         /// The socket.
         path: PathBuf,

@@ -49,7 +49,7 @@ pub struct LocalConfig {
 pub enum LocalStartError {
     /// The kernel has no room for the path.
     #[error(
-        "the path of {} is longer than the {} bytes that a socket's may have",
+        "the path of {} is longer than the {} bytes allowed for a socket",
         path.display(), super::LOCAL_PATH_BYTES_MAX
     )]
     PathTooLong {
@@ -125,7 +125,7 @@ impl Drop for LocalListener {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Err(error) = std::fs::remove_file(&self.path) {
-            tracing::debug!(path = %self.path.display(), %error, "the socket stays behind");
+            tracing::debug!(path = %self.path.display(), %error, "could not remove the socket");
         }
     }
 }
@@ -174,7 +174,7 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
         // Beyond the limit the connection is dropped, which its client takes for a busy daemon.
         let Some(seat) = seats.take(who.uid, shared.gate.is_owner(who.uid)) else {
             if let Some(n_refused) = seats.refused() {
-                tracing::warn!(%who, n_refused, "too many commands of this user, or of all");
+                tracing::warn!(%who, n_refused, "too many commands from this user, or in total");
             }
             continue;
         };

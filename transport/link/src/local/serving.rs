@@ -269,7 +269,7 @@ impl Session {
         if is_taken {
             state.asks.insert(id, ask.clone());
         } else {
-            let full = format!("the link ({n_asks} asks of this command are being worked on)");
+            let full = format!("the link ({n_asks} requests from this command are in progress)");
             let refusal = AskError::from(NotDelivered::MailboxFull(full));
             append_reply_bounded(id, Err(refusal), REPLY_QUEUE_BYTES_MAX, &mut state.replies);
         }

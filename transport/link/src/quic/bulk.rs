@@ -114,7 +114,7 @@ pub(super) async fn open(
     let cell = hub.cell(node).ok_or_else(|| unreachable("it is not known".to_owned()))?;
     let session = cell.session();
     if session.as_ref().is_some_and(|session| !session.peer.features.has(BULK_FEATURE)) {
-        return Err(unreachable("it does not speak of bulk data".to_owned()));
+        return Err(unreachable("it does not support bulk data".to_owned()));
     }
     // Where messages go is a good address, whatever was said before.
     let addrs = session.map(|session| session.peer.addr).into_iter().chain(cell.addrs());
@@ -206,7 +206,7 @@ pub(super) async fn accept(
     }
     let (role, node, certificate) = identify(hub, connection, hello.boot);
     if node != hello.node || node == hub.node {
-        return Err(refuse("the node id does not fit the certificate"));
+        return Err(refuse("the node id does not match the certificate"));
     }
     let features = common_features(&hello.features);
     let addr = remote_addr(connection);
@@ -348,5 +348,5 @@ impl Drop for QuicSource {
 }
 
 fn given_up() -> BulkError {
-    BulkError::Cut { reason: "the other end gave it up".to_owned() }
+    BulkError::Cut { reason: "the other end aborted it".to_owned() }
 }

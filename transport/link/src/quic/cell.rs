@@ -294,7 +294,7 @@ impl PeerCell {
             && told < Certainty::Gone
         {
             state.rivalry.boot_ended(last);
-            self.tell_down(last, Certainty::Gone, "a new boot of it appeared".to_owned());
+            self.tell_down(last, Certainty::Gone, "it has restarted".to_owned());
         }
         state.last_down = None;
         state.last_failure = None;
@@ -392,7 +392,7 @@ impl AskBook for PeerCell {
             Some(PendingAsk { sent: None, .. }) => {
                 state.asks.remove(&id);
                 let reason = match (&state.session, &state.last_failure) {
-                    (Some(_), _) => "it does not take what is sent".to_owned(),
+                    (Some(_), _) => "it is not reading the data sent to it".to_owned(),
                     (None, Some(failure)) => failure.clone(),
                     (None, None) => "no connection before the deadline".to_owned(),
                 };

@@ -80,7 +80,11 @@ impl Door {
     fn note_ignored(&self, from: SocketAddr) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(attempts) = ignored.add() {
-            tracing::warn!(%from, attempts, "too many connect at once; some wait for an answer");
+            tracing::warn!(
+                %from,
+                attempts,
+                "too many connection attempts at once; some are delayed"
+            );
         }
     }
 }

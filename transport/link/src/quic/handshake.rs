@@ -150,7 +150,7 @@ async fn dial_patiently(
         .await
         .map_err(|end| hello_failure(hub, addr, &connection, &end))?;
     if reply.node != node || reply.cluster != name.cluster {
-        return Err(refuse("the hello does not fit the certificate"));
+        return Err(refuse("the hello does not match the certificate"));
     }
     if !PROTOCOL_VERSIONS.contains(&reply.version) {
         return Err(refuse("the answer names a version that was not offered"));
@@ -303,13 +303,14 @@ async fn accept_hello(
     let version = newest_common(PROTOCOL_VERSIONS, &hello.versions).ok_or_else(|| {
         refuse(format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {:?}", hello.versions))
     })?;
-    let cluster = hub.cluster.ok_or_else(|| refuse("this end accepts nobody".to_owned()))?;
+    let cluster =
+        hub.cluster.ok_or_else(|| refuse("this end accepts no connections".to_owned()))?;
     if hello.cluster.is_some_and(|theirs| theirs != cluster) {
         return Err(refuse(format!("this is cluster {cluster}")));
     }
     let (role, node, certificate) = identify(hub, connection, hello.boot);
     if node != hello.node || node == hub.node {
-        return Err(refuse("the node id does not fit the certificate".to_owned()));
+        return Err(refuse("the node id does not match the certificate".to_owned()));
     }
     let features = common_features(&hello.features);
     let agreed = features.names().map(str::to_owned).collect();

@@ -371,13 +371,14 @@ fn meaning_of(cause: &ConnectionError, goodbye_seen: bool) -> (Certainty, String
         ConnectionError::ApplicationClosed(close)
             if CloseCode::from_number(close.error_code) == Some(CloseCode::Goodbye) =>
         {
-            (Certainty::Gone, "it said goodbye".to_owned())
+            (Certainty::Gone, "it disconnected normally".to_owned())
         }
-        _ if goodbye_seen => (Certainty::Gone, "it said goodbye".to_owned()),
+        _ if goodbye_seen => (Certainty::Gone, "it disconnected normally".to_owned()),
         ConnectionError::ApplicationClosed(close) => (Certainty::Silent, closed(&said(close))),
-        ConnectionError::TimedOut => {
-            (Certainty::Silent, format!("nothing came from it for {} ms", PEER_SILENCE.as_millis()))
-        }
+        ConnectionError::TimedOut => (
+            Certainty::Silent,
+            format!("nothing was received from it for {} ms", PEER_SILENCE.as_millis()),
+        ),
         // A live process that gave the connection up answers the same way, so this is no proof; the
         // next hello tells.
         ConnectionError::Reset => {

@@ -84,7 +84,7 @@ impl InboundAsks {
         let place = places.free.pop().unwrap_or(places.taken.len());
         if place >= INBOUND_ASKS_PER_PEER_MAX {
             drop(places);
-            let full = format!("the link ({place} asks of this peer are being worked on)");
+            let full = format!("the link ({place} requests from this peer are in progress)");
             let refusal: AskError = NotDelivered::MailboxFull(full).into();
             session.push_reply(origin, id, Err(refusal));
             return None;

@@ -121,7 +121,7 @@ impl QuicLink {
         let present = tls.own_chain().first();
         for session in hub.all_cells().iter().filter_map(|cell| cell.session()) {
             if session.tls.own_chain().first() != present {
-                let words = "it is made again with a newer certificate";
+                let words = "reconnecting with a newer certificate";
                 tracing::debug!(peer = %session.peer.node, words, "connection ended");
                 session.connection.close(CloseCode::Untrusted.number(), words.as_bytes());
             }

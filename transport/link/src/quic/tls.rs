@@ -49,11 +49,11 @@ pub enum TlsError {
 /// A peer that proved an identity, but not one that may be at the other end.
 #[derive(Debug, thiserror::Error)]
 enum WrongPeer {
-    #[error("certificate is of cluster {found}, this is cluster {expected}")]
+    #[error("certificate belongs to cluster {found}, this is cluster {expected}")]
     Cluster { found: ClusterUuid, expected: ClusterUuid },
-    #[error("certificate is of role {}, a server must be a node or candidate", .0.role)]
+    #[error("certificate has role {}, a server must be a node or candidate", .0.role)]
     NotANode(PeerName),
-    #[error("certificate is of node {found}, expected node {expected}")]
+    #[error("certificate belongs to node {found}, expected node {expected}")]
     Node { found: NodeId, expected: NodeId },
     #[error("certificate has no gantry name")]
     Name(#[source] crate::identity::IdentityError),

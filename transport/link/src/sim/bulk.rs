@@ -81,7 +81,7 @@ impl Ends {
     /// The other end has dropped its half: it said so, or died and says nothing.
     async fn given_up(&self) -> BulkError {
         match self.clear().await {
-            Ok(_) => cut("the other end gave it up"),
+            Ok(_) => cut("the other end aborted it"),
             Err(error) => error,
         }
     }

@@ -481,7 +481,7 @@ impl World {
             }
             Load::Close(word) => {
                 let (certainty, reason) = match word {
-                    Farewell::Goodbye => (Certainty::Gone, "it said goodbye"),
+                    Farewell::Goodbye => (Certainty::Gone, "it disconnected normally"),
                     Farewell::Forgotten => (Certainty::Silent, "it forgot this node"),
                 };
                 self.take_down(between, connection, side, certainty, reason, now);

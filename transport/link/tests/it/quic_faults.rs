@@ -51,7 +51,7 @@ async fn a_server_of_another_cluster_is_refused_with_the_reason() {
     let stranger = QuicLink::start(rig.config(theirs.expect("issues"), at_theirs.clone()));
     let stranger = stranger.expect("starts");
     ours.know(QuicRig::node_id(1), vec![stranger.local_addr()]);
-    assert_unreachable(&ours, QuicRig::node_id(1), &["is of cluster"]).await;
+    assert_unreachable(&ours, QuicRig::node_id(1), &["belongs to cluster"]).await;
     assert!(at_theirs.asked().is_empty());
 }
 

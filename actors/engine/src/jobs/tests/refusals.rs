@@ -165,7 +165,7 @@ fn a_refused_record_of_taking_back_ends_the_opcode() {
     driver.check_ended();
     assert_eq!(driver.n_abandoned, 0);
     let fault = driver.record().ops[0].fault.as_ref().expect("failed").one_line();
-    assert_eq!(fault, "disk full: the log does not take the rest of its record: no such step");
+    assert_eq!(fault, "disk full: the log rejected the rest of the job's record: no such step");
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn an_undo_that_fails_is_said_and_the_others_go_on() {
         let expected = [6, 3, 1, 0].map(|seq| (seq, seq != failing));
         assert_eq!(undone(&driver), expected);
         let index = if failing == 6 { 2 } else { failing };
-        let warning = format!("could not take back 'create disk {index}': disk full");
+        let warning = format!("could not roll back 'create disk {index}': disk full");
         let lines = driver.record().ops[0].log.iter();
         let warnings: Vec<_> = lines.filter(|line| line.kind == LogKind::Warning).collect();
         assert_eq!(warnings.len(), 1);
@@ -71,7 +71,7 @@ fn a_change_that_cannot_be_taken_back_is_said_and_the_others_go_on() {
     assert_eq!(driver.n_abandoned, 0);
     assert_eq!(driver.world.effects(Direction::Undo), ["1.0.2u", "1.0.0u"]);
     let said = driver.said();
-    let warning = said.iter().find(|line| line.starts_with("could not take back 'add instance 1'"));
+    let warning = said.iter().find(|line| line.starts_with("could not roll back 'add instance 1'"));
     assert!(warning.is_some_and(|line| line.ends_with("does not exist")), "{said:?}");
 }
 

@@ -10,7 +10,7 @@ fn a_second_request_while_one_is_pending_is_an_error_and_the_first_stays() {
     let mut desk = Desk::default();
     desk.acquire(1, "node/a=x");
     desk.acquire(2, "node/a=x");
-    let why = "locks are asked for while another request of the job is pending";
+    let why = "the job requested locks while its previous request is still pending";
     assert_eq!(desk.acquire(2, "node/b=x"), [format!("2.1 refused: {why}")]);
     assert_eq!(desk.acquire_free(2, 0, "node/b"), [format!("2.1 refused: {why}")]);
     assert_eq!(desk.release(1), ["2 has node/a=x"]);
@@ -75,7 +75,7 @@ fn an_older_attempt_is_refused() {
     let mut desk = Desk::default();
     desk.acquire_as(1, 2, 0, "node/a=x");
     let before = desk.table.clone();
-    let why = "locks are asked for by an old attempt, the job runs as attempt 2";
+    let why = "an outdated attempt requested locks; the job now runs as attempt 2";
     assert_eq!(desk.acquire_as(1, 1, 0, "node/b=x"), [format!("1.1 refused: {why}")]);
     assert_eq!(desk.acquire_free(1, 0, "node/b"), [format!("1.1 refused: {why}")]);
     assert_eq!(desk.restore(1, 1, "node/b=x"), [format!("1.1 refused: {why}")]);

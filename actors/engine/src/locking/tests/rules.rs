@@ -102,7 +102,7 @@ fn nothing_below_the_highest_lock_held_may_be_asked_for() {
         let mut desk = Desk::default();
         desk.acquire(1, &format!("{held}=x"));
         let said = desk.acquire(1, &format!("{lower}=s"));
-        let why = format!("lock {lower} is asked for while {held} is held, which comes after it");
+        let why = format!("lock {lower} was requested out of order: the job already holds {held}");
         assert_eq!(said, [format!("1.1 refused: {why}")]);
         desk.release(1);
         desk.acquire(1, &format!("{lower}=x"));
@@ -120,7 +120,7 @@ fn what_is_covered_may_be_asked_for_below_the_highest_lock() {
     let said = desk.acquire(1, "instance/a=s node/b=s");
     assert_eq!(said, ["1 has instance/a=s node/[lockset]=s node/b=s node-res/a=x"]);
     let said = desk.acquire(1, "instance/a=x");
-    let why = "lock instance/a is asked for while node-res/a is held, which comes after it";
+    let why = "lock instance/a was requested out of order: the job already holds node-res/a";
     assert_eq!(said, [format!("1.1 refused: {why}")]);
 }
 
@@ -130,7 +130,7 @@ fn what_is_released_in_the_same_request_still_counts_as_held() {
     let mut desk = Desk::default();
     desk.acquire(1, "node/b=x");
     let said = desk.acquire(1, "node/a=x node/b=-");
-    let why = "lock node/a is asked for while node/b is held, which comes after it";
+    let why = "lock node/a was requested out of order: the job already holds node/b";
     assert_eq!(said, [format!("1.1 refused: {why}")]);
 }
 
@@ -139,10 +139,10 @@ fn what_is_released_in_the_same_request_still_counts_as_held() {
 fn no_exclusive_member_under_an_own_shared_set() {
     let mut desk = Desk::default();
     desk.acquire(1, "node/[lockset]=s");
-    let why = "lock node/a is asked for exclusively while its set is held shared";
+    let why = "lock node/a was requested exclusively while its set is held shared";
     assert_eq!(desk.acquire(1, "node/a=x"), [format!("1.1 refused: {why}")]);
     assert_eq!(desk.acquire(1, "node/a=s"), ["1 has node/[lockset]=s node/a=s"]);
-    let set = "lock node/[lockset] is asked for while node/a is held, which comes after it";
+    let set = "lock node/[lockset] was requested out of order: the job already holds node/a";
     assert_eq!(desk.acquire(1, "node/[lockset]=x"), [format!("1.1 refused: {set}")]);
 }
 
@@ -194,7 +194,7 @@ fn a_second_upgrader_is_refused_at_once_and_may_retry() {
     desk.acquire(1, "node/a=s");
     desk.acquire(2, "node/a=s");
     desk.acquire(1, "node/a=x");
-    let why = "lock node/a cannot be taken, job 1 waits to upgrade against this job";
+    let why = "lock node/a cannot be taken: job 1 is waiting for this job in order to upgrade it";
     assert_eq!(desk.acquire(2, "node/a=x"), [format!("2.1 refused: {why}")]);
     assert_eq!(desk.held(2), "node/a=s");
     let fault = LockRefusal::UpgradeContended { name: lock("node/a"), other: JobId(1) }.to_fault();
@@ -214,14 +214,17 @@ fn upgrading_a_set_against_the_upgrade_of_a_member_is_refused_to_the_second() {
     for wanted in ["node/a", "node/b"] {
         let mut desk = holding();
         assert_eq!(desk.acquire(1, "node/[lockset]=x"), ["1 waits for 2"]);
-        let why = format!("lock {wanted} cannot be taken, job 1 waits to upgrade against this job");
+        let why = format!(
+            "lock {wanted} cannot be taken: job 1 is waiting for this job in order to upgrade it"
+        );
         let said = desk.acquire(2, &format!("{wanted}=x"));
         assert_eq!(said, [format!("2.1 refused: {why}")]);
         assert_eq!(desk.release(2), ["1 has node/[lockset]=x"]);
 
         let mut desk = holding();
         assert_eq!(desk.acquire(2, &format!("{wanted}=x")), ["2 waits for 1"]);
-        let set = "lock node/[lockset] cannot be taken, job 2 waits to upgrade against this job";
+        let set = "lock node/[lockset] cannot be taken: job 2 is waiting for this job in order to \
+                   upgrade it";
         assert_eq!(desk.acquire(1, "node/[lockset]=x"), [format!("1.1 refused: {set}")]);
         assert!(desk.release(1)[0].starts_with("2 has"), "the first goes on");
     }
@@ -287,7 +290,7 @@ fn held_ones_do_not_count_as_taken_and_the_order_holds() {
     desk.acquire(1, "node/b=x");
     let why = "1 of the locks are free, at least 2 are needed";
     assert_eq!(desk.acquire_free(1, 2, "node/b node/c"), [format!("1.1 refused: {why}")]);
-    let order = "lock node/a is asked for while node/b is held, which comes after it";
+    let order = "lock node/a was requested out of order: the job already holds node/b";
     assert_eq!(desk.acquire_free(1, 0, "node/a"), [format!("1.1 refused: {order}")]);
 }
 

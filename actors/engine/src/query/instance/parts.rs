@@ -98,7 +98,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     column!("disk.modes", "Disk_modes", Other, "List of access modes of disks", |_, _, i| {
         of_disks(i, |disk| json!(mode(disk)))
     }),
-    column!("disk.logical_ids", "Disk_logical_ids", Other, "Where each disk is", |_, _, i| {
+    column!("disk.logical_ids", "Disk_logical_ids", Other, "Location of each disk", |_, _, i| {
         of_disks(i, logical_id)
     }),
     column!("nic.count", "NICs", Number, "Number of network interfaces", |_, _, i| {

@@ -272,7 +272,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "status.fault",
         "Status_fault",
         Text,
-        "Why its node cannot say what the guest does, or which other node runs it",
+        "Why the node cannot report the guest's state, or which other node runs the guest",
         fault
     ),
     column!(
@@ -282,7 +282,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "What was last done to the guest on its node without the master",
         local_act_cell
     ),
-    column!("events", "Events", Other, "What became of the guest, newest first", |s, _, i| {
+    column!("events", "Events", Other, "State changes of the guest, newest first", |s, _, i| {
         events(s, i)
     }),
     column!("oper_ram", "Memory", Unit, "Actual memory usage as seen by hypervisor", |s, l, i| {

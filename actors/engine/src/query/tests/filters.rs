@@ -155,11 +155,14 @@ fn what_does_not_suit_a_field_is_refused_by_name() {
         ),
         (json!(["<", "oper_ram", "x"]), "'oper_ram' is a size (a number of MiB), it cannot be"),
         (json!(["==", "admin_up", 1]), "'admin_up' is true or false, it cannot be compared"),
-        (json!(["=~", "ctime", "x"]), "'ctime' is a time (a number of seconds), which no regular"),
-        (json!(["=[]", "name", "x"]), "'name' is a text, no list that the text \"x\" can be in"),
+        (json!(["=~", "ctime", "x"]), "'ctime' is a time (a number of seconds), so it cannot be"),
+        (
+            json!(["=[]", "name", "x"]),
+            "'name' is a text, not a list that can contain the text \"x\"",
+        ),
         (json!(["?", "tags"]), "'tags' is [\"web\",\"prod\"], not true or false"),
         (json!(["==", "tags", "web"]), "'tags' is [\"web\",\"prod\"], it cannot be compared"),
-        (json!(["=[]", "beparams", 1]), "no list that the number 1 can be in"),
+        (json!(["=[]", "beparams", 1]), "not a list that can contain the number 1"),
     ] {
         let text = refused(Resource::Instance, &filter);
         assert!(text.starts_with("filter: ") && text.contains(expected), "{filter}: {text}");

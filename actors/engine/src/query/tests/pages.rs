@@ -108,7 +108,7 @@ fn what_no_honest_command_asks_is_refused_before_anything_is_looked_for() {
     };
     assert_eq!(ask(QUERY_FIELDS_MAX, 1, "name"), Ok(1));
     let refused = ask(QUERY_FIELDS_MAX + 1, 1, "name").expect_err("too many fields");
-    assert_eq!(refused, "1001 fields are asked for at once, at most 1000 may be");
+    assert_eq!(refused, "1001 fields were requested at once; the limit is 1000");
     let refused = ask(1, QUERY_NAMES_MAX + 1, "name").expect_err("too many names");
     assert!(refused.starts_with("50001 names"), "{refused}");
     let refused = ask(QUERY_FIELDS_MAX, 1, "tags").expect_err("no answer can have this");

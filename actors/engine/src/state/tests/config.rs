@@ -62,7 +62,7 @@ fn a_cluster_begins_once() {
             InitCluster { cluster: cluster(), group: group(), node: node(1), level: STATE_LEVEL };
         Command::Init(Box::new(init))
     };
-    assert_eq!(log.refused(init()).message, "the cluster exists already");
+    assert_eq!(log.refused(init()).message, "the cluster already exists");
     log.config(vec![ConfigDelta::ClusterDestroy]);
     log.refused(init());
 }
@@ -113,7 +113,7 @@ fn a_node_is_not_removed_while_an_instance_lives_there() {
     let remove = |number| ConfigDelta::NodeRemove { node: node_id(number) };
     assert_eq!(
         refuse(&mut log, remove(1)),
-        (FaultCode::WrongState, "instance web1 lives on node node1".into())
+        (FaultCode::WrongState, "instance web1 is still on node node1".into())
     );
     log.config(vec![remove(2)]);
     assert!(log.state.node_by_name(&node(2).name).is_none());
@@ -140,7 +140,7 @@ fn a_token_may_be_used_again_by_the_same_key_and_by_no_other() {
     log.config(vec![redeem("key")]);
     assert_eq!(
         refuse(&mut log, redeem("another key")),
-        (FaultCode::Forbidden, "the join token has been used already".into())
+        (FaultCode::Forbidden, "the join token has already been used".into())
     );
 }
 
@@ -350,6 +350,6 @@ fn an_instance_moves_under_a_higher_epoch_to_nodes_that_exist_and_stay() {
     for node in [1, 8] {
         let (code, text) = refuse(&mut log, ConfigDelta::NodeRemove { node: node_id(node) });
         assert_eq!(code, FaultCode::WrongState);
-        assert!(text.starts_with("instance web1 lives on node"), "{text}");
+        assert!(text.starts_with("instance web1 is still on node"), "{text}");
     }
 }

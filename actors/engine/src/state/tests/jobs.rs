@@ -166,7 +166,7 @@ fn placing_a_job_anew_voids_what_the_old_placement_proposes() {
     log.apply(Command::Place { reign: log.reign(), job });
     let fault = log.refused(late);
     assert_eq!(fault.code, FaultCode::StaleToken);
-    assert_eq!(fault.message, "job 1: attempt 1 is over, the present one is 2");
+    assert_eq!(fault.message, "job 1: attempt 1 is over, the current one is 2");
     log.job(job, vec![began(0)]);
 }
 

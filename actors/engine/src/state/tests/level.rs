@@ -56,7 +56,7 @@ fn what_belongs_to_a_later_level_is_refused_and_says_who_is_to_be_upgraded() {
     assert_eq!((refused.needs, refused.level), (NEXT_LEVEL, STATE_LEVEL));
     let fault = log.refused(command.clone());
     assert_eq!(fault.code, FaultCode::WrongState);
-    assert!(fault.message.contains("every holder of the log"), "{}", fault.message);
+    assert!(fault.message.contains("nodes that hold the log"), "{}", fault.message);
     log.state.level = NEXT_LEVEL;
     assert_eq!(log.apply(command), Applied::Done);
 }

@@ -125,7 +125,7 @@ fn while_one_authority_replaces_the_other_both_are_believed() {
     let (another, secret) = (authority("third"), sealed(1));
     let add = TrustChange::AuthorityAdd { authority: another, secret };
     let fault = log.refused(log.config_command(delta(add)));
-    assert_eq!(fault.message, "the authority is being replaced already");
+    assert_eq!(fault.message, "the authority is already being replaced");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn without_pending_nodes_it_is_gone_at_once() {
     log.config(delta(retire(&[])));
     assert_eq!(log.state.trust.retiring, None);
     let again = log.refused(log.config_command(delta(retire(&[]))));
-    assert_eq!(again.message, "authority old is not one that can be retired");
+    assert_eq!(again.message, "authority old cannot be retired");
 }
 
 #[test]

@@ -104,7 +104,7 @@ pub(super) fn check_iallocator(
 pub(super) fn check_name(field: &str, name: Option<&String>) -> Result<(), Fault> {
     match name.filter(|name| !is_program_name(name)) {
         Some(name) => {
-            let text = format!("{field} {name:?} is not the name of a program, without a path");
+            let text = format!("{field} {name:?} must be a program name without a path");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
         None => Ok(()),
@@ -223,7 +223,7 @@ impl Choice<'_> {
         let reason = match asked.map(|(_, _, fact)| fact) {
             Some(Fact::Allocator { answer }) => return Ok(answer),
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => reason.as_str(),
-            Some(_) => "the master has answered something else",
+            Some(_) => "unexpected answer from the master",
             None => "there is no master to ask",
         };
         let text = format!("Failure while running the iallocator script: {reason}");
@@ -307,7 +307,8 @@ fn options(cluster: &Cluster, n_online: usize) -> Result<AllocateOptions, Fault>
             _ => {
                 let text = format!(
                     "iallocator '{BUILT_IN}' has no parameter '{name}', which the cluster has set \
-                     for allocators; it has no-capacity-checks, ignore-soft-errors and ignore-dynu"
+                     for allocators; it supports no-capacity-checks, ignore-soft-errors and \
+                     ignore-dynu"
                 );
                 return Err(Fault::new(FaultCode::WrongState, text));
             }

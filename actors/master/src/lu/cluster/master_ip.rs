@@ -24,7 +24,7 @@ pub(super) fn switch(state: &ClusterState, off_in: Option<ReignId>) -> Result<Pl
     let cluster = cluster(state)?;
     let settings = MasterIpSettings { off_in, ..cluster.settings.of_master_ip() };
     if settings.ip.is_none() {
-        let text = "the cluster has no master IP; `gantry cluster modify --master-ip` gives it one";
+        let text = "the cluster has no master IP; set one with `gantry cluster modify --master-ip`";
         return Err(Fault::new(FaultCode::WrongState, text));
     }
     Ok(Plan { serial: cluster.serial, settings })
@@ -36,7 +36,7 @@ impl Plan {
     pub(super) fn steps(&self, name: &str) -> Vec<Step> {
         let change = ClusterChange { master_ip: Some(self.settings.clone()), ..Default::default() };
         let delta = ConfigDelta::ClusterChange { expected: Some(self.serial), change };
-        let noted = Step::new("note what is wanted", Act::change(delta)).settles();
+        let noted = Step::new("record the requested state", Act::change(delta)).settles();
         vec![noted, Step::new(name, Act::AwaitMasterIp)]
     }
 }
@@ -67,7 +67,9 @@ pub(super) fn modified(
     let refused = |text: String| Fault::new(FaultCode::WrongInput, text);
     settings.check(ip_version(state)).map_err(|error| refused(error.to_string()))?;
     if let Some((ip, node)) = settings.ip.and_then(|ip| Some((ip, owner(state, ip)?))) {
-        return Err(refused(format!("{ip} is the address of node {node}, not one for the master")));
+        return Err(refused(format!(
+            "{ip} is the address of node {node} and cannot be the master IP"
+        )));
     }
     let lines = lines(&former, &settings);
     Ok(Some((settings, lines)))

@@ -51,7 +51,9 @@ impl LogicalUnit for ClusterSetParams {
             return refuse("Please pass at least one modification");
         }
         if self.candidate_pool_size == Some(0) {
-            return refuse("candidate_pool_size is 0, it must be at least 1: the master is one");
+            return refuse(
+                "candidate_pool_size is 0, it must be at least 1 because the master is a candidate",
+            );
         }
         let jobs = [
             ("max_running_jobs", self.max_running_jobs),

@@ -122,7 +122,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         let alone = &successor.certificate;
         steps.extend(renewed.map(|node| {
             // The old authority is retired: nothing can be taken back any more.
-            let step = believe(plan, node, alone, "the new authority alone");
+            let step = believe(plan, node, alone, "only the new authority");
             step.may_fail().undone_by(None)
         }));
         steps
@@ -151,14 +151,14 @@ fn member(node: &Arc<Node>) -> Member {
 /// One rotation at a time: a third authority would leave the first one's nodes with nobody.
 fn may_rotate(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
-        let text = "the authority is being replaced already";
+        let text = "the authority is already being replaced";
         return Err(Fault::new(FaultCode::WrongState, text).retry_later());
     }
     let Some(retiring) = &state.trust.retiring else { return Ok(()) };
     let names: Vec<String> =
         retiring.pending.iter().map(|node| state.name_of_node(*node)).collect();
     let text = format!(
-        "nodes still have certificates of the authority before, start or remove them first: {}",
+        "nodes still have certificates from the previous authority; start or remove them first: {}",
         names.join(", ")
     );
     Err(Fault::new(FaultCode::WrongState, text))
@@ -228,7 +228,7 @@ fn retire(plan: &Plan, pending: &BTreeSet<NodeUuid>) -> Step {
         .map(|node| node.name.as_str())
         .collect();
     let line = match names.as_slice() {
-        [] => "* the old authority is not believed any more".to_owned(),
+        [] => "* the old authority is no longer trusted".to_owned(),
         names => format!(
             "* the old authority is only trusted for nodes that must still renew: {}",
             names.join(", ")

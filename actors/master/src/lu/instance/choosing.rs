@@ -75,7 +75,7 @@ pub(super) fn choice<'a, M: Moves>(
         }
         let reason = |(name, fault): &(&NodeName, Fault)| format!("{name}: {}", fault.one_line());
         let reasons = match refusals.as_slice() {
-            [] => "all others are offline, drained or run no instances".to_owned(),
+            [] => "all others are offline, drained or cannot run instances".to_owned(),
             refusals => refusals.iter().map(reason).collect::<Vec<_>>().join("; "),
         };
         let text = format!("no other node can take instance {}: {reasons}", instance.name);

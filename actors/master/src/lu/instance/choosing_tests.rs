@@ -57,7 +57,8 @@ fn nodes_that_could_not_take_it_are_not_chosen() {
     assert_eq!(code, FaultCode::InsufficientResources);
     assert_eq!(
         text,
-        "no other node can take instance web1: all others are offline, drained or run no instances"
+        "no other node can take instance web1: all others are offline, drained or cannot run \
+         instances"
     );
 }
 

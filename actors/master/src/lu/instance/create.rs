@@ -88,11 +88,15 @@ impl LogicalUnit for InstanceCreate {
         let BackendOverrides { minmem, maxmem, .. } = self.beparams;
         for memory in [maxmem, minmem].into_iter().flatten() {
             if memory == 0 || memory > MEMORY_MAX {
-                return refuse(format!("memory of {memory} MiB is not 1 to {MEMORY_MAX} MiB"));
+                return refuse(format!(
+                    "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
+                ));
             }
         }
         if let Some(vcpus) = self.beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
-            return refuse(format!("{vcpus} virtual CPUs are not 1 to {VCPUS_MAX}"));
+            return refuse(format!(
+                "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
+            ));
         }
         check_tags(&self.tags)
             .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
@@ -317,7 +321,7 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
         return refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"));
     }
     if image.is_some() && op.no_install {
-        return refuse(format!("{OS_IMAGE} and no-install exclude each other"));
+        return refuse(format!("{OS_IMAGE} and no-install cannot be used together"));
     }
     if image.is_some() && op.disks.is_empty() {
         return refuse(format!("{OS_IMAGE} needs a disk to copy it to"));
@@ -332,7 +336,7 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
     let holds_something = !op.disks.is_empty() && !is_record && !disks::adopts(op);
     if image.is_none() && !op.no_install && holds_something {
         let text = format!(
-            "OS '{os}' has no scripts here that could be run: give -O {OS_IMAGE}=PATH, or add \
+            "OS '{os}' has no installation scripts here: give -O {OS_IMAGE}=PATH, or add \
              --no-install"
         );
         return refuse(text);

@@ -143,7 +143,7 @@ impl LogicalUnit for InstanceGrowDisk {
         // after a failed job, would add the amount once more.
         if plan.runs {
             let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: disk.clone() };
-            let name = format!("show the guest the new size of disk {}", disk.index);
+            let name = format!("notify the guest of the new size of disk {}", disk.index);
             steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
@@ -172,12 +172,12 @@ fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<Mi
     let smallest = sizes().min().unwrap_or(disk.size);
     let largest = sizes().max().unwrap_or(disk.size).max(disk.size);
     if op.absolute && op.amount < largest {
-        let text = format!("disk {} has {largest} and cannot shrink to {}", disk.index, op.amount);
+        let text = format!("disk {} is {largest} and cannot shrink to {}", disk.index, op.amount);
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     let wanted = if op.absolute { op.amount } else { MiB(smallest.0.saturating_add(op.amount.0)) };
     if wanted > DISK_SIZE_MAX {
-        let text = format!("disk {} would have {wanted}, at most {DISK_SIZE_MAX}", disk.index);
+        let text = format!("disk {} would be {wanted}; the maximum is {DISK_SIZE_MAX}", disk.index);
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     Ok(wanted.max(largest))

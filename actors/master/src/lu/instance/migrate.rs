@@ -87,8 +87,8 @@ impl LogicalUnit for InstanceMigrate {
 
     fn arguments(&self) -> Result<(), Fault> {
         if self.cleanup && self.iallocator.is_some() {
-            let text =
-                "iallocator: a clean-up finds out where the instance is, and chooses no node";
+            let text = "iallocator: cannot be used with a cleanup, which only finds out where the \
+                        instance is";
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         check_iallocator(self.iallocator.as_ref(), &[&self.target_node])

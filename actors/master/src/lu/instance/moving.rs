@@ -284,7 +284,7 @@ fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<b
         let (name, node) = (&instance.name, &source.name);
         let text = format!(
             "Could not shutdown instance {name} on node {node}, which does not answer ({reason}) \
-             and may still run it; if its machine is dead, see that it stays off, say so with \
+             and may still run it; if its machine is dead, make sure that it stays off, run \
              `gnt-node modify --offline yes {node}`, and try again"
         );
         return Err(Fault::new(FaultCode::EnvironmentError, text));
@@ -305,8 +305,8 @@ fn lacks_something(
         let state = need(facts, target, &Question::mirror(disk.clone()))?;
         if !state.in_sync && !ignored {
             let text = format!(
-                "Disk {} is degraded on target node, aborting failover; --ignore-consistency takes \
-                 it as it is, and what only node {} has is lost",
+                "Disk {} is degraded on target node, aborting failover; --ignore-consistency uses \
+                 it anyway and loses the data that only node {} has",
                 disk.index, source.name
             );
             return Err(Fault::new(FaultCode::WrongState, text));
@@ -325,7 +325,7 @@ pub(super) fn left_over(
     match guest::running(facts, instance, target)? {
         Some(report) if report.epoch >= instance.run_epoch => {
             let text = format!(
-                "node {} runs instance {} already; `gnt-instance migrate --cleanup {}` finds out \
+                "node {} already runs instance {}; `gnt-instance migrate --cleanup {}` finds out \
                  where it belongs",
                 target.name, instance.name, instance.name
             );
@@ -413,7 +413,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
     if plan.forced {
         script.add_all(mirror::mirrored(&instance.disks).map(|disk| {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
-            let name = format!("take disk {} as it is", disk.index);
+            let name = format!("use disk {} even if outdated", disk.index);
             Step::new(name, Act::call(target.uuid, call))
         }));
     }
@@ -442,7 +442,7 @@ pub(super) fn give(
         stopped,
     };
     let act = guest::change(instance.uuid, instance.serial, change);
-    Step::new(format!("give the instance to node {}", target.name), act).settles()
+    Step::new(format!("assign the instance to node {}", target.name), act).settles()
 }
 
 /// Ends an old run, and no other.
@@ -454,5 +454,8 @@ pub(super) fn stop_old(instance: &Instance, node: NodeUuid, epoch: RunEpoch) -> 
         epoch: Some(epoch),
         disks: instance.disks.clone(),
     };
-    Step::new(format!("end an old run of instance {}", instance.name), Act::call(node, stop))
+    Step::new(
+        format!("stop an outdated guest of instance {}", instance.name),
+        Act::call(node, stop),
+    )
 }

@@ -39,7 +39,7 @@ impl<'a> OsParams<'a> {
         };
         if let Some((name, kind)) = hidden().find(|(name, _)| *name == OS_IMAGE) {
             return refuse(format!(
-                "OS parameter {name} cannot be {kind}: jobs say which image they copy"
+                "OS parameter {name} cannot be {kind}: jobs show which image they copy"
             ));
         }
         let mut seen: BTreeMap<&str, &str> =
@@ -61,8 +61,8 @@ impl<'a> OsParams<'a> {
         let mut names = public.chain(self.private.names()).chain(self.secret.names());
         match names.find(|name| os.is_empty() && *name != OS_IMAGE) {
             Some(name) => refuse(format!(
-                "unknown OS parameter {name:?}: known is {OS_IMAGE}, others belong to an OS, which \
-                 -o names"
+                "unknown OS parameter {name:?}: only {OS_IMAGE} is allowed unless you name an OS \
+                 with -o"
             )),
             None => Ok(()),
         }

@@ -180,7 +180,7 @@ fn check_sizes(be: &BackendOverrides) -> Result<(), Fault> {
         .find_map(|(name, value)| (value == Some(0)).then_some(name));
     match zero {
         Some(name) => {
-            let text = format!("beparams: {name} of 0 is not possible");
+            let text = format!("beparams: {name} must not be 0");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
         None => Ok(()),

@@ -51,14 +51,14 @@ impl LogicalUnit for NodeAdd {
             return refuse("the join token is for another node");
         }
         if token.terms != self.terms || token.readd != self.readd {
-            return refuse("the join token is for a node of which something else was said");
+            return refuse("the join token was issued with different node options");
         }
         if token.has_expired(facts.now) {
             return refuse("the join token has expired");
         }
         match &token.redeemed_by {
             Some(key) if *key != self.key_hash => {
-                return refuse("the join token has been used already");
+                return refuse("the join token has already been used");
             }
             Some(_) if state.nodes.contains_key(&self.node_uuid) => {
                 return Ok(Plan { node: None, again: None });
@@ -187,7 +187,7 @@ fn conflict(node: &Node) -> Fault {
 pub(super) fn check_address(address: &str) -> Result<(), Fault> {
     match address.rsplit_once(':') {
         Some((host, _)) if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) => {
-            let text = format!("address {address:?} is that of no machine");
+            let text = format!("address {address:?} does not identify a machine");
             Err(Fault::new(FaultCode::WrongInput, text))
         }
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0) => {

@@ -41,7 +41,7 @@ impl LogicalUnit for NodeModifyStorage {
             return refuse(format!("changes: {other} cannot be changed, only {ALLOCATABLE}"));
         }
         if self.changes.is_empty() {
-            return refuse("changes: nothing is to be changed".into());
+            return refuse("changes: nothing to change".into());
         }
         match is_plain_path(&self.name) {
             true => Ok(()),

@@ -61,13 +61,13 @@ impl LogicalUnit for OobCommand {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         let longest = OOB_TIMEOUT_MAX.0 / 1000;
         if self.timeout.0.0 == 0 || self.timeout.0 > OOB_TIMEOUT_MAX {
-            return refuse(format!("the helper's time must be from 1 to {longest} seconds"));
+            return refuse(format!("the helper's timeout must be from 1 to {longest} seconds"));
         }
         if self.power_delay.0 > OOB_TIMEOUT_MAX {
             return refuse(format!("the pause between machines exceeds {longest} seconds"));
         }
         if self.prove && (self.command != OobAction::PowerOff || self.node_names.is_empty()) {
-            return refuse("only that named machines are off can be proven".into());
+            return refuse("only a power-off of named nodes can be confirmed".into());
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ impl LogicalUnit for OobCommand {
         let unproven = |(_, told): &(&Machine, &Told)| !matches!(told, Told::Done(_));
         if let Some((machine, _)) = answers.clone().find(unproven).filter(|_| self.prove) {
             let text = format!(
-                "node {} is not proven to be off: the job's log has what its helper said",
+                "node {} is not confirmed to be off: see the helper's output in the job log",
                 machine.name
             );
             return Err(Fault::new(FaultCode::EnvironmentError, text));
@@ -181,7 +181,7 @@ fn check_provable(facts: &Facts, machine: &Machine) -> Result<(), Fault> {
     let text = match facts.get(machine.node, &FactQuery::Node) {
         Some(Fact::Unreachable { .. }) if machine.program.is_some() => return Ok(()),
         Some(Fact::Unreachable { .. }) => {
-            format!("nothing can prove that node {name} is off: it has no oob_program")
+            format!("Gantry cannot confirm that node {name} is off: it has no oob_program")
         }
         _ => format!("node {name} answers: it is not switched off"),
     };
@@ -259,7 +259,7 @@ impl<'a> Walk<'a> {
             (false, false) => "off",
             (false, true) => "off and out of use",
         };
-        self.step(Step::new(format!("note that node {} is {power}", machine.name), note))?;
+        self.step(Step::new(format!("record that node {} is {power}", machine.name), note))?;
         if powered && !is_last && self.op.power_delay.0.0 > 0 {
             let wait = Act::Wait { duration: self.op.power_delay.0 };
             self.step(Step::new(format!("wait after node {}", machine.name), wait))?;
@@ -273,7 +273,10 @@ impl<'a> Walk<'a> {
         for look in 0..LOOKS_MAX {
             if look > 0 {
                 let wait = Act::Wait { duration: LOOK_PAUSE };
-                self.step(Step::new(format!("give node {} time to end", machine.name), wait))?;
+                self.step(Step::new(
+                    format!("give node {} time to power off", machine.name),
+                    wait,
+                ))?;
             }
             match self.ask(machine, program, OobAction::PowerStatus)? {
                 Told::Done(Some(OobAnswer::Powered(false))) => return Some(Told::Done(None)),

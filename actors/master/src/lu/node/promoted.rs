@@ -85,8 +85,8 @@ fn votes_alone<'a>(nodes: impl Iterator<Item = &'a Node>, promoted: usize) -> bo
 /// warning: nothing is lost by it, the leader goes on.
 pub(crate) fn await_holder(node: NodeUuid, name: &str, holds: bool) -> Step {
     let name = match holds {
-        true => format!("give the log to node {name}"),
-        false => format!("take the log from node {name}"),
+        true => format!("replicate the log to node {name}"),
+        false => format!("remove the log from node {name}"),
     };
     Step::new(name, Act::AwaitHolder { node }).may_fail()
 }

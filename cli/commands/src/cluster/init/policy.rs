@@ -143,7 +143,7 @@ fn set_one(policy: &mut InstancePolicy, name: &str, given: &str) -> Result<(), C
             "std" => &mut policy.std,
             _ => {
                 let text =
-                    format!("Unknown parameter '{which}' of {name}, known are: max, min, std");
+                    format!("Unknown parameter '{which}' of {name}; valid values: max, min, std");
                 return Err(CommandError::argument(text));
             }
         };
@@ -155,7 +155,7 @@ fn set_one(policy: &mut InstancePolicy, name: &str, given: &str) -> Result<(), C
 /// Names are checked before, or are our own.
 fn put(spec: &mut InstanceSpec, name: &str, value: u64) {
     let known = spec.set(name, value);
-    debug_assert!(known, "{name} is no name of a spec");
+    debug_assert!(known, "{name} is not a valid spec name");
 }
 
 fn bounds(given: &str) -> Result<Vec<SpecBounds>, CommandError> {
@@ -222,5 +222,5 @@ fn number(name: &str, which: &str, value: &KeyValue) -> Result<u64, CommandError
         let size = parse_size(text).map_err(|_| refuse(text, "not a size such as 512M or 2G"))?;
         return Ok(size.0);
     }
-    text.parse().map_err(|_| refuse(text, "not a whole number from 0 on"))
+    text.parse().map_err(|_| refuse(text, "not a whole number (0 or more)"))
 }

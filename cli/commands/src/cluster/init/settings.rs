@@ -87,7 +87,7 @@ pub(super) struct SettingsArgs {
         help = later!("Resources that a hypervisor itself uses on a node"))]
     hypervisor_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values,
-        help = later!("Resources that a storage itself uses on a node"))]
+        help = later!("Resources that the storage itself uses on a node"))]
     disk_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
         help = later!("Image of a guest that runs OS scripts: a path or a URL"))]

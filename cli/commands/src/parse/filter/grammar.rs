@@ -146,7 +146,7 @@ impl Parser<'_> {
                 Ok(FilterValue::Text(text))
             }
             Token::Number(None) => Err(self.unexpected("a number of at most 18 digits")),
-            Token::Wrong(what @ ("a quoted text with an end" | "digits after a sign")) => {
+            Token::Wrong(what @ ("a quoted text with a closing quote" | "digits after a sign")) => {
                 Err(self.unexpected(what))
             }
             _ => Err(self.unexpected("a number or a quoted text")),

@@ -74,17 +74,17 @@ impl<'a> Lexer<'a> {
         let rest = self.rest.strip_prefix('m').unwrap_or(self.rest);
         let mut chars = rest.chars();
         let Some(delimiter) = chars.next().filter(|c| DELIMITERS.contains(c)) else {
-            return Token::Wrong("a regular expression between two of one of / # ^ |");
+            return Token::Wrong("a regular expression delimited by one of / # ^ |");
         };
         let mut text = String::new();
         loop {
             match chars.next() {
                 None | Some('\n' | '\r') => {
-                    return Token::Wrong("a regular expression with an end");
+                    return Token::Wrong("a regular expression with a closing delimiter");
                 }
                 Some(c) if c == delimiter => break,
                 Some('\\') => match chars.next() {
-                    None => return Token::Wrong("a regular expression with an end"),
+                    None => return Token::Wrong("a regular expression with a closing delimiter"),
                     Some(c) => text.push(unescaped(c)),
                 },
                 Some(c) => text.push(c),
@@ -145,7 +145,9 @@ impl<'a> Lexer<'a> {
         let mut text = String::new();
         loop {
             match chars.next() {
-                None | Some('\n' | '\r') => return Token::Wrong("a quoted text with an end"),
+                None | Some('\n' | '\r') => {
+                    return Token::Wrong("a quoted text with a closing quote");
+                }
                 Some(c) if c == quote => {
                     if !chars.as_str().starts_with(quote) {
                         break;
@@ -154,7 +156,7 @@ impl<'a> Lexer<'a> {
                     text.extend([quote, quote]);
                 }
                 Some('\\') => match chars.next() {
-                    None => return Token::Wrong("a quoted text with an end"),
+                    None => return Token::Wrong("a quoted text with a closing quote"),
                     Some(c) => text.extend(['\\', c]),
                 },
                 Some(c) => text.push(c),

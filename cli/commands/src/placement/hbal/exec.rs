@@ -78,7 +78,7 @@ pub(super) async fn find_moves(
             Arc::make_mut(cluster).pin(instance);
         }
     }
-    Err(error("the cluster refuses to move too many instances"))
+    Err(error("the cluster has refused too many of the moves"))
 }
 
 /// Instances that the cluster would not move now, and why. Only the first move of each is looked
@@ -113,7 +113,7 @@ pub(super) async fn exec(
     for (set, number) in sets.iter().zip(1..) {
         if number > 1 && is_interrupted(ctx).await {
             let n_left = sets.len() + 1 - number;
-            return ctx.warn(&format!("Interrupted: {n_left} sets of jobs are not carried out."));
+            return ctx.warn(&format!("Interrupted: {n_left} sets of jobs were not carried out."));
         }
         say(ctx, &format!("Executing jobset {number} of {}, {} jobs", sets.len(), set.len()))?;
         let mut requests = Vec::with_capacity(set.len());

@@ -33,13 +33,13 @@ use crate::options::{OpOptions, Priority};
 /// Prints the moves that lower the score of the group, and the score after each. With -C, it also
 /// prints the commands for them, in sets that can run at the same time.
 ///
-/// The moves copy as little as possible for a balance that is at least as good as that of Ganeti's
-/// hbal. --algorithm=hbal prints exactly the same moves as Ganeti's hbal.
+/// The moves reach a balance at least as good as Ganeti's, while copying as little as possible.
+/// --algorithm=hbal prints exactly the same moves as Ganeti's hbal.
 ///
 /// Example: gantry placement hbal -t cluster.data -C
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    #[arg(hide = true, help = "None is taken")]
+    #[arg(hide = true, help = "Not accepted")]
     arguments: Vec<String>,
     #[command(flatten)]
     source: SourceArgs,
@@ -324,7 +324,7 @@ async fn balance(
     let sets = report(ctx, args, &cluster, &start, chosen, &solution)?;
     match () {
         () if !args.exec => Ok(()),
-        () if solution.is_cut => ctx.warn("Nothing is carried out: the search was interrupted."),
+        () if solution.is_cut => ctx.warn("Nothing was carried out: the search was interrupted."),
         () => {
             let priority = args.priority.unwrap_or(Priority::Normal).number();
             let options = OpOptions { dry_run: false, priority };

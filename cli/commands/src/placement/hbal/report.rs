@@ -90,7 +90,7 @@ pub(super) fn report(
     }
     let least = least_score(cluster, &start.layout, nodes);
     if verbosity >= 1 && solution.schedule.is_some() {
-        say(ctx, &format!("No score below {} is possible", fixed(least, 8)))?;
+        say(ctx, &format!("Lower bound for the score: {}", fixed(least, 8)))?;
         say_cost(ctx, cluster, solution)?;
     }
     let sets = sets(args, cluster, solution);

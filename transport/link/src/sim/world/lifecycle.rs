@@ -131,7 +131,7 @@ impl World {
         let last = toward.last_down.take();
         let proven = last.filter(|(boot, told)| *boot != peer.boot && *told < Certainty::Gone);
         if let Some((boot, _)) = proven {
-            let reason = "a new boot of it appeared".to_owned();
+            let reason = "it has restarted".to_owned();
             let certainty = Certainty::Gone;
             end.announce(PeerEvent::Down { node: other, boot, certainty, reason });
         }

@@ -13,12 +13,13 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     if state.others_in_use().count() < 2 {
         return refuse(
-            "auto_failover needs three nodes in use: of two nobody can tell which one is cut off",
+            "auto_failover needs three nodes in use: with two, Gantry cannot tell which one is \
+             cut off",
         );
     }
     if !state.nodes.values().any(|node| state.oob_program(node).is_some()) {
         return refuse(
-            "auto_failover: nothing can prove that a machine is dead, because no node has an \
+            "auto_failover: Gantry cannot confirm that a machine is dead, because no node has an \
              oob_program; set it with gnt-node modify --node-parameters",
         );
     }
@@ -26,11 +27,13 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
         Some((instance.name.clone(), state.why_it_stays(instance)?))
     };
     let staying: Vec<_> = state.instances.values().filter_map(stays).collect();
-    let line = |(name, why)| format!(" - WARNING: instance {name} stays when its node dies: {why}");
+    let line = |(name, why)| {
+        format!(" - WARNING: instance {name} will not fail over if its node dies: {why}")
+    };
     let n_more = staying.len().saturating_sub(NAMED_MAX);
     let mut lines: Vec<String> = staying.into_iter().take(NAMED_MAX).map(line).collect();
     if n_more > 0 {
-        lines.push(format!(" - WARNING: {n_more} more instances stay"));
+        lines.push(format!(" - WARNING: {n_more} more instances will not fail over"));
     }
     Ok(lines)
 }

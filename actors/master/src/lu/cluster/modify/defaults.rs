@@ -38,7 +38,7 @@ impl Defaults {
         }
         let beparams = op.beparams.as_ref().map(|change| change.over(&cluster.beparams));
         if let Some(name) = beparams.as_ref().and_then(BackendParams::nothing) {
-            return Err(refused(format!("backend parameter {name} of 0 is not possible")));
+            return Err(refused(format!("backend parameter {name} must not be 0")));
         }
         if let Some(be) = beparams.as_ref().filter(|be| be.minmem > be.maxmem) {
             let text =
@@ -84,8 +84,8 @@ fn check_interfaces(state: &ClusterState, defaults: &NicParams) -> Result<(), Fa
             nic.nicparams.over(defaults).check(nic.ip, true).map_err(|error| {
                 let name = &instance.name;
                 refused(format!(
-                    "Cannot apply the change: interface {number} of instance {name} could not have \
-                     it: {error}"
+                    "Cannot apply the change: interface {number} of instance {name} would become \
+                     invalid: {error}"
                 ))
             })?;
         }

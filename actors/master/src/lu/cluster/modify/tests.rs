@@ -123,8 +123,8 @@ fn instances_leave_dead_machines_only_where_death_can_be_proven() {
     };
     assert_eq!(lines(&rig), None, "it is on node 2");
     rig.run(failover());
-    let text = " - WARNING: instance web1 stays when its node dies: nothing can prove that node \
-                node3 is dead: it has no oob_program";
+    let text = " - WARNING: instance web1 will not fail over if its node dies: Gantry cannot \
+                confirm that node node3 is dead: it has no oob_program";
     assert_eq!(lines(&rig).as_deref(), Some(text));
     let candidates = rig.state.pool_without(&Default::default()).now;
     rig.run(auto_failover(true));
@@ -177,7 +177,7 @@ fn defaults_that_an_instance_could_not_have_are_refused() {
     assert!(text.starts_with("Cannot apply the change: interface 0 of instance"), "{text}");
     let none = BackendOverrides { vcpus: Some(0), ..BackendOverrides::default() };
     let text = refused(ClusterSetParams { beparams: Some(none), ..Default::default() });
-    assert_eq!(text, "backend parameter vcpus of 0 is not possible");
+    assert_eq!(text, "backend parameter vcpus must not be 0");
 }
 
 // covers: O12 P4

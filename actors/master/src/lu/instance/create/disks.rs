@@ -43,7 +43,7 @@ fn check_disk(template: DiskTemplate, idx: usize, disk: &DiskRequest) -> Result<
     let refuse =
         |text: String| Err(Fault::new(FaultCode::WrongInput, format!("disk {idx}: {text}")));
     if disk.adopt.is_none() && (disk.size.0 == 0 || disk.size > DISK_SIZE_MAX) {
-        return refuse(format!("size {} is not 1 to {DISK_SIZE_MAX}", disk.size));
+        return refuse(format!("size {} is not between 1 and {DISK_SIZE_MAX}", disk.size));
     }
     if disk.name.as_ref().is_some_and(|name| !is_device_name(name)) {
         return refuse(format!("its name is not {DEVICE_NAME}"));
@@ -53,7 +53,7 @@ fn check_disk(template: DiskTemplate, idx: usize, disk: &DiskRequest) -> Result<
         return refuse(format!("template {template} has no volume groups"));
     }
     if disk.adopt.is_some() && !rules.adopts {
-        return refuse(format!("template {template} cannot adopt a disk that exists"));
+        return refuse(format!("template {template} cannot adopt an existing disk"));
     }
     let named = |name: &Option<String>, check: fn(&str) -> Result<(), &'static str>| {
         let name = name.as_deref().unwrap_or("usable");
@@ -95,8 +95,8 @@ fn check_directory(op: &InstanceCreate) -> Result<(), Fault> {
     }
     if !is_plain_path(&format!("/{directory}")) || directory.chars().any(char::is_control) {
         let text = format!(
-            "file storage directory {directory:?} is not a path below the cluster's, without . \
-             and .."
+            "file storage directory {directory:?} must be a path below the cluster's directory, \
+             without . and .."
         );
         return refuse(text);
     }

@@ -104,7 +104,7 @@ fn what_disks_ask_for_must_suit_their_template() {
     let group = DiskRequest { size, vg: Some("vg0".into()), ..DiskRequest::default() };
     assert_eq!(refused_arguments(file(group)), "disk 0: template file has no volume groups");
     let old = DiskRequest { adopt: Some("old".into()), ..DiskRequest::default() };
-    let text = "disk 0: template file cannot adopt a disk that exists";
+    let text = "disk 0: template file cannot adopt an existing disk";
     assert_eq!(refused_arguments(file(old)), text);
     let some = with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
     assert_eq!(some, "either all disks are adopted or none");
@@ -113,7 +113,7 @@ fn what_disks_ask_for_must_suit_their_template() {
     let anywhere = with(|op| op.pnode = None);
     assert_eq!(anywhere, "name the node that has the volumes to adopt");
     let name = with(|op| op.disks[0].adopt = Some("a b".into()));
-    assert!(name.starts_with("disk 0: \"a b\" is no name in LVM"), "{name}");
+    assert!(name.starts_with("disk 0: \"a b\" is not a valid LVM name"), "{name}");
     let image = with(|op| drop(op.osparams.insert("os-image".into(), "/a".into())));
     assert_eq!(image, "os-image would overwrite the disks that are adopted");
 }

@@ -25,7 +25,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     if op.snode.is_some() && op.pnode.is_none() {
-        let text = "a secondary node is named and no primary node: name both, or none";
+        let text = "a secondary node was given without a primary node: give both or neither";
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     Ok(())

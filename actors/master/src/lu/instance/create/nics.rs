@@ -121,8 +121,8 @@ fn check_address(
     match state.instances.values().find(has) {
         Some(other) => {
             let text = format!(
-                "interface {nic_idx}: instance {} has address {ip} on link {link:?} already; give \
-                 another, or say --no-conflicts-check",
+                "interface {nic_idx}: instance {} already has address {ip} on link {link:?}; \
+                 choose another, or use --no-conflicts-check",
                 other.name
             );
             Err(Fault::new(FaultCode::ResourceNotUnique, text))

@@ -86,7 +86,7 @@ fn fit_nodes(
         return Ok(fit);
     }
     let reasons = match reasons.is_empty() {
-        true => "all are offline, drained or run no instances".to_owned(),
+        true => "all are offline, drained or cannot run instances".to_owned(),
         false => reasons.join("; "),
     };
     let text = format!("no node can take instance {}: {reasons}", op.instance_name);

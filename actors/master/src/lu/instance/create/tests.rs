@@ -59,7 +59,7 @@ fn arguments_that_are_wrong_whatever_the_state() {
     );
     for size in [0, DISK_SIZE_MAX.0 + 1] {
         let text = refused_arguments(|op| op.disks[1].size = MiB(size));
-        assert_eq!(text, format!("disk 1: size {size} MiB is not 1 to 67108864 MiB"));
+        assert_eq!(text, format!("disk 1: size {size} MiB is not between 1 and 67108864 MiB"));
     }
     for name in ["", "a\nb", &"a".repeat(256)] {
         let text = refused_arguments(|op| op.disks[1].name = Some(name.into()));
@@ -70,13 +70,16 @@ fn arguments_that_are_wrong_whatever_the_state() {
     }
     for memory in [0, MEMORY_MAX + 1] {
         let text = refused_arguments(|op| op.beparams.maxmem = Some(memory));
-        assert_eq!(text, format!("memory of {memory} MiB is not 1 to 16777216 MiB"));
+        assert_eq!(text, format!("memory must be between 1 and 16777216 MiB, not {memory} MiB"));
     }
     let text = refused_arguments(|op| op.beparams.minmem = Some(0));
-    assert_eq!(text, "memory of 0 MiB is not 1 to 16777216 MiB");
+    assert_eq!(text, "memory must be between 1 and 16777216 MiB, not 0 MiB");
     for vcpus in [0, VCPUS_MAX + 1] {
         let text = refused_arguments(|op| op.beparams.vcpus = Some(vcpus));
-        assert_eq!(text, format!("{vcpus} virtual CPUs are not 1 to 1024"));
+        assert_eq!(
+            text,
+            format!("the number of virtual CPUs must be between 1 and 1024, not {vcpus}")
+        );
     }
 }
 
@@ -96,7 +99,7 @@ fn arguments_about_the_os() {
     );
     assert_eq!(
         refused_arguments(|op| op.no_install = true),
-        "os-image and no-install exclude each other"
+        "os-image and no-install cannot be used together"
     );
     assert_eq!(
         refused_arguments(|op| {
@@ -107,8 +110,7 @@ fn arguments_about_the_os() {
     );
     assert_eq!(
         refused_arguments(|op| op.osparams.clear()),
-        "OS 'debian' has no scripts here that could be run: give -O os-image=PATH, or add \
-         --no-install"
+        "OS 'debian' has no installation scripts here: give -O os-image=PATH, or add --no-install"
     );
 }
 
@@ -179,7 +181,7 @@ fn arguments_are_checked_again_with_the_state() {
     let op = InstanceCreate { no_install: true, ..create() };
     let (code, text) = Rig::new().refusal(op);
     assert_eq!(code, FaultCode::WrongInput);
-    assert_eq!(text, "os-image and no-install exclude each other");
+    assert_eq!(text, "os-image and no-install cannot be used together");
 }
 
 // covers: I1
@@ -273,8 +275,8 @@ fn memory_matters_only_to_one_that_is_started_and_the_hypervisor_always() {
         rig.refusal(create()),
         (
             FaultCode::InsufficientResources,
-            "not enough memory on node node2 for instance web1: needed 128 MiB, free 127 MiB; what \
-             other instances may use is not free"
+            "not enough memory on node node2 for instance web1: needed 128 MiB, free 127 MiB; \
+             memory reserved for other instances does not count as free"
                 .into()
         )
     );

@@ -30,7 +30,7 @@ pub(super) fn wipe_disks<'a>(disks: impl Iterator<Item = &'a Disk>, node: &Node)
 /// One step for each part of a disk from `start` on.
 pub(in crate::lu::instance) fn wipe_parts(disk: &Disk, start: MiB, node: NodeUuid) -> Vec<Step> {
     let wipe = |(offset, size)| {
-        let name = format!("wipe disk {} from {offset} on", disk.index);
+        let name = format!("wipe disk {} from offset {offset}", disk.index);
         Step::new(name, Act::call(node, DiskWipe { disk: disk.clone(), offset, size }))
     };
     parts(start, disk.size).map(wipe).collect()

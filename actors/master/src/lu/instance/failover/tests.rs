@@ -106,7 +106,7 @@ fn disks_that_lack_something_are_used_only_when_that_is_said() {
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Disk 0 is degraded on target node, aborting failover"), "{text}");
     let op = InstanceFailover { ignore_consistency: true, ..failover() };
-    assert!(rig.step_names(op.clone()).contains(&"take disk 0 as it is".to_owned()));
+    assert!(rig.step_names(op.clone()).contains(&"use disk 0 even if outdated".to_owned()));
     rig.run(op);
     assert!(rig.nodes.guests.contains_key(&rig.instance().uuid));
 }

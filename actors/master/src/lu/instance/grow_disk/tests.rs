@@ -54,7 +54,7 @@ fn a_disk_grows_by_an_amount_or_to_a_size() {
 #[test]
 fn only_a_running_guest_is_told() {
     let last = |rig: &Rig| steps(rig, grow()).pop().expect("one").name;
-    assert_eq!(last(&Rig::with_running()), "show the guest the new size of disk 1");
+    assert_eq!(last(&Rig::with_running()), "notify the guest of the new size of disk 1");
     assert_eq!(last(&Rig::with_instance()), "grow disk 1 on node node2");
 }
 
@@ -75,7 +75,7 @@ fn both_replicas_grow_before_the_guest_is_told_and_are_waited_for_unless_told_no
         "record the new size of disk 1",
         "grow disk 1 on node node2",
         "grow disk 1 on node node3",
-        "show the guest the new size of disk 1",
+        "notify the guest of the new size of disk 1",
         "wait until disk 1 is in sync",
     ];
     assert_eq!(names, expected);
@@ -145,7 +145,7 @@ fn a_size_that_the_disk_has_is_only_told_again() {
 #[test]
 fn a_disk_never_shrinks() {
     let mut rig = Rig::with_instance();
-    let text = "disk 1 has 1024 MiB and cannot shrink to 1023 MiB";
+    let text = "disk 1 is 1024 MiB and cannot shrink to 1023 MiB";
     assert_eq!(rig.refusal(to(1023)), (FaultCode::WrongInput, text.into()));
     // Larger on disk than on record.
     rig.nodes.sizes.insert((node_id(2), disk(&rig).uuid), MiB(1100));
@@ -174,7 +174,7 @@ fn what_cannot_grow_is_refused_before_anything_happens() {
     let missing = InstanceGrowDisk { disk: 7, ..grow() };
     assert_eq!(rig.refusal(missing), (FaultCode::WrongInput, text.into()));
     let huge = InstanceGrowDisk { amount: MiB(64 * 1024 * 1024), ..grow() };
-    assert!(rig.refusal(huge).1.starts_with("disk 1 would have 67109888 MiB, at most"));
+    assert!(rig.refusal(huge).1.starts_with("disk 1 would be 67109888 MiB; the max"));
     let mut gone = Rig::with_instance();
     gone.nodes.sizes.clear();
     assert_eq!(
@@ -183,7 +183,7 @@ fn what_cannot_grow_is_refused_before_anything_happens() {
     );
     let mut offline = with_mirrored();
     offline.change_node(3, |node| node.offline = true);
-    let text = "node node3 of instance web1, its secondary one, is offline";
+    let text = "secondary node node3 of instance web1 is offline";
     assert_eq!(offline.refusal(grow()).1, text);
 }
 
@@ -235,6 +235,6 @@ fn what_is_added_is_wiped_before_the_guest_sees_it() {
     rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let names: Vec<String> = steps(&rig, to(1029)).into_iter().map(|step| step.name).collect();
     let wipes = (1024..1029).map(|offset| format!("wipe disk 1 from {offset} MiB on"));
-    let last = "show the guest the new size of disk 1".to_owned();
+    let last = "notify the guest of the new size of disk 1".to_owned();
     assert_eq!(names[2..], wipes.chain([last]).collect::<Vec<_>>());
 }

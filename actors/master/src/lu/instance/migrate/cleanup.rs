@@ -115,14 +115,14 @@ pub(super) fn steps(plan: &CleanUp) -> Vec<Step> {
             stopped: true,
         };
         let act = guest::change(instance.uuid, instance.serial, change);
-        let name = format!("give the instance to node {}", home.name);
+        let name = format!("assign the instance to node {}", home.name);
         script.add(Step::new(name, act).settles());
     }
     script.say(format!("* closing instance disks on node {}", other.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
     if plan.is_stopped {
         let act = Act::call(home.uuid, resume(instance, plan.epoch));
-        let name = format!("continue instance {} on node {}", instance.name, home.name);
+        let name = format!("resume instance {} on node {}", instance.name, home.name);
         script.add(Step::new(name, act));
     }
     script.add_all(mirror::follow(&instance.disks, other.uuid));

@@ -124,8 +124,8 @@ fn check_versions(
     if !op.ignore_hvversions {
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();
         let text = format!(
-            "Unsupported migration between hypervisor versions ({from} to {to}){why}; \
-             --ignore-hvversions tries it"
+            "Unsupported migration between hypervisor versions ({from} to {to}){why}; use \
+             --ignore-hvversions to try anyway"
         );
         return Err(Fault::new(FaultCode::WrongState, text));
     }
@@ -167,7 +167,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
         script.say(format!("* memory transfer progress: {percent}.{rest:02} %"));
     }
     script.say("* memory transfer complete");
-    let name = format!("continue instance {} on node {}", instance.name, target.name);
+    let name = format!("resume instance {} on node {}", instance.name, target.name);
     let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
     script.add(Step::new(name, arrives).settles());
     script.add(give(instance, source, target, spec.epoch, true));
@@ -244,7 +244,7 @@ fn open_both(plan: &Migration, script: &mut Script) {
 fn reserve_epoch(plan: &Migration) -> Step {
     let change = InstanceChange::ReserveEpoch { epoch: plan.spec.epoch };
     let act = guest::change(plan.instance.uuid, plan.instance.serial, change);
-    Step::new("keep an epoch for the moved guest", act)
+    Step::new("reserve an epoch for the migrated guest", act)
 }
 
 /// Ends the guest that waits for its memory. Halves of disks are given up by their own undo.

@@ -151,7 +151,8 @@ fn versions_that_cannot_take_the_guest_are_refused_with_the_reason() {
         }
     }
     let fault = crate::lu::check(&op, &rig.state, &facts).expect_err("refused");
-    let text = "(10.0.13 to QEMU emulator version 11.1.3): queues; --ignore-hvversions tries it";
+    let text =
+        "(10.0.13 to QEMU emulator version 11.1.3): queues; use --ignore-hvversions to try anyway";
     assert!(fault.message.ends_with(text), "{}", fault.message);
     for (_, _, fact) in &mut facts.answers {
         if let Fact::Movable(Some(guest)) = fact {
@@ -196,7 +197,7 @@ fn a_clean_up_lets_a_guest_continue_that_was_stopped_to_leave() {
     let op = OpCode::from(migrate());
     let plan = rig.check(&op).expect("not refused");
     let steps = all_steps(&op, &plan);
-    let n_done = steps.iter().position(|step| step.name.starts_with("continue instance"));
+    let n_done = steps.iter().position(|step| step.name.starts_with("resume instance"));
     for step in &steps[..n_done.expect("it continues there")] {
         rig.act(&step.act).expect("done");
     }

@@ -43,7 +43,7 @@ fn what_must_not_or_cannot_be_started_is_refused() {
 #[test]
 fn memory_is_needed_unless_it_runs_already() {
     let text = "not enough memory on node node2 for instance web1: needed 128 MiB, free 127 MiB; \
-                what other instances may use is not free";
+                memory reserved for other instances does not count as free";
     let mut rig = Rig::with_instance();
     rig.info.memory_free = MiB(127);
     assert_eq!(rig.refusal(startup()), (FaultCode::InsufficientResources, text.into()));
@@ -150,7 +150,7 @@ fn a_guest_that_was_left_there_goes_on_with_the_next_start() {
     rig.run(paused());
     let epoch = rig.instance().run_epoch;
     assert_eq!(rig.step_names(paused()), [""; 0]);
-    assert_eq!(rig.step_names(startup()), ["continue instance web1"]);
+    assert_eq!(rig.step_names(startup()), ["resume instance web1"]);
     rig.run(startup());
     let guest = &rig.nodes.guests[&instance_id()];
     assert_eq!((guest.state, guest.epoch), (GuestState::Running, epoch), "the same run");

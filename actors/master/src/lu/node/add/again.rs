@@ -74,12 +74,13 @@ impl Again {
             (_, false) => None,
         };
         if let Some([out, back]) = out {
-            let name = format!("take node {name} out of the pool");
+            let name = format!("remove node {name} from the candidate pool");
             let step = Step::new(name, Act::change(change(out)));
             steps.push(step.undone_by(Act::change(change(back))));
         }
         // Also of one that is none: it may have ceased to be one a moment ago.
-        steps.push(Step::new(format!("take the log from node {name}"), Act::AwaitHolder { node }));
+        steps
+            .push(Step::new(format!("remove the log from node {name}"), Act::AwaitHolder { node }));
         let mut says = vec![
             format!("* adding node {name} to the cluster again"),
             " - INFO: Readding a node, the offline/drained flags were reset".to_owned(),
@@ -160,8 +161,8 @@ mod tests {
     fn the_log_is_taken_from_it_before_the_token_counts() {
         let mut rig = with_token_for_candidate();
         let names = [
-            "take node node2 out of the pool",
-            "take the log from node node2",
+            "remove node node2 from the candidate pool",
+            "remove the log from node node2",
             "add node node2 again",
         ];
         assert_eq!(rig.step_names(readd_node()), names);

@@ -55,7 +55,7 @@ fn a_token_must_be_known_meant_for_this_node_and_good() {
     let used = |token: &mut gantry_model::objects::JoinTokenRecord| {
         token.redeemed_by = Some("another key".into());
     };
-    refused(with_changed_token(used), "the join token has been used already");
+    refused(with_changed_token(used), "the join token has already been used");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn the_same_key_may_ask_again_and_changes_nothing() {
     rig.run(add_node());
     assert_eq!(rig.step_names(add_node()), [""; 0]);
     let other = NodeAdd { key_hash: "another key".into(), ..add_node() };
-    assert_eq!(rig.refusal(other).1, "the join token has been used already");
+    assert_eq!(rig.refusal(other).1, "the join token has already been used");
 }
 
 fn address(text: &str) -> Option<IpAddr> {
@@ -177,7 +177,7 @@ fn what_cannot_be_is_refused_before_and_when_the_node_comes() {
         (
             NodeTerms { ndparams: pair("colour", "red".into()), ..of("198.51.100.9") },
             FaultCode::WrongInput,
-            "\"colour\" is no parameter of a node",
+            "\"colour\" is not a node parameter",
         ),
     ] {
         let rig = two_homed(with_changed_token(|token| token.terms = terms.clone()));
@@ -191,7 +191,7 @@ fn what_cannot_be_is_refused_before_and_when_the_node_comes() {
 #[test]
 fn nobody_becomes_another_node_than_was_wanted() {
     let terms = NodeTerms { vm_capable: false, ..NodeTerms::default() };
-    let text = "the join token is for a node of which something else was said";
+    let text = "the join token was issued with different node options";
     let refused = with_token().refusal(NodeAdd { terms, ..add_node() });
     assert_eq!(refused, (FaultCode::Forbidden, text.into()));
 }

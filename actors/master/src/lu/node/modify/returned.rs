@@ -60,9 +60,9 @@ pub(super) fn check_idle(state: &ClusterState, facts: &Facts, node: &Node) -> Re
     names.truncate(NAMED_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let text = format!(
-        "Node {name} is up and runs {n_guests} instance(s): {}{more}; move them with `gnt-instance \
-         migrate` or `gnt-instance failover`, or shut them down first; --force marks the node \
-         offline all the same, and they run on",
+        "Node {name} is up and runs {n_guests} instance(s): {}{more}; move them with \
+         `gnt-instance migrate` or `gnt-instance failover`, or shut them down first; --force \
+         marks the node offline anyway, and they keep running",
         names.join(", ")
     );
     Err(Fault::new(FaultCode::WrongState, text))
@@ -106,9 +106,10 @@ fn check_copy(
     }
     let (name, node, home) = (&instance.name, &node.name, &home.name);
     let text = format!(
-        "Instance {name} should run on node {home}, but runs only on node {node}. To bring {node} \
-         online would end it, and what it has written there would be lost. To end it yourself, run \
-         `gantry local stop --force {name}` on node {node}, then `gnt-instance startup {name}`"
+        "Instance {name} should run on node {home}, but runs only on node {node}. Bringing {node} \
+         online would kill it, and the data it has written there would be lost. To stop it \
+         yourself, run `gantry local stop --force {name}` on node {node}, then `gnt-instance \
+         startup {name}`"
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }
@@ -142,9 +143,9 @@ pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> V
     let step = |guest: &OldGuest| {
         let name = &guest.name;
         let act = Act::call(node, guest.stop.clone());
-        Step::new(format!("end an old run of instance {name}"), act).says(format!(
-            " - WARNING: Node {node_name} still runs instance {name} from before it was given up; \
-             that guest is killed"
+        Step::new(format!("stop an outdated guest of instance {name}"), act).says(format!(
+            " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
+             killing it"
         ))
     };
     old.iter().map(step).collect()
@@ -169,7 +170,7 @@ mod tests {
     fn what_a_node_still_runs_of_an_instance_that_has_gone_elsewhere_is_named_and_ended() {
         let mut rig = with_old_guest();
         let names = rig.step_names(bring_back());
-        assert_eq!(names[..2], ["end an old run of instance web1", "modify node node2"]);
+        assert_eq!(names[..2], ["stop an outdated guest of instance web1", "modify node node2"]);
         let locks = rig.locks(bring_back()).concat();
         assert!(locks.contains(&"instance/web1 Hold(Exclusive)".to_owned()), "{locks:?}");
         rig.run(bring_back());

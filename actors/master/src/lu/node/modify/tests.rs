@@ -54,7 +54,7 @@ fn something_must_be_said_and_only_one_state() {
     assert_eq!(refused(both), "Can't set the node into more than one state at the same time");
     let ndparams = Some(BTreeMap::from([("colour".to_owned(), "red".to_owned())]));
     let unknown = NodeSetParams { ndparams, ..modify_node(2) };
-    assert_eq!(refused(unknown), "\"colour\" is no parameter of a node");
+    assert_eq!(refused(unknown), "\"colour\" is not a node parameter");
     let hv_state = Some(BTreeMap::from([("kvm".into(), BTreeMap::from([("colour".into(), 1)]))]));
     let unknown = NodeSetParams { hv_state, ..modify_node(2) };
     assert!(refused(unknown).contains("colour"));
@@ -99,7 +99,7 @@ fn a_takeover_between_check_and_change_leaves_the_master_a_candidate() {
     let steps = all_steps(&op, &rig.check(&op).expect("not refused"));
     rig.take_over(2);
     let fault = rig.act(&steps[0].act).expect_err("it is the master");
-    assert_eq!(fault.message, "node node2 is the master, which stays a candidate");
+    assert_eq!(fault.message, "node node2 is the master and must remain a candidate");
     assert_eq!((role(&rig, 2), role(&rig, 3)), (NodeRole::Candidate, NodeRole::Regular));
 }
 
@@ -133,7 +133,8 @@ fn another_is_promoted_on_request() {
     let op = NodeSetParams { auto_promote: true, ..offline(2) };
     let line = " - INFO: Promoted nodes to master candidate role: node3";
     assert_eq!(says(&rig, op.clone()).as_deref(), Some(line));
-    let steps = ["modify node node2", "take the log from node node2", "give the log to node node3"];
+    let steps =
+        ["modify node node2", "remove the log from node node2", "replicate the log to node node3"];
     assert_eq!(rig.step_names(op.clone()), steps);
     let result = rig.run(op);
     assert_eq!(result, json!([["master_candidate", "False"], ["offline", "True"]]));

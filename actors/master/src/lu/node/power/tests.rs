@@ -60,10 +60,10 @@ fn machines_are_switched_one_after_the_other_and_noted() {
     assert!([2, 3].iter().all(|number| !rig.state.nodes[&node_id(*number)].powered));
     let steps = [
         "power-on of node node2 out of band",
-        "note that node node2 is on",
+        "record that node node2 is on",
         "wait after node node2",
         "power-on of node node3 out of band",
-        "note that node node3 is on",
+        "record that node node3 is on",
     ];
     assert_eq!(rig.step_names(oob(OobAction::PowerOn)), steps);
     let answer = rig.run(oob(OobAction::PowerOn));
@@ -138,7 +138,7 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     assert_eq!(steps[1], "power-status of node node2 out of band");
     assert_eq!(
         steps.last().map(String::as_str),
-        Some("note that node node2 is off and out of use")
+        Some("record that node node2 is off and out of use")
     );
     let on = vec![says(true); 11];
     for answers in
@@ -146,14 +146,14 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     {
         let (steps, answer) = goes(&rig, &op, answers);
         let fault = answer.expect_err("nothing is proven");
-        assert!(fault.message.starts_with("node node2 is not proven to be off"), "{fault}");
-        assert!(!steps.iter().any(|name| name.starts_with("note")), "{steps:?}");
+        assert!(fault.message.starts_with("node node2 is not confirmed to be off"), "{fault}");
+        assert!(!steps.iter().any(|name| name.starts_with("record")), "{steps:?}");
     }
 }
 
 #[test]
 fn a_proof_needs_a_helper_and_silence() {
-    let text = "nothing can prove that node node2 is off: it has no oob_program";
+    let text = "Gantry cannot confirm that node node2 is off: it has no oob_program";
     let mut without = with_silence();
     without.change_cluster(|cluster| cluster.settings.ndparams.clear());
     assert_eq!(without.refusal(prove_off()), (FaultCode::WrongState, text.into()));
