@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, RealRunner, may_make_taps};
 use gantry_hv::Hypervisor;
+use gantry_hv::Pause;
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_model::ids::NicUuid;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
 use gantry_link::sim::Dice;
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::JobStatus;
 use gantry_model::objects::{AdminState, Disk, Instance, JobPlacement, MirrorRole};
 use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
 use gantry_model::query::Resource;

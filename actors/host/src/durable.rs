@@ -130,10 +130,6 @@ fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::
     }
 }
 
-fn write_zeros(file: &mut File, bytes: u64) -> io::Result<()> {
-    io::copy(&mut io::repeat(0).take(bytes), file).map(|_| ())
-}
-
 /// The content of a file, `None` if it is not there.
 ///
 /// # Errors

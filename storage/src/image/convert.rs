@@ -64,7 +64,7 @@ impl ImageFile {
         disk.writer.copy(self.file(), length).map_err(disk.failed())?;
         let length_now = self.file().metadata().map_err(self.unreadable())?.len();
         if length_now < length {
-            let source = io::Error::other("it became shorter meanwhile");
+            let source = io::Error::other("it shrank while it was being read");
             return Err(self.unreadable()(source));
         }
         Ok(())

@@ -64,7 +64,7 @@ impl Replicas {
     /// Makes them follow their peers. After a boot of their node nothing else does.
     pub(super) fn follow(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
-            let name = format!("let the replica of disk {} follow", disk.index);
+            let name = format!("make the replica of disk {} secondary", disk.index);
             Step::new(name, set_role(self.node, disk, MirrorRole::Secondary))
         };
         self.iter().map(step).collect()
@@ -73,7 +73,7 @@ impl Replicas {
     /// Ends the shared mode of a migration.
     pub(super) fn use_alone(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
-            let name = format!("use disk {} on one node alone", disk.index);
+            let name = format!("use disk {} on one node only", disk.index);
             Step::new(name, set_role(self.node, disk, MirrorRole::Primary))
         };
         self.iter().map(step).collect()
