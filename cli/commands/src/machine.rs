@@ -116,6 +116,8 @@ pub struct JoinArgs {
 /// What `gantry join` made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
+    /// The name of the cluster.
+    pub cluster_name: ClusterName,
     /// Id of the cluster.
     pub cluster: ClusterUuid,
     /// Name of this node.

@@ -5,6 +5,8 @@
 //! are readers. Groups are looked up at each connection: who is added to one need not wait.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -120,6 +122,16 @@ pub(crate) async fn listen(
             Ok(None)
         }
     }
+}
+
+/// Makes commands wait for the socket while the returned file is open. Without it they try the
+/// network, so a failure here is no reason to stop.
+pub(crate) fn announce(state_dir: &StateDir) -> Option<File> {
+    state_dir.load_node().ok()??;
+    let path = state_dir.path().join(gantry_client::SERVING_FILE);
+    let file = File::options().create(true).append(true).read(true).mode(MODE_OWNER).open(path);
+    let locked = file.and_then(|file| file.lock_shared().map(|()| file));
+    locked.inspect_err(|error| tracing::warn!(%error, "commands will not wait for restarts")).ok()
 }
 
 fn display(path: PathBuf) -> String {

@@ -161,6 +161,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             tracing::warn!(%error, "cannot track which signals kill guests");
         }
     }
+    let mut serving = crate::local_access::announce(&options.state_dir);
     let mut has_run = false;
     loop {
         let node = match RunningNode::start(options.clone()).await {
@@ -177,6 +178,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             Err(error) => return Err(error),
         };
         has_run = true;
+        serving.take_if(|_| !options.state_dir.socket().exists());
         let file = node.file();
         service::ready(&format!("node {} of cluster {}", file.name, file.cluster_name));
         service::keep_alive(node.system());
@@ -191,9 +193,11 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         match node.run(stop).await? {
             Ending::Changed => {}
             Ending::Left => return Ok(()),
-            Ending::Stopped => return end_with_machine(&options.state_dir).await,
+            Ending::Stopped => break,
         }
     }
+    drop(serving);
+    end_with_machine(&options.state_dir).await
 }
 
 /// Shuts the guests down if the machine goes down.
@@ -289,7 +293,12 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
         (given, _) => (own_address(given, &host_name()?).await?, false),
     };
     let file = join(&state_dir, &token, address).await?;
-    Ok(Joined { cluster: file.cluster, node_name: file.name, address: file.address })
+    Ok(Joined {
+        cluster: file.cluster,
+        cluster_name: file.cluster_name,
+        node_name: file.name,
+        address: file.address,
+    })
 }
 
 /// Certificates are compared with the real time, whatever clock a node has.

@@ -42,8 +42,8 @@ pub(crate) async fn own_address(
     match route_outside() {
         Some(ip) if !is_given => Ok(SocketAddr::from((ip, DEFAULT_PORT)).to_string()),
         _ => Err(DaemonError::Input(format!(
-            "{address} is only reachable from this machine; give another one with --address, such \
-             as 192.0.2.1:{DEFAULT_PORT}"
+            "{address} is only reachable from this machine (see /etc/hosts); give another one \
+             with --address, such as 192.0.2.1:{DEFAULT_PORT}"
         ))),
     }
 }

@@ -8,6 +8,7 @@
 //! endpoint         where the daemon listens; read by commands
 //! socket/          the socket for commands on this machine
 //! lock             held by the daemon while it runs
+//! serving          locked while commands should wait for the socket
 //! log/             the replicated log, on holders of it
 //! log-*            logs that were put aside: of a node that held it once, or before a recovery
 //! agent.redb       the intent journal

@@ -114,8 +114,9 @@ impl Client {
         if let Some(local) = LocalTransport::connect(state_dir).await? {
             return Ok(Self::over(Arc::new(local)));
         }
-        let found = ClientConfig::discover(state_dir, None).await;
-        Self::connect(found.map_err(|error| without_daemon(error, state_dir))?).await
+        let connecting =
+            async { Self::connect(ClientConfig::discover(state_dir, None).await?).await };
+        connecting.await.map_err(|error| without_daemon(error, state_dir))
     }
 
     /// A client over any transport.

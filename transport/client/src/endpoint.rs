@@ -62,10 +62,12 @@ impl ClientConfig {
 /// What it means that there are no credentials where nobody listens at the daemon's socket: most
 /// nodes have none, and are part of their cluster also while no daemon runs.
 pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientError {
-    match (&error, endpoint_in(state_dir)) {
-        (ClientError::NotACluster { .. }, Ok(address)) => {
-            let reason = "it does not run on this host".to_owned();
-            ClientError::NoDaemon { address, reason }
+    let is_node = endpoint_in(state_dir).is_ok() || state_dir.join("node.json").exists();
+    match error {
+        ClientError::NotACluster { .. } | ClientError::NoDaemon { .. } if is_node => {
+            let address =
+                endpoint_in(state_dir).unwrap_or_else(|_| state_dir.display().to_string());
+            ClientError::NoDaemon { address, reason: "the daemon is not running".to_owned() }
         }
         _ => error,
     }

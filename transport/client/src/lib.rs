@@ -35,7 +35,7 @@ pub use endpoint::{ADMIN_FILE, ClientConfig, ENDPOINT_FILE};
 pub use error::ClientError;
 pub use in_process::InProcess;
 pub use issue::IssuedCertificate;
-pub use local::{LocalTransport, SOCKET_FILE};
+pub use local::{LocalTransport, SERVING_FILE, SOCKET_FILE};
 pub use patience::{
     ATTEMPT_TIMEOUT, BACKOFF_FIRST, BACKOFF_MAX, CONNECT_TIMEOUT, READ_PATIENCE, SUBMIT_PATIENCE,
     WATCH_PATIENCE,

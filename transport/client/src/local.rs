@@ -1,5 +1,6 @@
 //! The socket of the daemon on this machine: the transport of commands that run beside it.
 
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,21 @@ use futures_util::future::BoxFuture;
 use gantry_link::local::{LocalClient, LocalDialError};
 use gantry_wire::{Access, AskError, BootId, Envelope, ErrorChain, NotDelivered};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{CONNECT_TIMEOUT, ClientError, Transport};
 
 /// Where below its state directory a daemon has its socket.
 pub const SOCKET_FILE: &str = "socket/gantry.sock";
+
+/// In the state directory. A daemon locks it while it has a socket or is about to open one.
+pub const SERVING_FILE: &str = "serving";
+
+/// How long a daemon that is starting may take to open its socket, and how often that is tried.
+/// Lower fails commands on a busy node whose role changes; higher waits for one that cannot start.
+const START_WAIT: Duration = Duration::from_secs(20);
+const START_POLL: Duration = Duration::from_millis(50);
 
 /// A connection to the daemon of this machine, made again when it is lost: a daemon that restarts
 /// is found again, as over the network.
@@ -29,18 +39,24 @@ struct Shared {
 }
 
 impl LocalTransport {
-    /// Connects to the daemon of a state directory; `None` when none listens there.
+    /// Connects to the daemon of a state directory; `None` when none listens there. Waits for a
+    /// daemon that is starting, as it does whenever the role of its node changes.
     ///
     /// # Errors
     /// When the daemon refuses this user, or the system does, or there is no answer in time.
     pub async fn connect(state_dir: &Path) -> Result<Option<Self>, ClientError> {
         let path = state_dir.join(SOCKET_FILE);
-        let client = match dial(&path).await {
-            Ok(client) => client,
-            Err(LocalDialError::Absent { .. }) => return Ok(None),
-            Err(error) => return Err(refused(error)),
-        };
-        Ok(Some(Self::over(client)))
+        let until = Instant::now() + START_WAIT;
+        loop {
+            match dial(&path).await {
+                Ok(client) => return Ok(Some(Self::over(client))),
+                Err(LocalDialError::Absent { .. }) if !is_serving(state_dir) => return Ok(None),
+                Err(LocalDialError::Absent { .. }) if Instant::now() < until => {
+                    tokio::time::sleep(START_POLL).await;
+                }
+                Err(error) => return Err(refused(error)),
+            }
+        }
     }
 
     /// Over a connection that was made.
@@ -49,6 +65,11 @@ impl LocalTransport {
         let path = client.path().to_owned();
         Self { shared: Arc::new(Shared { path, client: Mutex::new(Some(client)) }) }
     }
+}
+
+fn is_serving(state_dir: &Path) -> bool {
+    let file = File::open(state_dir.join(SERVING_FILE));
+    file.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
 
 async fn dial(path: &Path) -> Result<LocalClient, LocalDialError> {
@@ -108,5 +129,21 @@ impl Transport for LocalTransport {
         let shared = self.shared.clone();
         // The kernel tells the daemon.
         async move { drop(shared.client.lock().await.take()) }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_daemon_without_a_socket_is_waited_for_only_while_it_lives() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let daemon = File::create(dir.path().join(SERVING_FILE)).expect("made");
+        daemon.lock_shared().expect("locked");
+        let mut connecting = std::pin::pin!(LocalTransport::connect(dir.path()));
+        assert!(tokio::time::timeout(START_WAIT / 2, &mut connecting).await.is_err());
+        drop(daemon);
+        assert!(matches!(connecting.await, Ok(None)));
     }
 }

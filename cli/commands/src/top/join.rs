@@ -53,7 +53,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "node_name": joined.node_name,
         "address": joined.address,
     }));
-    let (cluster, name, address) = (&joined.cluster, &joined.node_name, &joined.address);
+    let (cluster, name, address) = (&joined.cluster_name, &joined.node_name, &joined.address);
     ctx.say(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
     ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))
 }

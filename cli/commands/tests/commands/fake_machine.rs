@@ -76,7 +76,15 @@ impl Machine for FakeMachine {
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
         let node_name = NodeName::new("node2.example").expect("valid");
         let address = "192.0.2.2:1811".to_owned();
-        self.note(format!("{args:#?}"), Joined { cluster: cluster(), node_name, address })
+        self.note(
+            format!("{args:#?}"),
+            Joined {
+                cluster: cluster(),
+                cluster_name: "cluster.example".parse().expect("a name"),
+                node_name,
+                address,
+            },
+        )
     }
 
     fn kept_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<KeptState, MachineError>> {

@@ -63,7 +63,7 @@ pub(super) fn tun(patient: &Patient) -> Finding {
 
 /// Whether the network of guests is fast.
 pub(super) fn vhost_net(patient: &Patient) -> Finding {
-    let without = "networking fails for guests with vhost_net";
+    let without = "the network of guests is slower";
     device(patient, ("vhost_net", "/dev/vhost-net"), without, "vhost_net")
 }
 
