@@ -117,7 +117,9 @@ impl<'a> Context<'a> {
         let client = client.telling(Arc::new(move |why, left| {
             let left = left.as_secs();
             notice(&format!(
-                "No master is reachable: {why}. Guests keep running. Waiting up to {left} s."
+                "No master is reachable: {why}. Guests keep running. Waiting up to {left} s.\n\
+                 `gantry local list` shows the guests of this node. If the other nodes are lost \
+                 for good, see `gantry state recover --help`."
             ));
         }));
         let (daemon, trace) = (client.describe(), client.trace());

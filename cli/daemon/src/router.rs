@@ -86,7 +86,10 @@ impl ClusterRouter {
         let was_reached =
             *self.reached.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
         match self.sees(master) {
-            false if was_reached && from.is_some() => Location::Unknown(self.why_no_master()),
+            // A master connects to the holders of the log, so they need not dial it.
+            false if (was_reached || self.store.is_some()) && from.is_some() => {
+                Location::Unknown(self.why_no_master())
+            }
             true if !was_reached => {
                 *self.reached.write().unwrap_or_else(PoisonError::into_inner) = Some(master);
                 self.on(master)
@@ -183,6 +186,14 @@ impl Router for ClusterRouter {
             Some(_) if is_revoked => Role::Node,
             Some(_) => from.role,
         }
+    }
+
+    /// The old node of an instance keeps its actor for a while. A node without the log lets the
+    /// master decide, if it reaches one.
+    fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
+        path.kind() == "instance"
+            && matches!(self.instance(path, Some(from)),
+                Location::Node(node) if self.store.is_some() || self.sees(node.into()))
     }
 
     fn doors(&self) -> String {

@@ -35,6 +35,11 @@ pub trait Router: Send + Sync + 'static {
         None
     }
 
+    /// Whether messages from `from` go to another node although an actor still lives at `path`.
+    fn has_moved(&self, _path: &ActorPath, _from: &Peer) -> bool {
+        false
+    }
+
     /// The role of `from` for the actor at `path`. A certificate says what its holder was when it
     /// was issued; who knows what became of that since says so here, and never grants more.
     fn standing(&self, path: &ActorPath, from: &Peer) -> Role {
@@ -149,7 +154,9 @@ impl System {
             return Ok(Place::Live(live.clone()));
         }
         let router = self.router();
-        if let Some(live) = live {
+        let has_moved =
+            || router.as_ref().zip(from).is_some_and(|(it, from)| it.has_moved(path, from));
+        if let Some(live) = live.filter(|_| !has_moved()) {
             let refusal = router.zip(from).and_then(|(router, from)| router.refusal(path, from));
             return refusal.map_or(Ok(Place::Live(live)), unreachable);
         }

@@ -114,3 +114,15 @@ fn a_migration_ends_with_its_job_and_the_guest_stays() {
     assert_eq!(cluster.jobs().pop(), Some((job, "canceled".to_owned())));
     assert_runs_on(&cluster, 2, 3);
 }
+
+#[test]
+fn the_console_follows_a_guest_that_has_left_the_node_of_the_command() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = with_guest(|_| "kvm".to_owned());
+    migrate(&cluster, "node1.t").success();
+    migrate(&cluster, "node3.t").success();
+    // The old node has kept earlier output, but only the guest answers a key.
+    console::wait_says(&console::open(&cluster, 1, NAME, "i"), "IGNORE 1");
+}
