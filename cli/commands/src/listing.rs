@@ -69,6 +69,9 @@ pub(crate) fn show(
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
     warn_unknown(ctx, &table.unknown_fields)?;
+    if let Some(caveat) = &table.caveat {
+        ctx.warn(&format!("Note: {caveat}."))?;
+    }
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {

@@ -85,6 +85,7 @@ fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {
     Table {
         fields: chosen.iter().map(def).collect(),
         rows: rows.iter().map(cells).collect(),
+        caveat: None,
         unknown_fields: unknown.map(|(name, _)| (*name).clone()).collect(),
         rest: None,
     }

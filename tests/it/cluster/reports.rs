@@ -67,3 +67,25 @@ fn a_new_master_says_which_reports_it_still_expects() {
         assert_eq!(unheard().await, Vec::<String>::new(), "it is dead");
     });
 }
+
+#[test]
+fn a_new_master_shows_the_last_known_status_and_its_age() {
+    simulate(async {
+        let mut cluster = SimCluster::new(2, 2).await;
+        cluster.client().done(ops::create("web1", SECOND)).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        cluster.crash(SECOND);
+        cluster.crash(FIRST);
+        cluster.restart(FIRST).await;
+        for (status, is_old) in [("running", true), ("ERROR_nodedown", false)] {
+            let table = cluster
+                .client()
+                .query(Resource::Instance, &["status"], &[])
+                .await
+                .expect("a table");
+            assert_eq!(table.rows, [[Cell::Value(json!(status))]]);
+            assert_eq!(table.caveat.is_some_and(|text| text.contains(" s ago")), is_old);
+            tokio::time::sleep(Duration::from_secs(11)).await;
+        }
+    });
+}

@@ -36,9 +36,22 @@ pub struct Picture {
     local_acts: BTreeMap<NodeUuid, Vec<LocalAct>>,
     /// Where each guest was seen, so that one on a wrong node is found without a search.
     places: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
+    /// Whether nodes may still send their first report to a new master.
+    is_new: bool,
 }
 
 impl Picture {
+    /// Sets whether nodes may still send their first report. Afterwards the silent ones are down.
+    pub fn expect_reports(&mut self, is_new: bool) {
+        self.is_new = is_new;
+    }
+
+    /// Whether the first report of a node is still expected.
+    #[must_use]
+    pub fn awaits(&self, node: NodeUuid) -> bool {
+        self.is_new && !self.nodes.contains_key(&node)
+    }
+
     /// What is known of one node.
     #[must_use]
     pub fn node(&self, node: NodeUuid) -> Option<&NodePicture> {

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::Report;
+use gantry_model::node_calls::NodeCall;
 use gantry_model::objects::AdminState;
 use gantry_model::report::ReportEvent;
+use gantry_model::steps::Act;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;
 
@@ -36,7 +38,9 @@ impl Sightings {
                 }
                 ReportEvent::Gone { instance, signal } => {
                     let known = state.instances.get(instance);
-                    let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up);
+                    let is_ordered = known.is_some_and(|i| {
+                        i.admin_state != AdminState::Up || i.primary != report.node
+                    }) || is_being_stopped(state, *instance);
                     self.instances
                         .insert(*instance, Some(GuestEnd { signal: *signal, is_ordered }));
                 }
@@ -84,6 +88,15 @@ impl Sightings {
             *end = end.or(seen.end);
         }
     }
+}
+
+/// Whether a job stops the guest of an instance that stays up, as a reboot or a failover does.
+fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
+    let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
+    jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps).any(|record| {
+        matches!(&record.step.act, Act::Call { call, .. }
+            if matches!(&**call, NodeCall::InstanceStop(stop) if stop.instance == instance))
+    })
 }
 
 /// What its home says of a guest now; nothing while that is not connected or cannot say it.

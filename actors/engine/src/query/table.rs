@@ -294,7 +294,7 @@ fn fill<T>(
         }
     }
     let fields = shown.into_iter().map(|(def, _)| def).collect();
-    Ok(Table { fields, rows: filled, unknown_fields, rest })
+    Ok(Table { fields, rows: filled, unknown_fields, caveat: None, rest })
 }
 
 pub(super) fn text(value: impl Into<String>) -> Cell {

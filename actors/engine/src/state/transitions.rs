@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
 use gantry_model::objects::{AdminState, Instance};
 use gantry_model::report::GuestState;
-use gantry_model::transitions::{GuestPast, GuestSeen, Transition, TransitionCause};
+use gantry_model::transitions::{GuestEnd, GuestPast, GuestSeen, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
 
 use super::{ClusterState, Emitted, HistoryEvent};
@@ -32,7 +32,9 @@ impl ClusterState {
             Some((state, epoch)) => (Some(state), epoch, cause_of(last, state, epoch)?),
             // It began and ended before anybody had looked.
             None if seen.end.is_some()
-                && last.is_none_or(|last| last.epoch < instance.run_epoch) =>
+                && last.is_none_or(|last| {
+                    last.state.is_none_or(GuestState::is_over) && last.epoch < instance.run_epoch
+                }) =>
             {
                 (None, instance.run_epoch, end_of(seen, instance))
             }
@@ -42,6 +44,19 @@ impl ClusterState {
         let signal = seen.end.and_then(|end| end.signal);
         let signal = signal.filter(|_| cause == TransitionCause::Died);
         Some(Transition { node, state, epoch, cause, signal, since, revision })
+    }
+
+    /// The end of the previous run, if the next one began before that could be written.
+    fn end_before(&self, seen: &GuestSeen) -> Option<Transition> {
+        let (last, (_, epoch)) = (self.last_transition(seen.instance)?, seen.guest?);
+        seen.end
+            .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.is_over()))?;
+        // The job that has started the new run may have ended before the report arrived.
+        let end = seen
+            .end
+            .map(|end| GuestEnd { is_ordered: end.is_ordered || end.signal.is_none(), ..end });
+        let end = self.transition(&GuestSeen { guest: None, end, ..*seen })?;
+        Some(Transition { node: last.node, ..end })
     }
 
     /// Notes what is a change; what is not any more is left out.
@@ -56,7 +71,7 @@ impl ClusterState {
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         for seen in all {
-            if let Some(transition) = self.transition(seen) {
+            for transition in [self.end_before(seen), self.transition(seen)].into_iter().flatten() {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
                 let past = GuestPast::after(former, transition);
                 self.guests.insert(seen.instance, Arc::new(past));

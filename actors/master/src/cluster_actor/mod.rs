@@ -259,6 +259,7 @@ impl Actor for ClusterActor {
         }
         self.learn_addresses(ctx);
         self.watch_nodes(ctx);
+        self.expect_reports(ctx);
         self.archive_old_jobs(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);

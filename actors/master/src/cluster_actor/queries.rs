@@ -92,8 +92,11 @@ impl ClusterActor {
             Resource::Job => self.live.clone(),
             _ => BTreeMap::new(),
         };
+        let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
+        let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
         let picture = Arc::clone(&self.picture);
-        let view = View { state, picture, jobs, cluster, archived: Vec::new(), locks: Vec::new() };
+        let view =
+            View { caveat, state, picture, jobs, cluster, archived: Vec::new(), locks: Vec::new() };
         if is_quick {
             return reply.send(view.table(&message));
         }
@@ -109,6 +112,7 @@ impl ClusterActor {
 
 /// Everything from which a table is filled.
 struct View {
+    caveat: Option<String>,
     state: Snapshot,
     picture: Arc<Picture>,
     jobs: BTreeMap<JobId, JobStatus>,
@@ -146,7 +150,7 @@ impl View {
             cluster: self.cluster.as_ref(),
             homes: &Homes::default(),
         };
-        table(&self.state, live, asked(message))
+        Ok(Table { caveat: self.caveat.clone(), ..table(&self.state, live, asked(message))? })
     }
 }
 
@@ -378,14 +382,29 @@ impl ClusterActor {
         nodes.any(|node| self.picture.node(node.uuid).is_none() && is_here(node.uuid))
     }
 
+    /// Gives the nodes some time for their first report.
+    pub(super) fn expect_reports(&mut self, ctx: &mut Context<Self>) {
+        Arc::make_mut(&mut self.picture).expect_reports(true);
+        ctx.after(FIRST_REPORT, |actor, _| Arc::make_mut(&mut actor.picture).expect_reports(false))
+            .detach();
+    }
+
+    fn caveat(&self, state: &ClusterState) -> Option<String> {
+        let nodes = self.unheard(state).join(", ");
+        let age = (self.context.system.platform().clock().now() - self.began).as_secs();
+        (!nodes.is_empty() && !state.instances.is_empty()).then(|| {
+            format!(
+                "the master took over {age} s ago and has no report from {nodes} yet; the status \
+                 of instances there is from before that"
+            )
+        })
+    }
+
     /// Names of the nodes that may still report for the first time.
     fn unheard(&self, state: &ClusterState) -> Vec<String> {
-        if self.context.system.platform().clock().now() >= self.began + FIRST_REPORT {
-            return Vec::new();
-        }
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);
-        let unheard = nodes.filter(|node| self.picture.node(node.uuid).is_none());
+        let unheard = nodes.filter(|node| self.picture.awaits(node.uuid));
         unheard.map(|node| node.name.to_string()).collect()
     }
 

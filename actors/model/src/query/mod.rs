@@ -154,6 +154,8 @@ pub struct Table {
     pub rows: Vec<Vec<Cell>>,
     /// Columns that do not exist.
     pub unknown_fields: Vec<String>,
+    /// Why some rows may be out of date, for people.
+    pub caveat: Option<String>,
     /// Where the rest begins: to be asked for with [`QueryTable::from`]. `None` if this is all.
     ///
     /// [`QueryTable::from`]: crate::messages::QueryTable::from

@@ -148,7 +148,7 @@ impl NodeActor {
     fn report_to(&mut self, reign: ReignId, ctx: &mut Context<Self>) {
         if self.reign < Some(reign) {
             self.reign = Some(reign);
-            self.feed(FeedEvent::Reconnected, ctx);
+            self.feed(FeedEvent::NewMaster, ctx);
         }
     }
 

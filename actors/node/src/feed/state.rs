@@ -57,6 +57,8 @@ pub enum FeedEvent {
     },
     /// A connection was made over which the leader may be.
     Reconnected,
+    /// Another node has become the master. The old one may never answer the report in flight.
+    NewMaster,
     /// The leader answered this attempt.
     Answered {
         /// Number from [`FeedEffect::Send`].
@@ -162,6 +164,10 @@ impl FeedState {
             FeedEvent::Unreadable(guest) => self.not_found_out(guest),
             FeedEvent::Listed { guests, unreadable } => self.listed(guests, unreadable),
             FeedEvent::Reconnected => self.reconnected(),
+            FeedEvent::NewMaster => {
+                self.reconnected();
+                self.phase = Phase::Idle;
+            }
             FeedEvent::Answered { attempt, ack } => return self.answered(attempt, &ack),
             FeedEvent::Failed { attempt } => return self.failed(attempt),
             FeedEvent::Woke { timer } => {

@@ -81,6 +81,14 @@ fn confirmed() -> FeedState {
 }
 
 #[test]
+fn a_new_master_does_not_wait_for_the_answer_of_the_old_one() {
+    let mut feed = FeedState::new(info(1), Vec::new(), Vec::new(), 0);
+    assert_eq!(sent(&feed.step(FeedEvent::Reconnected)).0, 1);
+    let effects = feed.step(FeedEvent::NewMaster);
+    assert!(matches!(sent(&effects), (2, _, [ReportEvent::Full { .. }])), "{effects:?}");
+}
+
+#[test]
 fn the_first_report_is_full_and_has_number_zero() {
     let mut feed = FeedState::new(info(1), vec![guest(1, 1)], vec![], 0);
     let effects = feed.step(FeedEvent::Info(info(2)));

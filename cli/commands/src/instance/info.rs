@@ -412,6 +412,7 @@ mod tests {
                 row(Cell::NoData, "process 17 runs it", Cell::NoData),
                 row(wrong, "it runs on node3", Cell::Value(false.into())),
             ],
+            caveat: None,
             unknown_fields: Vec::new(),
             rest: None,
         };

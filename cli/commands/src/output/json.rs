@@ -89,6 +89,7 @@ mod tests {
                 Cell::Value(json!(128)),
                 Cell::Unavailable,
             ]],
+            caveat: None,
             unknown_fields: Vec::new(),
             rest: None,
         };

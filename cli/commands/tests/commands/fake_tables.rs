@@ -74,6 +74,7 @@ pub(crate) fn select(fields: &[Field], asked: &QueryTable, what: &str) -> Result
     let mut table = Table {
         fields: shown.iter().map(def).collect(),
         rows: Vec::new(),
+        caveat: None,
         unknown_fields: shown.iter().filter(|name| found(name).is_none()).cloned().collect(),
         rest: None,
     };

@@ -51,6 +51,7 @@ fn table(asked: &QueryTable) -> Table {
     Table {
         fields: asked.fields.iter().map(|field| FieldDef::unknown(field)).collect(),
         rows: rows.iter().map(row).collect(),
+        caveat: None,
         unknown_fields: Vec::new(),
         rest: None,
     }

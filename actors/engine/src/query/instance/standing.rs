@@ -48,10 +48,16 @@ fn wrong_nodes(
     live: Live<'_>,
     instance: &Instance,
 ) -> impl Iterator<Item = NodeUuid> {
-    let runs = |place: &NodeUuid| {
+    let is_migrating = |guest: &GuestReport| {
+        (guest.state == GuestState::Moved || Some(guest.epoch) == instance.reserved_epoch)
+            && is_busy(state, instance)
+    };
+    let is_wrong =
+        move |guest: &GuestReport| guest.state != GuestState::Shutdown && !is_migrating(guest);
+    let runs = move |place: &NodeUuid| {
         live.picture.node(*place).is_some_and(|node| {
             let guest = node.guests.get(&instance.uuid);
-            node.connected && guest.is_some_and(|guest| guest.state != GuestState::Shutdown)
+            node.connected && guest.is_some_and(is_wrong)
         })
     };
     let online = |place: &NodeUuid| !state.nodes.get(place).is_some_and(|node| node.offline);
@@ -113,6 +119,7 @@ fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     }
     let word = match guest(state, live, instance) {
         Err(Cell::Offline) => "ERROR_nodeoffline",
+        Err(_) if live.picture.awaits(instance.primary) => last_status(state, instance),
         Err(_) => "ERROR_nodedown",
         Ok(_) if wrong_nodes(state, live, instance).next().is_some() => "ERROR_wrongnode",
         Ok(Some(report)) if report.state == GuestState::Shutdown => {
@@ -133,6 +140,16 @@ fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     text(word)
 }
 
+/// The status according to what the previous master has recorded.
+fn last_status(state: &ClusterState, instance: &Instance) -> &'static str {
+    let last = state.last_transition(instance.uuid).and_then(|last| last.state);
+    match (last.is_some_and(|last| !last.is_over()), instance.admin_state) {
+        (true, AdminState::Up) => "running",
+        (true, _) => "ERROR_up",
+        (false, _) => down_status(instance, was_shut_down_inside(state, instance)),
+    }
+}
+
 /// The status of an instance whose guest does not run; `by_user` if its user shut it down.
 fn down_status(instance: &Instance, by_user: bool) -> &'static str {
     match instance.admin_state {
@@ -151,6 +168,9 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     let others: Vec<String> =
         wrong_nodes(state, live, instance).map(|node| state.name_of_node(node)).collect();
     match others.is_empty() {
+        true if matches!(guest(state, live, instance), Ok(Some(it)) if it.state == GuestState::Paused) => {
+            text("it is paused; `gnt-instance startup` resumes it")
+        }
         true => Cell::Unavailable,
         false => text(format!("it runs on {}", others.join(" and "))),
     }
@@ -264,7 +284,11 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         text(i.hypervisor().as_str())
     }),
     column!("os", "OS", Text, "Operating system", |_, _, i| {
-        if i.os.is_empty() { Cell::Unavailable } else { text(i.os.clone()) }
+        let image = i.osparams.get("os-image").and_then(|path| path.rsplit('/').next());
+        match i.os.as_str() {
+            "" => image.map_or(Cell::Unavailable, |file| text(format!("image:{file}"))),
+            os => text(os),
+        }
     }),
     column!(Name: "pnode", "Primary_node", Text, "Primary node", |s, _, i| node_name(s, i)),
     column!("status", "Status", Text, STATUS_DOC, status),

@@ -121,3 +121,19 @@ fn an_instance_that_goes_takes_its_transition_with_it() {
     log.config(vec![ConfigDelta::InstanceRemove { instance: instance_id(1) }]);
     assert!(log.state.guests.is_empty());
 }
+
+#[test]
+fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
+    use TransitionCause::{Started, Stopped};
+    let next = seen(Some((Running, 2)));
+    for reports in [vec![ended(true), next], vec![GuestSeen { end: ended(true).end, ..next }]] {
+        let mut log = with_instance(AdminState::Up);
+        tell(&mut log, vec![seen(Some((Running, 1)))]);
+        let (instance, change) =
+            (instance_id(1), InstanceChange::Start { epoch: RunEpoch(2), remember: true });
+        log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+        tell(&mut log, reports);
+        let causes: Vec<_> = log.state.guests[&instance].all().map(|event| event.cause).collect();
+        assert_eq!(causes, [Started, Stopped, Started]);
+    }
+}

@@ -44,6 +44,7 @@ fn table(fields: &[&str], usual: &Value, rows: &[Value]) -> Table {
             .iter()
             .map(|row| fields.iter().map(|field| cell(row, field)).collect())
             .collect(),
+        caveat: None,
         unknown_fields: Vec::new(),
         rest: None,
     }
