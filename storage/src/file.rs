@@ -29,6 +29,10 @@ use crate::shared_mark::SharedMark;
 
 const MIB_BYTES: u64 = 1024 * 1024;
 
+/// The limits of Linux for a path and for each name in it.
+const PATH_BYTES_MAX: usize = 4095;
+const NAME_BYTES_MAX: usize = 255;
+
 /// Image files in one directory.
 pub struct FileStorage {
     directory: Directory,
@@ -193,7 +197,12 @@ impl Storage for FileStorage {
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(self.on_file("remove a disk", disk, |place| place.remove()))
+        let mark = self.mark.clone();
+        Box::pin(self.on_file("remove a disk", disk, |place| {
+            // Where the directory is not mounted, the disk only seems to be gone.
+            mark.filter(|_| !place.path.exists()).map_or(Ok(()), |mark| mark.check(&place.base))?;
+            place.remove()
+        }))
     }
 
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
@@ -295,6 +304,17 @@ impl Directory {
 
     /// Refuses what is not inside.
     fn check(&self, place: &Path) -> Result<(), StorageError> {
+        if place.as_os_str().len() > PATH_BYTES_MAX
+            || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
+        {
+            let accepted = format!(
+                "at most {PATH_BYTES_MAX} bytes long, and {NAME_BYTES_MAX} between two slashes"
+            );
+            return Err(StorageError::PathNotAllowed {
+                path: place.display().to_string(),
+                accepted,
+            });
+        }
         let inside = place != self.path && place.starts_with(&self.path);
         if is_plain(place) && inside && self.holds(place)? {
             return Ok(());

@@ -305,3 +305,24 @@ async fn nodes_that_share_a_directory_have_the_same_disks() {
     third.remove(&disk).await.expect("removed");
     assert!(second.find(&disk).await.expect("asked").is_none());
 }
+
+#[tokio::test]
+async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let mark = gantry_storage::SharedMark::new("ours");
+    let storage =
+        FileStorage::shared(dir.path(), Arc::new(Pool)).expect("valid").marked(mark.clone());
+    let disk = Volume {
+        uuid: DiskUuid(Uuid::nil()),
+        instance: InstanceUuid(Uuid::nil()),
+        index: 0,
+        size: MiB(1),
+        mode: DiskMode::Rw,
+        replica: None,
+        location: DiskLocation::SharedFile { path: format!("{}/web1/disk0", dir.path().display()) },
+    };
+    let error = storage.remove(&disk).await.expect_err("not mounted");
+    assert!(matches!(error, StorageError::NotMounted { .. }), "{error}");
+    mark.put(dir.path()).expect("marked");
+    storage.remove(&disk).await.expect("is gone");
+}

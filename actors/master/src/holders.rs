@@ -227,7 +227,9 @@ impl Keeper {
             }
         };
         let lacks = |asked: &Asked| asked.said.is_some_and(|said| said.lacks_key(present));
-        let candidates = self.asked.iter().filter(|(node, _)| !state.is_witness(node));
+        let needs_key =
+            |node| state.nodes.get(node).is_some_and(|it| it.is_to_hold_log() && !it.is_witness());
+        let candidates = self.asked.iter().filter(|(node, _)| needs_key(*node));
         let others = candidates.filter(|(_, asked)| lacks(asked)).map(|(node, _)| *node);
         let own = (!has_own).then_some(self.context.config.node);
         let keyless = others.chain(own).collect();

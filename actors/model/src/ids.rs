@@ -128,3 +128,25 @@ number_ids! {
     /// Which key the secrets in the log are sealed with. 0: nothing has been sealed yet.
     KeyGeneration
 }
+
+/// Characters of an id as it is written.
+const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
+
+/// Replaces the ids in a text with names, where `name` knows one.
+pub fn with_names(line: &str, name: impl Fn(Uuid) -> Option<String>) -> String {
+    let mut named = String::with_capacity(line.len());
+    let mut rest = line;
+    while let Some(hyphen) = rest.find('-') {
+        // The first group of an id has eight digits.
+        let begin = hyphen.saturating_sub(8);
+        let id = rest.get(begin..begin + ID_CHARS).and_then(|text| text.parse().ok());
+        let (kept, end) = match id.and_then(&name) {
+            Some(name) => (rest[..begin].to_owned() + &name, begin + ID_CHARS),
+            None => (rest[..=hyphen].to_owned(), hyphen + 1),
+        };
+        named.push_str(&kept);
+        rest = &rest[end..];
+    }
+    named.push_str(rest);
+    named
+}

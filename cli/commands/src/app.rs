@@ -216,6 +216,7 @@ fn base_of(program: Program) -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .propagate_version(true)
         .infer_subcommands(false)
+        .infer_long_args(true)
         .subcommand_required(true)
         .arg_required_else_help(true)
         // As with Ganeti's parser the last one counts, so that defaults from the environment can be

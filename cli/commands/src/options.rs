@@ -96,6 +96,11 @@ pub(crate) struct OpOptions {
 }
 
 impl JobArgs {
+    /// False for `--plan` and `--dry-run`, which need no confirmation.
+    pub(crate) fn takes_effect(&self) -> bool {
+        !self.submit.plan && !self.dry_run.dry_run
+    }
+
     /// What goes into an opcode.
     #[must_use]
     pub(crate) fn op(&self) -> OpOptions {

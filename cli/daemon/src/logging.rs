@@ -8,6 +8,7 @@ use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
+use gantry_model::ids::with_names;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
@@ -81,27 +82,6 @@ impl<W: io::Write> io::Write for Named<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
     }
-}
-
-/// Characters of an id as it is written.
-const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
-
-fn with_names(line: &str, name: impl Fn(Uuid) -> Option<String>) -> String {
-    let mut named = String::with_capacity(line.len());
-    let mut rest = line;
-    while let Some(hyphen) = rest.find('-') {
-        // The first group of an id has eight digits.
-        let begin = hyphen.saturating_sub(8);
-        let id = rest.get(begin..begin + ID_CHARS).and_then(|text| text.parse().ok());
-        let (kept, end) = match id.and_then(&name) {
-            Some(name) => (rest[..begin].to_owned() + &name, begin + ID_CHARS),
-            None => (rest[..=hyphen].to_owned(), hyphen + 1),
-        };
-        named.push_str(&kept);
-        rest = &rest[end..];
-    }
-    named.push_str(rest);
-    named
 }
 
 /// As lines of the journal.

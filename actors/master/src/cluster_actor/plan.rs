@@ -156,9 +156,14 @@ fn decide(
     for step in &steps {
         foresight::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
     }
-    let changes = before.differences(&after).map_err(|error| {
+    let mut changes = before.differences(&after).map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
     })?;
+    for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
+        if let Some(name) = value.as_str().and_then(|id| before.name_of(id.parse().ok()?)) {
+            *value = name.into();
+        }
+    }
     let plan = OpPlan {
         summary: op.summary(),
         locks,

@@ -179,7 +179,7 @@ impl ClusterActor {
             log,
             fault: record.ops.iter().find_map(fault_of),
             results: record.ops.iter().map(|op| op.result.clone().unwrap_or_default()).collect(),
-            waits_for: self.waits.get(&record.id).cloned().or_else(|| self.silent_node(record)),
+            waits_for: self.silent_node(record).or_else(|| self.waits.get(&record.id).cloned()),
         }
     }
 

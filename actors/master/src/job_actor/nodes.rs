@@ -7,7 +7,7 @@ use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
@@ -218,9 +218,17 @@ async fn forced_off(context: &MasterContext, node: NodeUuid) {
     }
 }
 
-/// Says where it went wrong, which nobody sees from what the node says of itself.
+/// Adds what a node does not know: its own name, and the names of the ids that it mentions.
 fn of_node(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
-    if let Some(node) = context.state().nodes.get(&node) {
+    let state = context.state();
+    // Paths keep their ids, or nobody could find the files.
+    let named = |word: &str| {
+        if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
+    };
+    for text in std::iter::once(&mut fault.message).chain(&mut fault.chain) {
+        *text = text.split_inclusive(' ').map(named).collect();
+    }
+    if let Some(node) = state.nodes.get(&node) {
         fault.message = format!("node {}: {}", node.name, fault.message);
     }
     fault

@@ -30,9 +30,9 @@ pub(super) fn storage_of(
     env.storage.get(disk.template()).map_err(|error| fault(&error, attempted))
 }
 
-/// The disk for people.
+/// The disk for people. Its job names the instance, of which the node only knows the id.
 pub(super) fn name_of(disk: &Volume) -> String {
-    format!("disk {} of instance {}", disk.index, disk.instance)
+    format!("disk {}", disk.index)
 }
 
 pub(super) async fn recover(env: &NodeEnv, disk: &Volume, intent: DiskIntent<'_>) -> Recovery {

@@ -28,7 +28,7 @@ const QUESTION: &str = "This will disable the master IP. All the open connection
     IP will be closed. To reach the master you will need to use its node IP. Continue?";
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let asks = !args.yes && !args.job.submit.plan && !args.job.dry_run.dry_run;
+    let asks = !args.yes && args.job.takes_effect();
     if asks && !confirm(ctx, QUESTION, "Deactivate the master IP").await? {
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }

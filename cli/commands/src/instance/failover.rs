@@ -60,7 +60,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
     let name = found.pop().unwrap_or(args.instance_name);
-    if !args.force && !args.job.submit.plan {
+    if !args.force && args.job.takes_effect() {
         let mut questions = vec![format!(
             "Failover will happen to image {name}. This requires a shutdown of the instance. \
              Continue?"

@@ -69,7 +69,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
     let name = found.pop().unwrap_or(args.instance_name);
-    if !args.force && !args.job.submit.plan {
+    if !args.force && args.job.takes_effect() {
         let what = match args.cleanup {
             true => format!(
                 "Instance {name} will be recovered from a failed migration. Note that the \

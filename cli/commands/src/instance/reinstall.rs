@@ -58,7 +58,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Some(os) => format!("change the OS to '{os}'"),
         None => "keep the same OS".to_owned(),
     };
-    let asks = !args.instances.force_multiple && !args.job.submit.plan;
+    let asks = !args.instances.force_multiple && args.job.takes_effect();
     if chosen.several && asks {
         let extra = format!(
             "Note: this will remove *all* data for the below instances! It will {os_text}.\n"

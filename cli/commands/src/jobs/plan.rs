@@ -43,6 +43,10 @@ fn lines(plan: &JobPlan) -> Vec<String> {
         if !op.nodes.is_empty() {
             lines.push(format!("  Nodes: {}", op.nodes.join(", ")));
         }
+        if op.steps.is_empty() {
+            lines.push("  Nothing to do: everything is already as requested.".to_owned());
+            continue;
+        }
         section(&mut lines, "Steps", op.steps.iter().map(step));
         section(&mut lines, "Changes", op.changes.iter().map(change));
     }

@@ -7,6 +7,7 @@ use gantry_client::Client;
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobStatus, LogKind, LogLine};
+use gantry_model::locks::LockRow;
 use gantry_model::messages::{JobChange, WAIT_MAX};
 use serde_json::{Value, json};
 
@@ -86,6 +87,14 @@ pub(crate) fn failure_of(end: JobEnd) -> String {
     }
 }
 
+/// A job that holds a lock for which `job` is waiting.
+fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
+    let wanted =
+        locks.iter().filter(|lock| lock.pending.iter().any(|(_, jobs)| jobs.contains(&job)));
+    let holder = wanted.flat_map(|lock| &lock.owners).find(|owner| **owner != job)?;
+    Some(format!("a lock that job {holder} holds"))
+}
+
 /// Waits for the end of a job; says its log lines and, after a silence, what it waits for, unless
 /// `quiet`. On a terminal the line in between says at which `place` among all of them it is.
 ///
@@ -102,7 +111,7 @@ pub(crate) async fn follow(
     let mut status_line = StatusLine::begin(ctx, quiet);
     let (mut status, mut waits_for) = (None, None);
     let mut log = Vec::new();
-    let mut wait = NOTICE_AFTER;
+    let (mut wait, begun) = (NOTICE_AFTER, tokio::time::Instant::now());
     loop {
         let mut next = std::pin::pin!(watch.next(wait));
         let change = loop {
@@ -115,7 +124,18 @@ pub(crate) async fn follow(
                 }
             }
         };
-        let Some(change) = change? else { break };
+        let Some(mut change) = change? else { break };
+        let is_shown =
+            !quiet && change.log.is_empty() && !notices.waiting && begun.elapsed() >= NOTICE_AFTER;
+        if is_shown && change.waits_for.as_deref() == Some("locks") {
+            // The holder is only a detail: without it the job is followed all the same.
+            change.waits_for = client
+                .locks()
+                .await
+                .ok()
+                .and_then(|locks| blocker(&locks, job))
+                .or(change.waits_for);
+        }
         (status, waits_for) = (Some(change.status), change.waits_for.clone());
         if !quiet {
             for line in &change.log {

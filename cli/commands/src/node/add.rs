@@ -116,9 +116,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         _ => error.into(),
     })?;
-    let address = issued.address.unwrap_or_else(|| format!("{name}:{DEFAULT_PORT}"));
-    let join =
-        format!("gantry join --state-dir {DEFAULT_STATE_DIR} --address {address} {}", issued.token);
+    // Without an address the node finds its own. Its name often resolves to 127.0.1.1 there.
+    let address = issued.address.map(|it| format!("--address {it} ")).unwrap_or_default();
+    let join = format!("gantry join {address}{}", issued.token);
     if ctx.json() {
         ctx.set_document(json!({
             "node_name": name,
@@ -139,8 +139,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         true => ctx.say(&format!("Run on {name}, as root, while no daemon runs there:"))?,
         false => ctx.say(&format!("Run on {name}, as root:"))?,
     }
-    ctx.say(&format!("\n  {join}\n  gantry daemon --state-dir {DEFAULT_STATE_DIR}\n"))?;
-    ctx.say("You can change --state-dir and --address there.")?;
+    ctx.say(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
+    ctx.say("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;
     if args.readd {
         ctx.say("If this is a new machine, the old one must never be started again.")?;
     }

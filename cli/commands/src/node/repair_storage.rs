@@ -39,7 +39,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if args.ignore_consistency && !args.force && !args.job.submit.plan {
+    if args.ignore_consistency && !args.force && args.job.takes_effect() {
         let question = format!(
             "This will remove every volume in {} on node {} that has data on a missing device.\n\
              Continue?",

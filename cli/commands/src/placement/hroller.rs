@@ -97,7 +97,27 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if verbosity > 1 {
         say(ctx, &describe(&groups.colourings))?;
     }
+    if args.source.is_own() {
+        let voters = ctx.client().await?.cluster().await?.holders.voters;
+        for group in &groups.groups {
+            let names =
+                group.nodes.iter().map(|&node| cluster.description.node(node).name.as_str());
+            quorum_warning(names, &voters).map_or(Ok(()), |warning| ctx.warn(&warning))?;
+        }
+    }
     print(ctx, &args, &cluster, groups)
+}
+
+/// The groups follow Ganeti's rules, which know no quorum.
+fn quorum_warning<'a>(group: impl Iterator<Item = &'a str>, voters: &[String]) -> Option<String> {
+    let down: Vec<&str> = group.filter(|name| voters.iter().any(|voter| voter == name)).collect();
+    (down.len() > 1 && 2 * down.len() >= voters.len()).then(|| {
+        format!(
+            "Warning: the cluster has no master while {} are down together; reboot these voting \
+             nodes one after the other.",
+            down.join(" and ")
+        )
+    })
 }
 
 fn stuck(why: Stuck) -> CommandError {
@@ -199,4 +219,17 @@ fn print(
     }
     ctx.set_document(json!({"groups": document, "least_groups": n_least}));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_group_that_takes_the_quorum_gets_a_warning() {
+        let voters = ["a", "b", "c", "d", "e"].map(String::from);
+        let warns =
+            |n_voters| quorum_warning(["a", "b", "x"].into_iter(), &voters[..n_voters]).is_some();
+        assert_eq!([1, 3, 5].map(warns), [false, true, false]);
+    }
 }

@@ -20,8 +20,7 @@ use crate::lu::guest;
 /// disks are.
 pub(super) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a Instance> {
     let instance = state.instance_by_name(op.name())?;
-    let is_open = op.goes_elsewhere() && op.target_node().is_none();
-    (is_open && instance.disk_template.is_everywhere()).then_some(instance)
+    (op.target_node().is_none() && instance.disk_template.is_everywhere()).then_some(instance)
 }
 
 /// The nodes to which it may go.

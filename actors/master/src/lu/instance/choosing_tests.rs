@@ -151,10 +151,21 @@ fn all_nodes_are_locked_until_one_is_chosen() {
 }
 
 #[test]
-fn nothing_is_chosen_for_a_clean_up() {
+fn a_clean_up_finds_the_guest_on_any_node() {
+    for node in [1, 2, 3].map(node_id) {
+        let mut rig = shared();
+        let (id, epoch) = (rig.instance().uuid, rig.instance().run_epoch);
+        if rig.nodes.places.insert(id, node) != Some(node) {
+            rig.nodes.guests.get_mut(&id).expect("it runs").epoch = epoch.next();
+        }
+        rig.run(InstanceMigrate { cleanup: true, ..migrate() });
+        assert_eq!(rig.instance().primary, node);
+    }
+}
+
+#[test]
+fn nothing_is_chosen_for_an_unknown_instance() {
     let rig = shared();
-    let op = InstanceMigrate { cleanup: true, ..migrate() };
-    assert!(rig.refusal(op).1.contains("no node given"));
     let nobody = InstanceName::new("nobody").expect("valid");
     assert!(open(&InstanceMigrate::new(nobody), &rig.state).is_none());
 }

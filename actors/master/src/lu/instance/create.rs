@@ -312,10 +312,12 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     let image = op.osparams.get(OS_IMAGE);
     let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && !disks::adopts(op) {
+    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
+        let typo =
+            op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
         return refuse(format!(
-            "No guest OS or OS image specified: give -O {OS_IMAGE}=PATH, or -o NAME with \
-             --no-install"
+            "No guest OS or OS image specified: give -O {OS_IMAGE}=PATH{typo}, or --no-install \
+             for empty disks"
         ));
     }
     let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);

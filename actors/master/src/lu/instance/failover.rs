@@ -30,10 +30,6 @@ impl Moves for InstanceFailover {
         self.iallocator.as_ref()
     }
 
-    fn goes_elsewhere(&self) -> bool {
-        true
-    }
-
     fn to(&self, node: NodeName) -> Self {
         Self { target_node: Some(node), ..self.clone() }
     }

@@ -53,7 +53,7 @@ impl Plan {
         match self {
             Self::Live(plan) => op.to(plan.target().clone()),
             Self::Failover(plan) => op.to(plan.target().clone()),
-            Self::CleanUp(_) => op.clone(),
+            Self::CleanUp(plan) => op.to(plan.target().clone()),
         }
     }
 }
@@ -71,10 +71,6 @@ impl Moves for InstanceMigrate {
 
     fn iallocator(&self) -> Option<&String> {
         self.iallocator.as_ref()
-    }
-
-    fn goes_elsewhere(&self) -> bool {
-        !self.cleanup
     }
 
     fn to(&self, node: NodeName) -> Self {
@@ -100,7 +96,10 @@ impl LogicalUnit for InstanceMigrate {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         if let Some(instance) = choosing::open(self, state) {
-            return choosing::facts(self, state, instance);
+            return match self.cleanup {
+                true => cleanup::facts_of_all(state, instance),
+                false => choosing::facts(self, state, instance),
+            };
         }
         let (instance, target) = moving::find(self, state)?;
         if self.cleanup {
@@ -116,11 +115,14 @@ impl LogicalUnit for InstanceMigrate {
     }
 
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        choosing::more_facts(self, state, facts)
+        if self.cleanup { Vec::new() } else { choosing::more_facts(self, state, facts) }
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         if let Some(instance) = choosing::open(self, state) {
+            if self.cleanup {
+                return self.to(cleanup::other_node(state, facts, instance)?).check(state, facts);
+            }
             let (op, says) = choosing::chosen(self, state, instance, facts)?;
             return Ok(op.check(state, facts)?.chosen(says));
         }

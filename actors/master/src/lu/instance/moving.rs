@@ -49,8 +49,6 @@ pub(super) trait Moves: LogicalUnit + Clone {
     fn target_node(&self) -> Option<&NodeName>;
     /// Who chooses it if it is not named.
     fn iallocator(&self) -> Option<&String>;
-    /// Whether it is to go there, and not only to be put in order.
-    fn goes_elsewhere(&self) -> bool;
     /// The same to this node.
     fn to(&self, node: NodeName) -> Self;
 }

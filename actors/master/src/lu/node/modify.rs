@@ -136,11 +136,6 @@ impl LogicalUnit for NodeSetParams {
                 Fault::new(FaultCode::WrongState, text)
             })?;
             old_guests = returned::old_guests(state, facts, node)?;
-            lines.push(
-                " - WARNING: Transitioning node from offline to online state without using \
-                 re-add. Please make sure the node is healthy!"
-                    .into(),
-            );
         }
         lines.extend(secondary::check(self, state, node)?);
         let promoted = match self.auto_promote && might_demote(self) {

@@ -3,9 +3,9 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
-use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
+use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Cluster, GuestSpec, Node};
+use gantry_model::objects::{Cluster, GuestSpec, Nic, NicMode, Node};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
@@ -51,7 +51,8 @@ pub(super) fn check(
             reasons.push(fault.message);
         }
     }
-    if n_hosts > 0 && n_refusals == n_hosts {
+    // A bridge is often created after it has been configured.
+    if n_hosts > 0 && n_refusals == n_hosts && op.hvparams.is_some() {
         let text = format!("hvparams: no node can use these values: {}", reasons.join("; "));
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
@@ -65,18 +66,28 @@ fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
 
 /// A guest that has nothing of its own: all its parameters are the new defaults of kvm.
 fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
-    let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some())?;
-    if !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm) {
+    let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
+    let nic = op.nicparams.clone().map(|nicparams| {
+        let (uuid, mac) = (NicUuid(Uuid::nil()), "aa:00:00:00:00:00".to_owned());
+        Nic { uuid, mac, ip: None, name: None, nicparams }.filled(&cluster.nicparams)
+    });
+    // A routed interface needs the address of an instance.
+    let nic = nic.filter(|nic| nic.nicparams.mode != Some(NicMode::Routed));
+    if (change.is_none() && nic.is_none())
+        || !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm)
+    {
         return None;
     }
     Some(GuestSpec {
         instance: InstanceUuid(Uuid::nil()),
         name: InstanceName::new("defaults").ok()?,
-        hvparams: HvParams::from(change.over(&cluster.hvparams).kvm),
+        hvparams: HvParams::from(
+            change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm,
+        ),
         memory: MEMORY,
         vcpus: 1,
         disks: Vec::new(),
-        nics: Vec::new(),
+        nics: nic.into_iter().collect(),
         epoch: RunEpoch(1),
         network_port: None,
         tags: Vec::new(),

@@ -8,6 +8,7 @@ use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::names::NodeName;
 use gantry_model::objects::{Instance, Node};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
@@ -31,6 +32,39 @@ pub struct CleanUp {
     is_stopped: bool,
     /// What is left of it on the other node.
     left: Option<RunEpoch>,
+}
+
+impl CleanUp {
+    /// The node that the migration went to.
+    pub(super) fn target(&self) -> &NodeName {
+        if self.home.uuid == self.instance.primary { &self.other.name } else { &self.home.name }
+    }
+}
+
+/// If no node is named, all that reach the disks are asked.
+pub(super) fn facts_of_all(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
+    Ok(guest::elsewhere_queries(state, instance).chain([primary]).collect())
+}
+
+/// The node with the newest guest of the instance. If there is none, a silent node may have it.
+pub(super) fn other_node(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<NodeName, Fault> {
+    let nodes =
+        guest::elsewhere_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
+    let likeliest = nodes.filter(|node| !node.offline).max_by_key(|node| {
+        let answer = facts.answer(node.uuid, &guest::guest_question(instance));
+        (answer.and_then(Option::as_ref).map(|guest| guest.epoch), answer.is_none())
+    });
+    likeliest.map(|node| node.name.clone()).ok_or_else(|| {
+        Fault::new(FaultCode::WrongState, "no other node is online; name the target with -n")
+    })
 }
 
 pub(super) fn facts(
