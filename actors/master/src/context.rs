@@ -17,8 +17,8 @@ use gantry_wire::Role;
 use uuid::Uuid;
 
 use crate::absences::Absences;
+use crate::duties::master_ip::Address;
 use crate::lock_waits::LockWaits;
-use crate::master_ip::Address;
 use crate::wishes::Wishes;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one flush of a

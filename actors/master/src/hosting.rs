@@ -31,10 +31,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::absences::Absences;
 use crate::context::{MasterConfig, MasterContext};
-use crate::holders::{SILENT_FOR, membership};
+use crate::duties::holders::{SILENT_FOR, membership};
+use crate::duties::master_ip::Address;
 use crate::job_actor::JobActor;
 use crate::lu;
-use crate::master_ip::Address;
 use crate::wishes::Wishes;
 
 /// How long a host may need to apply what the master already has. The entry is on its way when it

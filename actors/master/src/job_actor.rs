@@ -245,7 +245,8 @@ impl JobActor {
             }
             JobEffect::AwaitMasterIp => {
                 let context = self.context.clone();
-                let changed = async move { crate::master_ip::await_master_ip(&context).await };
+                let changed =
+                    async move { crate::duties::master_ip::await_master_ip(&context).await };
                 self.follow(changed, ctx);
             }
             JobEffect::Waits(what) => self.tell(JobNews::Waits(what)),

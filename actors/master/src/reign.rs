@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use crate::absences::Absences;
 use crate::cluster_actor::ClusterActor;
 use crate::context::{COMMIT_DEADLINE, MasterConfig, MasterContext};
+use crate::duties;
+use crate::duties::master_ip::{self, Address};
 use crate::lock_actor::LockActor;
-use crate::master_ip::{self, Address};
 use crate::wishes::Wishes;
-use crate::{fencing, holders};
 
 /// Why a leader could not begin its reign.
 #[derive(Debug, thiserror::Error)]
@@ -85,10 +85,8 @@ impl Master {
         if let Some(former) = former.filter(|former| *former != keys.config.node) {
             tell_scripts(&keys, former);
         }
-        let (ends, ended) = watch::channel(false);
-        drop(system.spawn_task(master_ip::keep(keys.clone(), former, ended.clone())));
-        drop(system.spawn_task(holders::keep(keys.clone(), ended.clone())));
-        drop(system.spawn_task(fencing::keep(keys.clone(), ended)));
+        let ends = watch::Sender::new(false);
+        duties::start_all(&keys, former, &ends);
         Ok(Self { system, store, reign, context: keys, ends })
     }
 

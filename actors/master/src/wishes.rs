@@ -1,6 +1,6 @@
 //! What jobs and commands want of the holders of the log for the moment, and waiting for it.
 //!
-//! Shared by them and by the task that changes the holders ([`crate::holders`]), which alone does
+//! Shared by them and by the task that changes the holders ([`crate::duties::holders`]), which alone does
 //! it. Lasts as long as the reign: the next leader is asked again.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::holders::holds;
+use crate::duties::holders::holds;
 use crate::job_actor::connected;
 
 /// How often it is looked whether a wish has come true. A look reads a few words in memory; higher

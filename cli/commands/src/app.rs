@@ -19,6 +19,7 @@ use crate::later::comes_later;
 use crate::local::LocalCommand;
 use crate::lvmstrap::LvmstrapCommand;
 use crate::node::NodeCommand;
+use crate::options::GlobalArgs;
 use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
@@ -50,31 +51,6 @@ const PLACEMENT: &str = "placement";
 
 /// Columns of help where nobody looks at it: in pipes and tests.
 const HELP_COLUMNS: usize = 100;
-
-/// Options that every command has.
-#[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Global options")]
-pub(crate) struct GlobalArgs {
-    /// Use the credentials and the daemon of this state directory
-    ///
-    /// The default is the value of GANTRY_STATE_DIR, or else /var/lib/gantry.
-    #[arg(long, global = true, value_name = "DIR")]
-    pub state_dir: Option<PathBuf>,
-    /// Send the command to the daemon at HOST:PORT instead of the local one
-    ///
-    /// Any node answers queries. To change something, ask a master candidate.
-    #[arg(long, global = true, value_name = "HOST:PORT")]
-    pub endpoint: Option<String>,
-    /// Log debug messages to standard error; repeat for more
-    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
-    pub debug: u8,
-    /// Reason, recorded with the jobs
-    #[arg(long, global = true, value_name = "TEXT")]
-    pub reason: Option<String>,
-    /// Print one JSON document instead of text
-    #[arg(long, global = true)]
-    pub json: bool,
-}
 
 /// All commands.
 #[derive(Clone, Debug, Subcommand)]

@@ -10,11 +10,10 @@ use gantry_model::opcodes::{OpCommon, OpRequest, Reason};
 use gantry_model::query::Resource;
 use serde_json::Value;
 
-use crate::app::GlobalArgs;
 use crate::error::CommandError;
 use crate::io::Io;
 use crate::machine::Machine;
-use crate::options::OpOptions;
+use crate::options::{GlobalArgs, OpOptions};
 
 pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 

@@ -75,7 +75,7 @@ pub(crate) fn show(
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {
-        for line in format_answer(table, &args.style(units, ctx)) {
+        for line in format_answer(table, &args.style(units, ctx.io)) {
             ctx.say(&line)?;
         }
     }

@@ -1,14 +1,41 @@
 //! Options that commands share: how a job is submitted (§S §D §P), how a list is written (§L).
 
+use std::path::PathBuf;
+
 use clap::ValueEnum;
 use gantry_model::search_paths::is_program_name;
 use gantry_model::units::MiB;
 
-use crate::context::Context;
+use crate::io::Io;
 use crate::output::cells::ListStyle;
 use crate::output::info::Info;
 use crate::parse::ParseError;
 use crate::parse::size::Unit;
+
+/// Options that every command has.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct GlobalArgs {
+    /// Use the credentials and the daemon of this state directory
+    ///
+    /// The default is the value of GANTRY_STATE_DIR, or else /var/lib/gantry.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub state_dir: Option<PathBuf>,
+    /// Send the command to the daemon at HOST:PORT instead of the local one
+    ///
+    /// Any node answers queries. To change something, ask a master candidate.
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    pub endpoint: Option<String>,
+    /// Log debug messages to standard error; repeat for more
+    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    pub debug: u8,
+    /// Reason, recorded with the jobs
+    #[arg(long, global = true, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Print one JSON document instead of text
+    #[arg(long, global = true)]
+    pub json: bool,
+}
 
 /// Urgency as it is typed (Q30).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -189,7 +216,7 @@ pub(crate) struct UnitsArgs {
 impl ListArgs {
     /// The style that these options ask for.
     #[must_use]
-    pub(crate) fn style(&self, units: UnitsArgs, ctx: &Context<'_>) -> ListStyle {
+    pub(crate) fn style(&self, units: UnitsArgs, io: &Io) -> ListStyle {
         // As in Ganeti an empty one is none here.
         let machine = self.separator.as_ref().is_some_and(|text| !text.is_empty());
         let usual = if machine { Unit::M } else { Unit::H };
@@ -198,7 +225,7 @@ impl ListArgs {
             separator: self.separator.clone(),
             unit: units.units.unwrap_or(usual),
             verbose: self.verbose,
-            time_zone: ctx.io.time_zone,
+            time_zone: io.time_zone,
         }
     }
 

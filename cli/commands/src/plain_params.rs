@@ -14,8 +14,8 @@ use gantry_model::objects::{
 
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 
-use crate::cluster::init::KeyValuesArgument;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::parse::arguments::KeyValuesArgument;
 use crate::parse::keyval::{KeyValue, KeyValues};
 use crate::parse::params::hypervisor;
 

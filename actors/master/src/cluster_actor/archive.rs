@@ -20,10 +20,6 @@ use crate::context::MasterContext;
 /// night's jobs from lists, higher makes lists and snapshots longer.
 pub(crate) const ARCHIVE_AFTER: Millis = Millis(6 * 3600 * 1000);
 
-/// How often old jobs are looked for: as often as Ganeti's watcher runs. Lower makes an entry for
-/// every few jobs, higher keeps them that much longer.
-const ARCHIVE_EVERY: Duration = Duration::from_secs(300);
-
 /// Most jobs that one entry archives. Each is encoded while the entry is applied, some 20 µs; lower
 /// makes more entries, higher holds up those behind it.
 const ARCHIVE_BATCH: usize = 500;
@@ -49,7 +45,10 @@ async fn commit(context: &MasterContext, jobs: Vec<JobId>) -> Result<Vec<JobId>,
     }
 }
 
-async fn auto_archive(context: MasterContext, age: Option<Millis>) -> Result<AutoArchived, Fault> {
+pub(crate) async fn auto_archive(
+    context: MasterContext,
+    age: Option<Millis>,
+) -> Result<AutoArchived, Fault> {
     let until = Instant::now() + ARCHIVE_TIME;
     let due = due(&context.state(), context.now(), age);
     let (mut archived, mut left) = (0, due.len() as u64);
@@ -112,28 +111,6 @@ impl Handler<AutoArchiveJobs> for ClusterActor {
     ) {
         let archiving = auto_archive(self.context.clone(), message.age);
         ctx.spawn_then(archiving, |_, answer, _| reply.send(answer));
-    }
-}
-
-impl ClusterActor {
-    /// Archives old jobs now and then, as long as this actor lives.
-    pub(super) fn archive_old_jobs(&self, ctx: &mut Context<Self>) {
-        ctx.after(ARCHIVE_EVERY, |actor, ctx| {
-            let archiving = auto_archive(actor.context.clone(), Some(ARCHIVE_AFTER));
-            ctx.spawn_then(archiving, |actor, done, ctx| {
-                match done {
-                    Ok(AutoArchived { archived: 0, .. }) => {}
-                    Ok(AutoArchived { archived, left }) => {
-                        tracing::info!(archived, left, "old jobs archived");
-                    }
-                    Err(fault) => {
-                        tracing::warn!(fault = fault.one_line(), "old jobs were not archived");
-                    }
-                }
-                actor.archive_old_jobs(ctx);
-            });
-        })
-        .detach();
     }
 }
 

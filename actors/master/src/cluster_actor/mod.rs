@@ -5,7 +5,7 @@
 //! nothing itself: tables are filled by `engine::query`, the queue is ordered by
 //! `engine::jobs::Scheduler`, what jobs do is theirs.
 
-mod archive;
+pub(crate) mod archive;
 mod certificates;
 mod export;
 mod failover;
@@ -260,7 +260,6 @@ impl Actor for ClusterActor {
         self.learn_addresses(ctx);
         self.watch_nodes(ctx);
         self.expect_reports(ctx);
-        self.archive_old_jobs(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);
         self.raise_level(ctx);

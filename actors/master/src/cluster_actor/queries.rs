@@ -428,7 +428,7 @@ impl ClusterActor {
                     vcs: self.context.config.vcs_version.clone(),
                 },
                 level: self.level_standing(&state),
-                holders: crate::holders::shown(&self.context, &state),
+                holders: crate::duties::holders::shown(&self.context, &state),
                 master_ip: self.context.address.shown(),
                 unheard: self.unheard(&state),
             }),

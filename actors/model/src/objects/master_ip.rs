@@ -1,7 +1,7 @@
 //! The address at which clients reach the master, whoever that is (rows C6, C26, P63).
 //!
 //! Owns what can be set of it and what nodes are told of it. Who has it when is decided by the
-//! leader (`master/src/master_ip.rs`), how a machine gets it is the node's business.
+//! leader (`master/src/duties/master_ip.rs`), how a machine gets it is the node's business.
 
 use std::net::IpAddr;
 use std::str::FromStr;

@@ -1,9 +1,9 @@
 //! What is said of allocators when a cluster is made or changed (C6, C26).
 
-use super::init::{KeyValuesArgument, key_values_argument};
 use crate::error::CommandError;
 use crate::options::{ALLOCATOR_NAME, is_allocator};
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::plain_params::{Plain, text_of};
 
 /// Who chooses nodes that nobody names.

@@ -16,6 +16,9 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::InitArgs;
 use crate::parse::ParseError;
+use crate::parse::arguments::{
+    KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
+};
 use crate::parse::keyval::{KeyValues, parse_key_values, parse_named_key_values};
 use crate::parse::nic::nic_overrides;
 use crate::parse::params::{
@@ -84,30 +87,6 @@ pub(crate) struct Args {
     settings: SettingsArgs,
     #[command(flatten)]
     policy: PolicyArgs,
-}
-
-/// A list in a type of its own: clap would take a `Vec` for an option given several times.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KeyValuesArgument(pub(crate) KeyValues);
-
-/// What `--help` says of hypervisor parameters: with those that have no effect yet.
-pub(crate) fn hypervisor_help(summary: &str) -> String {
-    format!("{summary}\n\n{}", later_parameters())
-}
-
-/// Reads a key=value list for clap.
-pub(crate) fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
-    parse_key_values(text).map(KeyValuesArgument)
-}
-
-/// Reads `host:port` for clap; that the host exists is not checked here.
-pub(crate) fn address_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
-    let (host, port) = text.rsplit_once(':').ok_or_else(refuse)?;
-    match port.parse::<u16>() {
-        Ok(port) if port > 0 && !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(refuse()),
-    }
 }
 
 /// Reads the size of a candidate pool for clap.

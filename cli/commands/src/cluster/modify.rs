@@ -6,13 +6,14 @@ use gantry_model::params::DefaultsChange;
 
 use super::allocators::AllocatorArgs;
 use super::init::policy::PolicyChangeArgs;
-use super::init::{KeyValuesArgument, hypervisor_help, key_values_argument, pool_size_argument};
+use super::init::pool_size_argument;
 use super::master_ip::{MasterIpArgs, master_ip_argument};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::jobs::run_one;
 use crate::options::{Choice, JobArgs};
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::nic::nic_overrides;
 use crate::parse::params::{backend_overrides, hypervisor_overrides};

@@ -11,12 +11,12 @@ use gantry_model::query::Resource;
 use gantry_model::units::MiB;
 
 use super::hidden_parameters::HiddenParameters;
-use crate::cluster::init::{KeyValuesArgument, hypervisor_help, key_values_argument};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
 use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
 use crate::output::time::format_log_time;
+use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
 use crate::parse::disk::{DiskOption, collect_disks, parse_disk};
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::nic::{NicOption, collect_nics, parse_nic};

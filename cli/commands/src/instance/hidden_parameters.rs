@@ -8,9 +8,9 @@ use gantry_model::params::PrivateParams;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::add::os_parameters;
-use crate::cluster::init::{KeyValuesArgument, key_values_argument};
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Longest file of parameters: more than a job may carry.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

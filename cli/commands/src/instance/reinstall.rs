@@ -6,11 +6,11 @@ use super::add::os_parameters;
 use super::chosen::ChosenArgs;
 use super::hidden_parameters::HiddenParameters;
 use super::many::{confirm_all, submit_all};
-use crate::cluster::init::{KeyValuesArgument, key_values_argument};
 use crate::confirm::confirm;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::JobArgs;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Reinstall instances
 ///

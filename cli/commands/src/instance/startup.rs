@@ -5,10 +5,10 @@ use gantry_model::params::GivenParams;
 
 use super::chosen::{ChosenArgs, Target};
 use super::many::on_each;
-use crate::cluster::init::{KeyValuesArgument, key_values_argument};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::options::JobArgs;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::params::{backend_overrides, hypervisor_overrides};
 
 /// Start instances

@@ -94,7 +94,7 @@ impl ChosenArgs {
             return Err(Fault::new(FaultCode::WrongState, text).into());
         }
         if !self.force {
-            let style = ListArgs::default().style(UnitsArgs::default(), ctx);
+            let style = ListArgs::default().style(UnitsArgs::default(), ctx.io);
             for line in format_answer(&table, &style) {
                 ctx.say(&line)?;
             }

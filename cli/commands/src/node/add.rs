@@ -8,13 +8,13 @@ use gantry_model::objects::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::units::Millis;
 use serde_json::json;
 
-use crate::cluster::init::{KeyValuesArgument, key_values_argument};
 use crate::context::{Context, DEFAULT_STATE_DIR};
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::machine::DEFAULT_PORT;
 use crate::options::{Choice, Priority};
 use crate::output::time::format_time;
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::duration::parse_duration;
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::plain_params::{

@@ -5,11 +5,11 @@ use gantry_model::opcodes::NodeSetParams;
 use gantry_model::query::Resource;
 use serde_json::Value;
 
-use crate::cluster::init::{KeyValuesArgument, address_argument, key_values_argument};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::jobs::run_one;
 use crate::options::{Choice, JobArgs};
+use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::plain_params::{
     changed_node_parameters, disk_states, hypervisor_states, replication_address,

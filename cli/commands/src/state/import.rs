@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use gantry_model::names::NodeName;
 use serde_json::json;
 
-use crate::cluster::init::address_argument;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::ImportArgs;
+use crate::parse::arguments::address_argument;
 use crate::state::{LOOK_FIRST, NEW_KEY};
 
 /// Make this machine the first node of a cluster from a saved state

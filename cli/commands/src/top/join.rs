@@ -3,10 +3,10 @@
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
-use crate::cluster::init::address_argument;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::JoinArgs;
+use crate::parse::arguments::address_argument;
 
 /// Make this machine a node of a cluster
 ///

@@ -1,7 +1,7 @@
 //! OP_NODE_SET_PARAMS (rows O27, C113, P30 to P39): flags, addresses and parameters of a node.
 //!
 //! What becomes of the log when a node is a candidate, or none any more, is the leader's business
-//! ([`crate::holders`]); the opcode waits for it, so that whoever takes a node out of use knows
+//! ([`crate::duties::holders`]); the opcode waits for it, so that whoever takes a node out of use knows
 //! when it may be switched off.
 
 mod returned;

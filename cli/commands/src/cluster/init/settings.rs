@@ -9,12 +9,12 @@ use gantry_model::objects::{
 };
 use gantry_model::params::{is_plain_path, is_url};
 
-use super::{KeyValuesArgument, key_values_argument};
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
 use crate::error::CommandError;
 use crate::options::Choice;
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::parse::number::whole_number;
 use crate::plain_params::{

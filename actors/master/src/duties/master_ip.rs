@@ -17,6 +17,7 @@ use gantry_model::objects::MasterIp;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::Duty;
 use crate::context::MasterContext;
 use crate::wishes::becomes;
 
@@ -130,38 +131,38 @@ pub(crate) fn cluster_name(state: &ClusterState) -> String {
     state.cluster.as_ref().map(|cluster| cluster.name.to_string()).unwrap_or_default()
 }
 
-/// Looks after the address until the reign ends. `former` led before.
-pub(crate) async fn keep(
-    context: MasterContext,
-    former: Option<NodeUuid>,
-    mut ends: watch::Receiver<bool>,
-) {
-    if wanted(&context.state(), &context).is_some() {
-        drop(context.system.spawn_task(let_go(context.clone(), former)));
+/// Keeps the address on this node.
+pub(super) struct Keeper {
+    pub(super) context: MasterContext,
+    /// The previous master.
+    pub(super) former: Option<NodeUuid>,
+}
+
+impl Duty for Keeper {
+    async fn begin(&mut self) {
+        let context = &self.context;
+        if wanted(&context.state(), context).is_some() {
+            drop(context.system.spawn_task(let_go(context.clone(), self.former)));
+        }
     }
-    loop {
+
+    async fn round(&mut self) {
+        let context = &self.context;
         let state = context.state();
         let leads = state.divergence().is_none() && context.store.holds_lease();
         let Standing { has, trouble, .. } = context.address.standing();
-        let step = next(wanted(&state, &context), has.as_ref(), leads, Instant::now());
+        let step = next(wanted(&state, context), has.as_ref(), leads, Instant::now());
         let followed = state.revision;
         if let Next::Wait(_) = step {
             context.address.set(Standing { has, trouble, followed });
         }
-        let acting = async {
-            match step {
-                Next::Hold(address) => hold(&context, address, followed).await,
-                Next::Release => release(&context, followed, CHANGE).await,
-                // A job may want it followed at once.
-                Next::Wait(wait) => {
-                    drop(tokio::time::timeout(wait, context.address.wanted.notified()).await);
-                }
+        match step {
+            Next::Hold(address) => hold(context, address, followed).await,
+            Next::Release => release(context, followed, CHANGE).await,
+            // A job may want it followed at once.
+            Next::Wait(wait) => {
+                drop(tokio::time::timeout(wait, context.address.wanted.notified()).await);
             }
-        };
-        tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            () = acting => {}
         }
     }
 }

@@ -16,6 +16,7 @@ use gantry_model::node_calls::node_path;
 use gantry_wire::RequestId;
 use tokio::sync::watch;
 
+use super::Duty;
 use crate::context::{COMMIT_DEADLINE, MasterContext};
 
 /// Time between two looks. How many of them without an answer mean something is
@@ -26,29 +27,25 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// would make a look overlap the next.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Looks until the reign ends.
-pub(crate) async fn keep(context: MasterContext, mut ends: watch::Receiver<bool>) {
-    let mut keeper = Keeper { context, fencing: Fencing::default(), said: Vec::new() };
-    loop {
-        tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            () = async {
-                tokio::time::sleep(LOOK_EVERY).await;
-                keeper.look().await;
-            } => {}
-        }
-    }
-}
-
-struct Keeper {
+pub(super) struct Keeper {
     context: MasterContext,
     fencing: Fencing,
     /// What was found at the last look; said once.
     said: Vec<FencingEffect>,
 }
 
+impl Duty for Keeper {
+    async fn round(&mut self) {
+        tokio::time::sleep(LOOK_EVERY).await;
+        self.look().await;
+    }
+}
+
 impl Keeper {
+    pub(super) fn new(context: MasterContext) -> Self {
+        Self { context, fencing: Fencing::default(), said: Vec::new() }
+    }
+
     async fn look(&mut self) {
         let state = self.context.state();
         let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);

@@ -23,6 +23,7 @@ use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::Duty;
 use crate::cluster_key;
 use crate::context::{CertificateSigner, MasterContext};
 
@@ -93,36 +94,6 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
     LogHolders { silent, keyless: names(keyless), voters, learners }
 }
 
-/// Looks after the holders of the log until the reign ends.
-pub(crate) async fn keep(context: MasterContext, mut ends: watch::Receiver<bool>) {
-    install_here(&context).await;
-    let mut keeper = Keeper {
-        context,
-        asked: BTreeMap::new(),
-        handed_over: None,
-        keyed: None,
-        own_key: None,
-        distrust: Arc::default(),
-    };
-    loop {
-        let went_on = tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            went_on = keeper.look() => went_on,
-        };
-        if went_on {
-            continue;
-        }
-        let wishes = keeper.context.wishes.clone();
-        tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            () = wishes.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
-    }
-}
-
 /// This node does not follow whoever led before: after a recovery that may still think so.
 async fn install_here(context: &MasterContext) {
     let node = context.config.node;
@@ -149,7 +120,7 @@ struct Asked {
     said: Option<LogHeld>,
 }
 
-struct Keeper {
+pub(super) struct Keeper {
     context: MasterContext,
     asked: BTreeMap<NodeUuid, Asked>,
     /// When it was tried last.
@@ -162,7 +133,30 @@ struct Keeper {
     distrust: Arc<Distrust>,
 }
 
+impl Duty for Keeper {
+    async fn begin(&mut self) {
+        install_here(&self.context).await;
+    }
+
+    async fn round(&mut self) {
+        if !self.look().await {
+            let _either = tokio::time::timeout(LOOK_EVERY, self.context.wishes.changed()).await;
+        }
+    }
+}
+
 impl Keeper {
+    pub(super) fn new(context: MasterContext) -> Self {
+        Self {
+            context,
+            asked: BTreeMap::new(),
+            handed_over: None,
+            keyed: None,
+            own_key: None,
+            distrust: Arc::default(),
+        }
+    }
+
     /// Asks what must be known, and does the next thing; whether there was one.
     async fn look(&mut self) -> bool {
         let state = self.context.state();

@@ -1,0 +1,52 @@
+//! The master's background work. A duty is one file and one line in [`start_all`].
+//!
+//! Work that needs the reports of nodes or the job queue is not here: the cluster actor owns these,
+//! so such work is a timer of that actor.
+
+mod archive;
+mod fencing;
+pub(crate) mod holders;
+pub(crate) mod master_ip;
+
+use gantry_model::ids::NodeUuid;
+use tokio::sync::watch;
+
+use crate::context::MasterContext;
+
+/// Work that is repeated for as long as this node is the master.
+trait Duty: Send + 'static {
+    /// Runs once, before the first round.
+    fn begin(&mut self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// One round, including the wait for it. It is dropped wherever it is when the reign ends, so
+    /// the next master must be able to continue from the log alone.
+    fn round(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+/// Starts all duties. They stop when `ends` becomes true. `former` is the previous master.
+pub(crate) fn start_all(
+    context: &MasterContext,
+    former: Option<NodeUuid>,
+    ends: &watch::Sender<bool>,
+) {
+    start(context, ends, master_ip::Keeper { context: context.clone(), former });
+    start(context, ends, holders::Keeper::new(context.clone()));
+    start(context, ends, fencing::Keeper::new(context.clone()));
+    start(context, ends, archive::Archiver(context.clone()));
+}
+
+fn start(context: &MasterContext, ends: &watch::Sender<bool>, mut duty: impl Duty) {
+    let mut ends = ends.subscribe();
+    drop(context.system.spawn_task(async move {
+        duty.begin().await;
+        loop {
+            tokio::select! {
+                biased;
+                _ = ends.wait_for(|ends| *ends) => return,
+                () = duty.round() => {}
+            }
+        }
+    }));
+}

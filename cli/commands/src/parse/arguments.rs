@@ -1,0 +1,29 @@
+//! Value parsers for clap that commands of several nouns share.
+
+use super::ParseError;
+use super::keyval::{KeyValues, parse_key_values};
+use super::params::later_parameters;
+
+/// A list in a type of its own: clap would take a `Vec` for an option given several times.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyValuesArgument(pub(crate) KeyValues);
+
+/// What `--help` says of hypervisor parameters: with those that have no effect yet.
+pub(crate) fn hypervisor_help(summary: &str) -> String {
+    format!("{summary}\n\n{}", later_parameters())
+}
+
+/// Reads a key=value list for clap.
+pub(crate) fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
+    parse_key_values(text).map(KeyValuesArgument)
+}
+
+/// Reads `host:port` for clap; that the host exists is not checked here.
+pub(crate) fn address_argument(text: &str) -> Result<String, ParseError> {
+    let refuse = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
+    let (host, port) = text.rsplit_once(':').ok_or_else(refuse)?;
+    match port.parse::<u16>() {
+        Ok(port) if port > 0 && !host.is_empty() => Ok(text.to_owned()),
+        _ => Err(refuse()),
+    }
+}
