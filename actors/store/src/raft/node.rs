@@ -17,7 +17,7 @@ use super::lineage::{Stamped, stop_when_outdated};
 use super::log_store::{LogShared, LogStore};
 use super::machine::{Machine, MachineParts, Published};
 use super::network::Network;
-use super::ticks::rest_while_alone;
+use super::ticks::tick_when_needed;
 use super::types::Raft;
 use super::writer::{self, WriteOrder};
 use crate::config::{
@@ -201,7 +201,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         .await
         .map_err(|e| in_raft(e.to_string()))?;
     let leadership = leadership::watch_raft(&raft, &context);
-    rest_while_alone(&raft, config.node, &context);
+    tick_when_needed(&raft, config.node, config.timing, &context);
     let brake = Arc::new(Brake {
         raft: raft.clone(),
         log: log.clone(),

@@ -1,32 +1,50 @@
-//! Whether Raft's clock runs. Its ticks are for elections and heartbeats. A leader that shares the
-//! log with nobody needs neither, and would wake an idle machine fifty times a second.
+//! Stops Raft's clock whenever it is not needed. It would wake an idle machine fifty times a
+//! second.
+//!
+//! Its ticks are for heartbeats and elections. A leader has its own timer for heartbeats here, and
+//! a follower needs ticks only when its leader has been silent for the shortest election timeout.
 
 use std::sync::Arc;
 
 use gantry_model::ids::NodeUuid;
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
 
+use crate::config::Timing;
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 
-/// Stops the clock while this node leads alone, until Raft ends.
-pub(crate) fn rest_while_alone(raft: &Raft, this: NodeUuid, context: &Arc<NodeContext>) {
+/// Controls the clock until Raft ends.
+pub(crate) fn tick_when_needed(
+    raft: &Raft,
+    this: NodeUuid,
+    timing: Timing,
+    context: &Arc<NodeContext>,
+) {
     let (raft, mut metrics) = (raft.clone(), raft.server_metrics());
     context.spawn(async move {
         loop {
-            let is_alone = {
+            let (leads, is_alone) = {
                 let now = metrics.borrow_and_update();
                 let (wanted, agreed) = (&now.membership_config, &now.committed_membership_config);
-                let mut holders = wanted.membership().nodes().map(|(node, _)| *node);
-                now.state == ServerState::Leader
-                    && wanted == agreed
-                    && holders.next() == Some(this)
-                    && holders.next().is_none()
+                let holders = wanted.membership().nodes().map(|(node, _)| *node);
+                (now.state == ServerState::Leader, wanted == agreed && holders.eq([this]))
             };
-            raft.runtime_config().tick(!is_alone);
-            if metrics.changed().await.is_err() {
-                return;
+            let (ticks, rest) = if leads {
+                let Ok(()) = raft.trigger().heartbeat().await else { return };
+                (false, timing.heartbeat)
+            } else {
+                let heard = raft.with_raft_state(|state| state.vote_last_modified());
+                let Ok(heard) = heard.await else { return };
+                let left = heard.map(|at| timing.election_min.saturating_sub(at.elapsed()));
+                let left = left.filter(|left| !left.is_zero() && !is_alone);
+                (left.is_none(), left.unwrap_or(timing.heartbeat))
+            };
+            raft.runtime_config().tick(ticks);
+            tokio::select! {
+                biased;
+                changed = metrics.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(rest), if !(leads && is_alone) => {}
             }
         }
     });
