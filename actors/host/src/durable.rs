@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Seek, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -219,9 +219,10 @@ mod tests {
     #[test]
     fn both_ways_of_preallocating_give_zeros_of_full_length() {
         let dir = tempfile::tempdir().expect("tempdir");
-        for (name, make) in
-            [("a", preallocate as fn(&mut File, u64) -> io::Result<()>), ("b", write_zeros)]
-        {
+        for (name, make) in [
+            ("a", preallocate as fn(&mut File, u64) -> io::Result<()>),
+            ("b", |file, bytes| crate::BulkWriter::new(file).wipe(0..bytes)),
+        ] {
             let path = dir.path().join(name);
             let mut file = File::create(&path).expect("creates");
             make(&mut file, 70_000).expect("has room");

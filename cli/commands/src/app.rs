@@ -1,7 +1,6 @@
 //! The command line as a whole: global options, nouns, and how arguments become a command.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, Subcommand};

@@ -37,7 +37,7 @@ pub(crate) async fn confirm_typed(
 ) -> Result<bool, CommandError> {
     ctx.warn(risk)?;
     if !ctx.io.stdin_is_terminal {
-        ctx.warn("Not confirmed: there is no terminal.")?;
+        ctx.warn("Not confirmed: there is no terminal. Use --yes-do-it to skip the question.")?;
         return Ok(false);
     }
     ctx.prompt(&format!("Type the name of the {what} to continue: "))?;

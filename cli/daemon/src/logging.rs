@@ -15,7 +15,6 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, MakeWriter, SubscriberBuilder};
 use tracing_subscriber::registry::LookupSpan;
-use uuid::Uuid;
 
 /// Set by systemd for what writes to the journal: device and inode of the stream.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";

@@ -31,7 +31,7 @@ use crate::log_end;
 use crate::log_parts::LogParts;
 use crate::logging;
 use crate::membership::NodeMembership;
-use crate::metrics::{self, MetricsServer, Sources};
+use crate::metrics::{MetricsServer, Sources};
 use crate::renewal::keep_fresh;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
@@ -160,7 +160,6 @@ impl RunningNode {
     /// When the directory holds no node, another daemon uses it, or a part cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
         let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
-        metrics.map_or(Ok(()), metrics::check_address)?;
         let Some(file) = state_dir.load_node()? else {
             state_dir.end_leaving()?;
             state_dir.check_no_log()?;

@@ -16,10 +16,6 @@ use tokio::time::Instant;
 use super::ClusterActor;
 use crate::context::MasterContext;
 
-/// Age from its end at which a job is archived by itself (row S228: 6 hours). Lower hides last
-/// night's jobs from lists, higher makes lists and snapshots longer.
-pub(crate) const ARCHIVE_AFTER: Millis = Millis(6 * 3600 * 1000);
-
 /// Most jobs that one entry archives. Each is encoded while the entry is applied, some 20 µs; lower
 /// makes more entries, higher holds up those behind it.
 const ARCHIVE_BATCH: usize = 500;

@@ -13,6 +13,10 @@ use crate::context::MasterContext;
 /// every few jobs, higher keeps them that much longer.
 const ARCHIVE_EVERY: Duration = Duration::from_secs(300);
 
+/// Age from its end at which a job is archived by itself (row S228: 6 hours). Lower hides last
+/// night's jobs from lists, higher makes lists and snapshots longer.
+const ARCHIVE_AFTER: Millis = Millis(6 * 3600 * 1000);
+
 pub(super) struct Archiver(pub(super) MasterContext);
 
 impl Duty for Archiver {

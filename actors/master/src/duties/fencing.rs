@@ -14,7 +14,6 @@ use gantry_model::messages::{GatherFacts, NewJob, SubmitJobs, cluster_path};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::node_path;
 use gantry_wire::RequestId;
-use tokio::sync::watch;
 
 use super::Duty;
 use crate::context::{COMMIT_DEADLINE, MasterContext};

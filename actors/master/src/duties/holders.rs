@@ -20,7 +20,6 @@ use gantry_model::objects::Node;
 use gantry_model::trust::Distrust;
 use gantry_store::MembershipForm;
 use gantry_wire::{AskError, NotDelivered, Role};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Duty;

@@ -14,7 +14,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::messages::{HoldMasterIp, MasterIpStanding, ReleaseMasterIp, master_ip_path};
 use gantry_model::objects::MasterIp;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Duty;

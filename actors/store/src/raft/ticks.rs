@@ -10,7 +10,7 @@ use gantry_model::ids::NodeUuid;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 
-use crate::config::Timing;
+use crate::config::RaftTiming;
 use crate::raft::context::NodeContext;
 use crate::raft::types::Raft;
 
@@ -18,7 +18,7 @@ use crate::raft::types::Raft;
 pub(crate) fn tick_when_needed(
     raft: &Raft,
     this: NodeUuid,
-    timing: Timing,
+    timing: RaftTiming,
     context: &Arc<NodeContext>,
 ) {
     let (raft, mut metrics) = (raft.clone(), raft.server_metrics());

@@ -19,11 +19,9 @@ use crate::parse::ParseError;
 use crate::parse::arguments::{
     KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
 };
-use crate::parse::keyval::{KeyValues, parse_key_values, parse_named_key_values};
+use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::parse::nic::nic_overrides;
-use crate::parse::params::{
-    ParamsError, backend_overrides, hypervisor, hypervisor_overrides, later_parameters,
-};
+use crate::parse::params::{ParamsError, backend_overrides, hypervisor, hypervisor_overrides};
 use crate::parse::template::parse_template;
 
 /// Create a cluster with this machine as its first node
@@ -210,6 +208,7 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parse::keyval::parse_key_values;
 
     #[test]
     fn addresses_have_a_host_and_a_port() {

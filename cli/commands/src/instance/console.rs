@@ -10,6 +10,7 @@ use super::console_io::{End, Line, attach};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
+use crate::records::records;
 
 /// Connect to the serial console of an instance
 ///
@@ -42,6 +43,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
+    let (fields, names) = (["hvparams", "pnode", "network_port"], [name.to_string()]);
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
+    if let Some(display) = records(&table).find_map(|record| super::info::display(&record)) {
+        ctx.warn(&format!("This is the serial console. For the screen, use VNC: {display}"))?;
+    }
     let line = Line::anywhere(ctx.client().await?, instance);
     connect(ctx, &line, &name, &format!("gantry instance startup {name}")).await
 }

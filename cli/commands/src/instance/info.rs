@@ -236,9 +236,8 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
 /// How its console is reached; empty where it has none.
 fn console(instance: &Record<'_>) -> Info {
     let param = |name: &str| instance.value("hvparams").and_then(|params| params.get(name));
-    let bind = param("vnc_bind_address").and_then(Value::as_str).filter(|bind| !bind.is_empty());
-    if let (Some(bind), Some(port)) = (bind, instance.number("network_port")) {
-        return Info::text(format!("vnc to {}", vnc(&instance.text("pnode"), bind, port)));
+    if let Some(display) = display(instance) {
+        return Info::text(format!("vnc to {display}"));
     }
     match param("serial_console").and_then(Value::as_bool) {
         Some(true) => {
@@ -246,6 +245,16 @@ fn console(instance: &Record<'_>) -> Info {
         }
         _ => Info::text(""),
     }
+}
+
+/// Where its VNC display is, if it has one.
+pub(super) fn display(instance: &Record<'_>) -> Option<String> {
+    let bind = instance
+        .value("hvparams")?
+        .get("vnc_bind_address")?
+        .as_str()
+        .filter(|it| !it.is_empty())?;
+    Some(vnc(&instance.text("pnode"), bind, instance.number("network_port")?))
 }
 
 /// Port of the first display.

@@ -8,9 +8,8 @@ use gantry_model::objects::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::units::Millis;
 use serde_json::json;
 
-use crate::context::{Context, DEFAULT_STATE_DIR};
+use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::machine::DEFAULT_PORT;
 use crate::options::{Choice, Priority};
 use crate::output::time::format_time;
 use crate::parse::ParseError;

@@ -25,9 +25,11 @@ pub(crate) struct Args {
     /// address in the cluster. This lets the master answer on the master IP too.
     #[arg(long, value_name = "IP:PORT", value_parser = listen_argument)]
     listen: Option<SocketAddr>,
-    /// Serve metrics for Prometheus under /metrics at this address, which only this machine can
-    /// reach
-    #[arg(long, value_name = "IP:PORT", value_parser = listen_argument)]
+    /// Serve metrics for Prometheus under /metrics at this address
+    ///
+    /// There is no authentication: anyone who reaches the address sees the names of nodes and
+    /// instances. Under systemd, set the variable with `systemctl edit gantry`.
+    #[arg(long, value_name = "IP:PORT", value_parser = listen_argument, env = "GANTRY_METRICS")]
     metrics: Option<SocketAddr>,
     /// Group whose members have full access from this machine
     #[arg(long, value_name = "GROUP", default_value = "gantry-admin")]

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use gantry_host::own_memory_bytes;
 use gantry_model::jobs::JobStatus;
+use gantry_model::objects::AdminState;
 use gantry_model::report::GuestState;
 use gantry_store::Store;
 use gantry_wire::Role;
@@ -34,6 +35,13 @@ struct OfKind {
 struct OfPeer {
     peer: String,
     role: String,
+}
+
+/// Prometheus keeps the label `instance` for the address that it has scraped.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfInstance {
+    name: String,
+    node: String,
 }
 
 /// All numbers, in the text form that Prometheus reads.
@@ -98,7 +106,11 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
     let links = sources.system.link().map(|link| link.traffic()).unwrap_or_default();
     // Commands come and go, each with an id of its own: they would be a new series each.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
-        let of = OfPeer { peer: link.peer.node.to_string(), role: link.peer.role.to_string() };
+        // Only holders of the log know the names of other nodes.
+        let name =
+            sources.store.as_ref().map(|it| it.snapshot().name_of_node(link.peer.node.into()));
+        let peer = name.unwrap_or_else(|| link.peer.node.to_string());
+        let of = OfPeer { peer, role: link.peer.role.to_string() };
         up.get_or_create(&of).set(1);
         if let Some(counts) = link.counts {
             rtt.get_or_create(&of).set(counts.rtt.as_secs_f64());
@@ -170,6 +182,23 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
         guests.get_or_create(&OfState { state: word.to_owned() }).inc();
     }
     registry.register("guests", "Guests of the cluster, by their last transition", guests);
+    add_instances(store, registry);
+}
+
+fn add_instances(store: &Store, registry: &mut Registry) {
+    let state = store.snapshot();
+    let [running, wanted] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
+    for instance in state.instances.values() {
+        let of = OfInstance {
+            name: instance.name.to_string(),
+            node: state.name_of_node(instance.primary),
+        };
+        let last = state.last_transition(instance.uuid).and_then(|last| last.state);
+        running.get_or_create(&of).set((last == Some(GuestState::Running)).into());
+        wanted.get_or_create(&of).set((instance.admin_state == AdminState::Up).into());
+    }
+    registry.register("instance_running", "Whether the guest was last reported running", running);
+    registry.register("instance_admin_up", "Whether the instance should be running", wanted);
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
+use super::Sources;
 use super::page::page;
-use super::{Sources, check_address};
 use crate::error::DaemonError;
 
 /// Connections at once. One collector has one; more than a few is a mistake that shall not cost the
@@ -44,9 +44,11 @@ impl MetricsServer {
     /// Begins to listen.
     ///
     /// # Errors
-    /// When the address is not local, or is taken.
+    /// When the address is taken.
     pub(crate) fn start(address: SocketAddr, sources: Sources) -> Result<Self, DaemonError> {
-        check_address(address)?;
+        if !address.ip().is_loopback() {
+            tracing::warn!(%address, "anyone who reaches this address can read the metrics");
+        }
         let failed = DaemonError::part("listen on the metrics address");
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
         let address = listener.local_addr().map_err(DaemonError::part("know the address"))?;

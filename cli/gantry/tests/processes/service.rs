@@ -87,8 +87,14 @@ fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
     let address = cluster.node(1).address.clone();
     let args = vec!["--metrics".to_owned(), address.clone()];
     cluster.start_as(1, &Launch { args, ..Launch::default() });
-    cluster.gantry(&["debug", "delay", "0.01"]).success();
+    let add =
+        ["instance", "add", "-t", "diskless", "--no-nics", "--no-install", "--ignore-ipolicy"];
+    cluster.gantry(&[&add[..], &["-H", "fake", "-n", "node1.t", "web1.t"]].concat()).success();
     let answer = get(&address, "/metrics");
+    assert!(
+        answer.contains(r#"gantry_instance_running{name="web1.t",node="node1.t"} 0"#),
+        "{answer}"
+    );
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     for line in [
         "gantry_daemon_info{version=",
@@ -107,13 +113,4 @@ fn prometheus_is_told_of_jobs_actors_and_the_daemon() {
         assert!(answer.contains(line), "{line}: {answer}");
     }
     assert!(get(&address, "/").starts_with("HTTP/1.1 404"));
-}
-
-#[test]
-fn metrics_are_for_this_machine_alone() {
-    let cluster = Cluster::made();
-    let args = vec!["--metrics".to_owned(), "0.0.0.0:9107".to_owned()];
-    let daemon = cluster.launch(1, &Launch { args, ..Launch::default() });
-    let refused = daemon.finish();
-    assert!(refused.failure(1).contains("127.0.0.1"), "{refused}");
 }

@@ -152,18 +152,14 @@ fn a_parameter_is_public_or_private_and_the_image_is_public() {
 
 // covers: O31 C60
 #[test]
-fn an_os_or_an_image_must_be_named_also_where_nothing_is_installed() {
-    for no_install in [false, true] {
-        let text = refused_arguments(|op| {
-            op.os_type = None;
-            op.osparams.clear();
-            op.no_install = no_install;
-        });
-        assert_eq!(
-            text,
-            "No guest OS or OS image specified: give -O os-image=PATH, or -o NAME with --no-install"
-        );
-    }
+fn an_os_or_an_image_must_be_named_unless_nothing_is_installed() {
+    let text = refused_arguments(|op| {
+        op.os_type = None;
+        op.osparams = [("osimage".into(), "/srv/a".into())].into();
+    });
+    assert!(text.contains("give -O os-image=PATH (not osimage), or --no-install"), "{text}");
+    let empty = InstanceCreate { os_type: None, osparams: [].into(), no_install: true, ..create() };
+    assert!(lu::arguments(&empty.into()).is_ok());
     let only_image = InstanceCreate { os_type: None, ..create() };
     assert!(lu::arguments(&only_image.into()).is_ok());
 }

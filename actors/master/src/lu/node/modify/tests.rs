@@ -176,7 +176,7 @@ fn a_node_that_comes_back_must_answer_and_is_a_candidate_if_one_is_wanted() {
     assert_eq!(silent.refusal(back.clone()), (FaultCode::WrongState, text.into()));
     let lines = says(&rig, back.clone()).expect("it says something");
     assert!(lines.contains(" - INFO: Auto-promoting node to master candidate"), "{lines}");
-    assert!(lines.contains(" - WARNING: Transitioning node from offline to online"), "{lines}");
+    assert!(!lines.contains("WARNING"), "{lines}");
     let result = rig.run(back.clone());
     assert_eq!(result, json!([["master_candidate", "True"], ["offline", "False"]]));
     let mut enough = with_a_spare();
