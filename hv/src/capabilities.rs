@@ -74,6 +74,11 @@ pub trait SerialConsole: Send + Sync {
         &self,
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>>;
+
+    /// What the last guest of an instance printed before it ended, if the hypervisor has kept it.
+    fn last_output(&self, _instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        Box::pin(async { Vec::new() })
+    }
 }
 
 /// Presses the reset button of guests.

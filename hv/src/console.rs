@@ -78,6 +78,11 @@ impl ConsoleHub {
         waiting.into_iter().for_each(Waker::wake);
     }
 
+    /// The output that is retained.
+    pub(crate) fn retained(&self) -> Vec<u8> {
+        self.with(|shared| shared.output.iter().copied().collect())
+    }
+
     /// The guest is gone: readers see the end after what is retained.
     pub fn close(&self) {
         let waiting = self.with(|shared| {

@@ -492,3 +492,16 @@ async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
         assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");
     }
 }
+
+#[tokio::test]
+async fn the_last_output_of_a_guest_survives_the_daemon() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks) = bench.guest();
+    boot(&bench, &spec, &disks).await;
+    bench.hypervisor().kill(spec.instance).await.expect("killed");
+    bench.crash();
+    bench.restart();
+    let hv = bench.hypervisor();
+    let output = hv.capabilities().console.expect("has one").last_output(spec.instance).await;
+    assert!(output.starts_with(gantry_hv::guest::TINY_GUEST_UP.as_bytes()), "{output:?}");
+}

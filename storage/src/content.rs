@@ -4,7 +4,7 @@
 //! The caller makes sure that no guest uses the disk.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

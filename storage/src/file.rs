@@ -130,7 +130,12 @@ impl FileStorage {
                 self.on_file("recover", &rename.disk, is_renamed).await.map(done)
             }
             DiskIntent::Remove(remove) => {
-                self.on_file("recover", &remove.disk, |place| place.is_removed()).await.map(done)
+                let mark = self.mark.clone();
+                let is_removed = |place: &Place| {
+                    Ok(mark.is_none_or(|mark| mark.check(&place.base).is_ok())
+                        && place.is_removed()?)
+                };
+                self.on_file("recover", &remove.disk, is_removed).await.map(done)
             }
             DiskIntent::Grow(grow) => {
                 let grown = self.on_file("recover", &grow.disk, |place| place.has_grown()).await?;

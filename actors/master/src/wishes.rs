@@ -1,6 +1,6 @@
 //! What jobs and commands want of the holders of the log for the moment, and waiting for it.
 //!
-//! Shared by them and by the task that changes the holders ([`crate::duties::holders`]), which alone does
+//! Shared by them and by the duty for the holders ([`crate::duties::holders`]), which alone does
 //! it. Lasts as long as the reign: the next leader is asked again.
 
 use std::sync::{Arc, Mutex, PoisonError};

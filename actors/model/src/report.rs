@@ -74,6 +74,8 @@ pub enum GuestState {
     Running,
     /// Exists but is stopped.
     Paused,
+    /// Was accepted for a migration, and has certainly not executed on this node.
+    Arriving,
     /// Stopped, because another node got its memory. It may have executed there and changed its
     /// disks, so it continues here only if that is out of the question.
     Moved,

@@ -17,6 +17,8 @@ pub struct GuestSeen {
     pub guest: Option<(GuestState, RunEpoch)>,
     /// How a guest ended, if the node has told that, and not only that there is none.
     pub end: Option<GuestEnd>,
+    /// When its node was booted.
+    pub node_booted: Timestamp,
     /// When the leader heard of it.
     pub at: Timestamp,
 }
@@ -49,6 +51,8 @@ pub enum TransitionCause {
     Stopped,
     /// It is gone, and is wanted to run.
     Died,
+    /// It is gone because its node was shut down or lost power.
+    NodeDown,
     /// It was shut down from inside (row S63).
     UserDown,
 }

@@ -193,7 +193,7 @@ mod tests {
         let short = Duration::from_millis(20);
         let outcome = sockets.wait(&at(&path, true), short).await.expect("waits");
         assert_eq!(outcome.notes, ["Received connection, time to go is 0"]);
-        assert!(outcome.answer.is_none() && exists(&path));
+        assert!(NodeDelay::answer(&outcome) != Some(&true) && exists(&path));
         drop(connection);
         assert_eq!(sockets.wait(&at(&path, false), short).await, Ok(CallOutcome::default()));
         assert!(!exists(&path));

@@ -75,12 +75,12 @@ fn shown(args: &[OsString]) -> String {
         // The program by its name: people do not type the path.
         let arg = if place == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
         let option = arg.split_once('=').map_or(arg, |(option, _)| option);
-        let arg = match SECRET_OPTIONS.contains(&option) {
+        let arg = match takes_secret(option) {
             true if arg.contains('=') => format!("{option}={REDACTED}"),
             _ if is_secret || arg.starts_with(TOKEN_PREFIX) => REDACTED.to_owned(),
             _ => quoted(arg),
         };
-        is_secret = SECRET_OPTIONS.contains(&arg.as_str());
+        is_secret = takes_secret(&arg);
         if place > 0 {
             shown.push(' ');
         }
@@ -91,6 +91,11 @@ fn shown(args: &[OsString]) -> String {
         }
     }
     shown
+}
+
+/// Options can be abbreviated.
+fn takes_secret(option: &str) -> bool {
+    option.starts_with("--os-parameters-") && SECRET_OPTIONS.iter().any(|it| it.starts_with(option))
 }
 
 /// A word as a shell reads it, with control characters by their escapes.
@@ -132,6 +137,7 @@ mod tests {
         assert_eq!(line(&words), "gantry instance add --os-parameters-secret <redacted> web1");
         let words = ["gantry", "instance", "add", "--os-parameters-private=key=1", "web1"];
         assert_eq!(line(&words), "gantry instance add --os-parameters-private=<redacted> web1");
+        assert_eq!(line(&["g", "--os-parameters-s", "key=1"]), "g --os-parameters-s <redacted>");
         assert_eq!(line(&["gantry", "join", "gantry-join-1.00ff"]), "gantry join <redacted>");
     }
 

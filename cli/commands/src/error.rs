@@ -258,14 +258,17 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
             let create = "create a cluster with `gantry cluster init NAME`, or join one with \
                           `gantry join TOKEN`";
             let where_else = "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
-            (CommandErrorKind::NotACluster, hints(&[create, where_else]))
+            let remote = "to manage a cluster from here, get a certificate with `gantry cluster \
+                          issue-certificate` on one of its nodes";
+            (CommandErrorKind::NotACluster, hints(&[create, remote, where_else]))
         }
         ClientError::NoEndpoint { .. } | ClientError::NoDaemon { .. } => {
             (CommandErrorKind::Failed, start_hints())
         }
         ClientError::NotPermitted { .. } => {
             let group = "root can give a user full access with `gpasswd -a USER gantry-admin`, or \
-                         read-only access with `gpasswd -a USER gantry-rdonly`";
+                         read-only access with `gpasswd -a USER gantry-rdonly`; if the group is \
+                         missing, create it with `groupadd` and restart the daemon";
             (CommandErrorKind::Failed, hints(&[group]))
         }
         ClientError::File { source, .. }

@@ -136,6 +136,8 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
     use std::sync::{Arc, Mutex};
 
+    use uuid::Uuid;
+
     use super::*;
 
     #[derive(Clone, Default)]

@@ -64,13 +64,18 @@ impl NodeMembership {
     }
 
     async fn follow(&self, order: FollowMaster) -> Result<LogHeld, Fault> {
-        let FollowMaster { master, address, hold_log, distrust, .. } = order;
+        let FollowMaster { master, address, own_address, hold_log, distrust, .. } = order;
         let _changing = self.changing.lock().await;
         let failed = |error: StateDirError| {
             Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
         };
         let none = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
         let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(none)?;
+        // With a name that it cannot look up, the daemon would not start again.
+        if file.address != own_address && tokio::net::lookup_host(&own_address).await.is_ok() {
+            file.address = own_address;
+            self.state_dir.save_node(&file).map_err(failed)?;
+        }
         self.certificates.know(master, &address).await;
         if (file.master, &file.master_address, &file.distrust) != (master, &address, &distrust) {
             (file.master, file.master_address, file.distrust) = (master, address, distrust);

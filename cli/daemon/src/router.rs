@@ -188,12 +188,11 @@ impl Router for ClusterRouter {
         }
     }
 
-    /// The old node of an instance keeps its actor for a while. A node without the log lets the
-    /// master decide, if it reaches one.
+    /// The old node of an instance keeps its actor for a while. Only holders of the log know that.
     fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
         path.kind() == "instance"
-            && matches!(self.instance(path, Some(from)),
-                Location::Node(node) if self.store.is_some() || self.sees(node.into()))
+            && self.store.is_some()
+            && matches!(self.instance(path, Some(from)), Location::Node(_))
     }
 
     fn doors(&self) -> String {

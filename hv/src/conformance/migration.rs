@@ -133,16 +133,16 @@ impl Accepted {
 }
 
 const RUNNING: Option<GuestState> = Some(GuestState::Running);
-const PAUSED: Option<GuestState> = Some(GuestState::Paused);
+const ARRIVING: Option<GuestState> = Some(GuestState::Arriving);
 const MOVED: Option<GuestState> = Some(GuestState::Moved);
 
 /// The guest executes on the old node, then nowhere for a moment, then on the new one.
 pub async fn a_guest_executes_in_one_place_at_any_time(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
-    assert_eq!(guest.states().await, [RUNNING, PAUSED]);
+    assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
     for _ in 0..2 {
         guest.migrate(Urge::default().patience()).await.expect("sent");
-        assert_eq!(guest.states().await, [MOVED, PAUSED]);
+        assert_eq!(guest.states().await, [MOVED, ARRIVING]);
     }
     for _ in 0..2 {
         moves(&guest.new).resume(guest.instance(), guest.spec.epoch).await.expect("arrived");
@@ -174,7 +174,7 @@ pub async fn a_canceled_migration_leaves_the_guest_where_it_is(pair: &mut dyn Pa
     urge.give_up();
     let error = guest.migrate(urge.patience()).await.expect_err("canceled");
     assert_eq!(error.code(), FaultCode::Canceled);
-    assert_eq!(guest.states().await, [RUNNING, PAUSED]);
+    assert_eq!(guest.states().await, [RUNNING, ARRIVING]);
     guest.end().await;
 }
 

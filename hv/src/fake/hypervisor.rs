@@ -300,6 +300,7 @@ pub(super) fn report(guest: &FakeGuest) -> GuestReport {
         state: match guest.executes() {
             true => GuestState::Running,
             false if guest.moved => GuestState::Moved,
+            false if guest.incoming => GuestState::Arriving,
             false => GuestState::Paused,
         },
         epoch: guest.spec.epoch,

@@ -243,6 +243,9 @@ impl KvmHypervisor {
     /// The report of a guest that is attached to; `None` if it ended meanwhile.
     pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
         let state = match attached.run_state().await {
+            Ok(state) if state != "running" && self.is_arriving(attached).await? => {
+                GuestState::Arriving
+            }
             Ok(state) => guest_state(&state),
             Err(_) if !attached.is_alive()? => return Ok(None),
             Err(error) => {
@@ -536,6 +539,12 @@ impl SerialConsole for KvmHypervisor {
         instance: InstanceUuid,
     ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
         Box::pin(self.open_console(instance))
+    }
+
+    fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        let path = self.dir(instance).console();
+        let read = run_blocking(&*self.config.blocking, || std::fs::read(path).unwrap_or_default());
+        Box::pin(async { read.await.unwrap_or_default() })
     }
 }
 

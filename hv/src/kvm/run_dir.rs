@@ -6,6 +6,7 @@
 //!   process   QEMU's identity: written before the guest's first instruction
 //!   reset     the last reset: written before QEMU is told, and again when it has done it
 //!   ended     written when the guest is gone; it stays until the next start
+//!   console   its last output; written and kept like `ended`
 //!   pid log qmp serial qga in      QEMU's own
 //! ```
 //!
@@ -189,6 +190,11 @@ impl RunDir {
         self.path.join("log")
     }
 
+    /// The last output of a guest that has ended.
+    pub(super) fn console(&self) -> PathBuf {
+        self.path.join("console")
+    }
+
     fn spec(&self) -> PathBuf {
         self.path.join("spec")
     }
@@ -241,6 +247,7 @@ impl RunDir {
         }
         // Its end is forgotten last: until the new record is there, the old start counts.
         self.remove_volatile()?;
+        durable::remove(&self.console()).map_err(io_error("remove", &self.console()))?;
         self.write(&self.spec(), record)?;
         let ended = self.ended_path();
         durable::remove(&ended).map_err(io_error("remove", &ended))

@@ -277,7 +277,19 @@ impl Watcher {
                 }
             }
         }
+        self.keep_output().await;
         self.finish().await;
+    }
+
+    /// It often says why the guest has died, so it should survive a restart of the daemon.
+    async fn keep_output(&self) {
+        let Some(output) = self.shared.console.as_ref().map(|hub| hub.retained()) else { return };
+        let path = self.shared.dir.console();
+        let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
+        if let Ok(Err(error)) = write.await {
+            let instance = self.shared.dir.instance();
+            tracing::warn!(%instance, %error, "could not save the last console output");
+        }
     }
 
     async fn gone_within(&self, time: Duration) -> bool {

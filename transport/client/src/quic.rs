@@ -104,6 +104,14 @@ async fn dial(
         Ok(Err(DialError::Hello { addr, reason })) => {
             Err(ClientError::Refused { address: addr.to_string(), reason })
         }
+        Ok(Err(error)) if error.is_tls() => {
+            let reason = format!(
+                "your certificate is no longer valid, or is for another cluster; get a new one \
+                 with `gantry cluster issue-certificate` on a master candidate ({})",
+                ErrorChain(&error)
+            );
+            Err(ClientError::Refused { address: join(addrs), reason })
+        }
         Ok(Err(error)) => Err(fail(ErrorChain(&error).to_string())),
         Err(_) => Err(fail(format!("no hello within {} ms", timeout.as_millis()))),
     }

@@ -156,7 +156,7 @@ async fn a_daemon_of_another_cluster_is_not_talked_to() {
     let dir = state_dir(&ours, server.local_addr());
     let config = ClientConfig::discover(&state_path(&dir), None).await.expect("found");
     let error = Client::connect(config).await.expect_err("another cluster");
-    assert!(matches!(error, ClientError::NoDaemon { .. }), "{error}");
+    assert!(matches!(error, ClientError::Refused { .. }), "{error}");
     server.close(Duration::from_secs(1)).await;
 }
 

@@ -65,7 +65,7 @@ impl JobMachine {
     }
 
     fn name_of(&self, seq: u32) -> Option<String> {
-        self.steps.get(seq as usize).map(|record| record.step.name.clone())
+        self.steps.get(seq as usize).map(|record| format!("the step '{}'", record.step.name))
     }
 
     pub(super) fn act_of(&self, direction: Direction, seq: u32) -> Option<&Act> {

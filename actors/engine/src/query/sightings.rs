@@ -93,9 +93,18 @@ impl Sightings {
 /// Whether a job stops the guest of an instance that stays up, as a reboot or a failover does.
 fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
-    jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps).any(|record| {
-        matches!(&record.step.act, Act::Call { call, .. }
-            if matches!(&**call, NodeCall::InstanceStop(stop) if stop.instance == instance))
+    let steps = jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps);
+    steps.fold(false, |stops, record| match &record.step.act {
+        Act::Call { call, .. } => match &**call {
+            NodeCall::InstanceStop(stop) if stop.instance == instance => {
+                stops || stop.epoch.is_none()
+            }
+            NodeCall::InstanceStart(start) if start.spec.instance == instance => {
+                stops && record.result.is_none()
+            }
+            _ => stops,
+        },
+        _ => stops,
     })
 }
 
@@ -112,5 +121,5 @@ fn look(
         return None;
     }
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
-    Some(GuestSeen { instance: id, node, guest, end, at })
+    Some(GuestSeen { node_booted: known.info.booted, instance: id, node, guest, end, at })
 }

@@ -96,6 +96,7 @@ fn cause_of(
     Some(match (state, same_start.map(|last| last.state)) {
         (GuestState::Shutdown, _) => TransitionCause::UserDown,
         (GuestState::Moved, Some(Some(GuestState::Paused))) => return None,
+        (GuestState::Arriving, _) => return None,
         (GuestState::Paused | GuestState::Moved, _) => TransitionCause::Paused,
         (GuestState::Running, Some(Some(GuestState::Paused | GuestState::Moved))) => {
             TransitionCause::Resumed
@@ -114,6 +115,9 @@ fn cause_of_end(
 ) -> Option<TransitionCause> {
     match (last.state, instance.admin_state) {
         (None, _) | (Some(GuestState::Shutdown), AdminState::Up) => None,
+        (Some(_), AdminState::Up) if seen.end.is_none() && seen.node_booted > last.since => {
+            Some(TransitionCause::NodeDown)
+        }
         (Some(_), _) => Some(end_of(seen, instance)),
     }
 }

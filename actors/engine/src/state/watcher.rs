@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_model::ids::InstanceUuid;
-use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Instance;
@@ -106,8 +106,7 @@ impl ClusterState {
     /// Until when nobody is started again, if that is so now.
     #[must_use]
     pub fn watcher_pause(&self, now: Timestamp) -> Option<Timestamp> {
-        let pause = self.cluster.as_ref()?.settings.watcher_pause?;
-        (!pause.since.has_passed(pause.time, now)).then(|| pause.until())
+        self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
     }
 
     /// When the guest of an instance was last seen to be gone.
@@ -138,6 +137,12 @@ fn tried(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, started_by_watcher(job)) {
             ends.entry(name.clone()).or_default().push(end);
+        } else if let Some(OpCode::InstanceStartup(op)) = job.ops.first().map(|op| &op.input.op)
+            && job.status() == JobStatus::Success
+            && job.ops.iter().all(|op| !op.input.common.dry_run)
+        {
+            // Somebody has looked after it, so the count begins again.
+            ends.remove(&op.instance_name);
         }
     }
     ends

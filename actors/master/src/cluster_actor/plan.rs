@@ -15,6 +15,7 @@ use gantry_model::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::steps::{Act, Step};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Snapshot;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::ClusterActor;
@@ -160,9 +161,7 @@ fn decide(
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
     })?;
     for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
-        if let Some(name) = value.as_str().and_then(|id| before.name_of(id.parse().ok()?)) {
-            *value = name.into();
-        }
+        name_ids(value, before);
     }
     let plan = OpPlan {
         summary: op.summary(),
@@ -172,6 +171,14 @@ fn decide(
         changes,
     };
     Ok((plan, after))
+}
+
+fn name_ids(value: &mut Value, state: &ClusterState) {
+    if let Value::Array(items) = value {
+        items.iter_mut().for_each(|item| name_ids(item, state));
+    } else if let Some(name) = value.as_str().and_then(|id| state.name_of(id.parse().ok()?)) {
+        *value = name.into();
+    }
 }
 
 type Queries = Vec<(NodeUuid, FactQuery)>;

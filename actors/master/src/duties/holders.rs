@@ -114,6 +114,8 @@ async fn install_here(context: &MasterContext) {
 struct Asked {
     at: Instant,
     hold: bool,
+    /// What it was told is its address.
+    address: String,
     /// What it was told of others.
     distrust: Arc<Distrust>,
     said: Option<LogHeld>,
@@ -266,8 +268,10 @@ impl Keeper {
         for node in state.nodes.values().filter(is_asked) {
             // Whoever is in the membership must not be told to put the log away.
             let hold = wanted.contains(&node.uuid) || members.has(&node.uuid);
-            let is_told =
-                self.asked.get(&node.uuid).is_some_and(|a| Arc::ptr_eq(&a.distrust, &distrust));
+            let is_told = self
+                .asked
+                .get(&node.uuid)
+                .is_some_and(|a| Arc::ptr_eq(&a.distrust, &distrust) && a.address == node.address);
             if is_told && self.is_known(node, hold, members, state) {
                 continue;
             }
@@ -275,15 +279,16 @@ impl Keeper {
                 reign: self.context.reign,
                 master: leader,
                 address: master.address.clone(),
+                own_address: node.address.clone(),
                 hold_log: hold,
                 distrust: distrust.as_ref().clone(),
             };
             let system = &self.context.system;
-            let uuid = node.uuid;
+            let (uuid, address) = (node.uuid, node.address.clone());
             let asked = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
-            asking.push(async move { (uuid, hold, asked.ask(message, ANSWER).await) });
+            asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
         }
-        for (node, hold, answer) in futures_util::future::join_all(asking).await {
+        for (node, hold, address, answer) in futures_util::future::join_all(asking).await {
             let said = match answer {
                 Ok(Ok(held)) => Some(held),
                 Ok(Err(fault)) => {
@@ -303,7 +308,7 @@ impl Keeper {
                 Err(_) => None,
             };
             let distrust = Arc::clone(&distrust);
-            self.asked.insert(node, Asked { at: Instant::now(), hold, distrust, said });
+            self.asked.insert(node, Asked { at: Instant::now(), hold, address, distrust, said });
         }
     }
 

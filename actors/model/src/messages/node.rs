@@ -55,6 +55,8 @@ pub struct FollowMaster {
     pub master: NodeUuid,
     /// Where its daemon listens, `host:port`.
     pub address: String,
+    /// The address of the node itself, which an administrator may have changed.
+    pub own_address: String,
     /// Whether the node is to hold the log.
     pub hold_log: bool,
     /// Whom it must not obey.

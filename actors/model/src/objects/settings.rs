@@ -82,6 +82,12 @@ pub struct WatcherPause {
 }
 
 impl WatcherPause {
+    /// Its end, unless it is over or was set while a clock was ahead.
+    #[must_use]
+    pub fn in_force_until(&self, now: Timestamp) -> Option<Timestamp> {
+        (!self.since.has_passed(self.time, now)).then(|| self.until())
+    }
+
     /// Its end.
     #[must_use]
     pub fn until(&self) -> Timestamp {

@@ -234,22 +234,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceMigrate(migrate) => migrate.hypervisor,
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
-            NodeCall::DiskCreate(_)
-            | NodeCall::DiskRemove(_)
-            | NodeCall::DiskWriteImage(_)
-            | NodeCall::DiskWipe(_)
-            | NodeCall::DiskGrow(_)
-            | NodeCall::DiskRename(_)
-            | NodeCall::DiskSetRole(_)
-            | NodeCall::DiskAwaitSync(_)
-            | NodeCall::NodeDelay(_)
-            | NodeCall::NodeLeave(_)
-            | NodeCall::NodeTrust(_)
-            | NodeCall::NodeRenewCertificate(_)
-            | NodeCall::NodeOob(_)
-            | NodeCall::NodeRunHooks(_)
-            | NodeCall::StorageModify(_)
-            | NodeCall::StorageRepair(_) => return,
+            _ => return,
         };
         let instance = self.instance;
         let stopped = matches!(message.call, NodeCall::InstanceStop(_));
@@ -287,8 +272,15 @@ impl Handler<ReadConsole> for InstanceActor {
         self.n_readers += 1;
         let wait = Duration::from(message.wait).min(WAIT_MAX);
         let until = (Instant::now() + wait).min(reply_by(ctx));
-        let console = self.console.clone();
-        let read = async move { console.read(message.offset, until).await };
+        let (console, env, instance) = (self.console.clone(), Arc::clone(&self.env), self.instance);
+        let read = async move {
+            let chunk = console.read(message.offset, until).await;
+            if !chunk.closed || !chunk.bytes.is_empty() {
+                return chunk;
+            }
+            console.restore(&env.hypervisors, instance).await;
+            console.read(message.offset, until).await
+        };
         ctx.spawn_then(read, move |actor, chunk, _| {
             actor.n_readers -= 1;
             reply.send(Ok(chunk));

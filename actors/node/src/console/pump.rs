@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_hv::{ConsoleStream, HvError, Hypervisor};
+use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
@@ -78,6 +78,20 @@ impl Console {
     pub(crate) fn close(&self) {
         self.with(|output| output.closed = true);
         self.changed.send_replace(());
+    }
+
+    /// Loads what a guest printed that ended before this console existed.
+    pub(crate) async fn restore(&self, hypervisors: &HypervisorRegistry, instance: InstanceUuid) {
+        let is_empty = || self.with(|output| output.ring.end() == 0);
+        for hypervisor in hypervisors.iter() {
+            let Some(serial) = hypervisor.capabilities().console.filter(|_| is_empty()) else {
+                continue;
+            };
+            let last = serial.last_output(instance).await;
+            if is_empty() {
+                self.push(&last);
+            }
+        }
     }
 
     fn push(&self, bytes: &[u8]) {

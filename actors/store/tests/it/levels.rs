@@ -179,7 +179,7 @@ async fn a_program_without_the_rules_of_the_log_refuses_it_too() {
     let error = Store::open(StoreConfig { levels, ..simulated(&disk) }).await;
     let error = error.expect_err("two steps at once");
     let source = error.source().expect("a cause").to_string();
-    assert!(source.contains(&format!("from {NEXT} on")), "{source}");
+    assert!(source.contains(&format!("{NEXT} and higher")), "{source}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -48,7 +48,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Wanted::Pause | Wanted::Continue => client.pause_watcher(args.time).await?,
         Wanted::Info => {
             let pause = client.cluster().await?.cluster.settings.watcher_pause;
-            pause.map(|pause| pause.until()).filter(|until| *until > (ctx.io.now)())
+            pause.and_then(|pause| pause.in_force_until((ctx.io.now)()))
         }
     };
     ctx.set_document(json!({ "paused_until": until.map(Timestamp::seconds) }));

@@ -52,6 +52,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (node, table) in answers {
         rows.extend(table.rows.into_iter().map(|row| (node.clone(), row)));
     }
+    let nodes = super::nodes::nodes(ctx, None).await?;
+    for (_, row) in &mut rows {
+        if let Some((name, _)) = nodes.iter().find(|(_, id)| row.peer.parse() == Ok(id.0)) {
+            row.peer.clone_from(name);
+        }
+    }
     show_rows(ctx, COLUMNS, &rows, &args.list)
 }
 

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 
 /// Names and ids of the nodes that were named, or of all.
-async fn nodes(
+pub(super) async fn nodes(
     ctx: &mut Context<'_>,
     name: Option<&str>,
 ) -> Result<Vec<(String, NodeUuid)>, CommandError> {

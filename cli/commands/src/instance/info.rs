@@ -221,6 +221,7 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
             "paused" => "paused",
             "resumed" => "resumed",
             "stopped" => "stopped",
+            "node-down" => "found down after a reboot or power failure",
             "died" => "died",
             "user-down" => "shut down from inside",
             other => other,

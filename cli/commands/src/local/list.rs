@@ -58,6 +58,7 @@ fn state(guest: &LocalGuest) -> &'static str {
     match (guest.state, &guest.unreadable) {
         (Some(GuestState::Running), _) => "running",
         (Some(GuestState::Paused), _) => "paused",
+        (Some(GuestState::Arriving), _) => "arriving",
         (Some(GuestState::Moved), _) => "moved",
         (Some(GuestState::Shutdown), _) => "shut down",
         (None, Some(_)) => "unknown",

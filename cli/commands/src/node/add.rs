@@ -30,7 +30,7 @@ use crate::suggest::nearest;
 /// machine with the name of an old one. It keeps its instances, addresses and parameters, and is no
 /// longer offline or drained. Its old state directory is kept.
 ///
-/// With two master candidates, neither can work without the other. A small third machine solves
+/// Of two master candidates only one votes, so it must not fail. A small third machine solves
 /// this: with --witness it stores a copy of the cluster's state and votes, but it never becomes the
 /// master, and it runs no instances unless you add --vm-capable=yes.
 ///

@@ -12,6 +12,9 @@ use super::ParseError;
 use super::keyval::{KeyValue, parse_named_key_values};
 use super::size::parse_size;
 
+/// What `--disk` accepts.
+pub(crate) const KEYS: &str = "size, mode, name, vg, adopt";
+
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOption {
@@ -69,7 +72,7 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "adopt" => request.adopt = Some(value),
             _ => {
                 let what = format!("disk {index}");
-                return Err(ParseError::unknown_key(what, &key, "size, mode, name, vg, adopt"));
+                return Err(ParseError::unknown_key(what, &key, KEYS));
             }
         }
     }

@@ -11,6 +11,9 @@ use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 /// `nic.mac/7` rely.
 pub const NICS_MAX: u32 = 8;
 
+/// What `--net` accepts.
+pub(crate) const KEYS: &str = "mac, ip, mode, link, vlan, name";
+
 const MODES: &str = "one of bridged, routed, openvswitch, default";
 
 /// One `--net` option.
@@ -64,7 +67,7 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
                 return Err(ParseError::new(format!("{what}: network"), &value, expected));
             }
             _ => {
-                let expected = "mac, ip, mode, link, vlan, name";
+                let expected = KEYS;
                 return Err(ParseError::unknown_key(what, &key, expected));
             }
         }

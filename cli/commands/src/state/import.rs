@@ -64,6 +64,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
              `gantry node add --readd NAME`.",
             names.join(", ")
         ))?;
+        ctx.warn(
+            "Warning: if these nodes still run the cluster, this state replaces theirs as soon as \
+             they reach this daemon, and all changes since the export are lost.",
+        )?;
+        ctx.say(super::MORE_CANDIDATES)?;
     }
     Ok(())
 }

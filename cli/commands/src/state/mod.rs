@@ -11,7 +11,11 @@ use crate::error::CommandError;
 const LOOK_FIRST: &str = "Instances are not started automatically until you run `gantry cluster \
                           watcher continue`. First start the daemons of all nodes and look at \
                           `gantry instance list`: a recently moved instance may be running on a \
-                          different node than recorded (ERROR_wrongnode)";
+                          different node than recorded (ERROR_wrongnode). Job numbers jump ahead, \
+                          so that no number of a lost job is used again.";
+
+const MORE_CANDIDATES: &str =
+    "Then make other nodes master candidates: gantry node modify --master-candidate yes NAME";
 
 /// What becomes of copies of the cluster key.
 const NEW_KEY: &str = "The first start creates a new cluster key. Back it up again: the old copy \

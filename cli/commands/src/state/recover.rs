@@ -55,9 +55,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))?;
     ctx.say(LOOK_FIRST)?;
     ctx.say(NEW_KEY)?;
-    ctx.say(
-        "Then make other nodes master candidates: gantry node modify --master-candidate yes NAME",
-    )
+    ctx.say(super::MORE_CANDIDATES)
 }
 
 fn lines(ctx: &Context<'_>, kept: &KeptState) -> Vec<String> {

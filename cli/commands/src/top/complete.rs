@@ -1,14 +1,17 @@
 //! `gantry complete`: what may come next on a command line, for the shells' own completion.
 //!
-//! The words of a shell are walked along the definitions of the commands, so nothing here knows a
-//! single command. Names of objects are asked of the daemon; without one, or when it does not
+//! The words of a shell are walked along the definitions of the commands; `values` adds what these
+//! cannot say. Names of objects are asked of the daemon; without one, or when it does not
 //! answer at once, there are none, and nothing is said.
+
+mod values;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
 use gantry_client::Client;
+use gantry_model::jobs::JobStatus;
 use gantry_model::query::{Cell, Resource};
 use serde_json::{Value, json};
 
@@ -16,10 +19,14 @@ use crate::app::command_of;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::program::Program;
+use crate::records::records;
 
 /// How long a person who presses Tab is kept waiting for names. A daemon on this machine needs some
 /// milliseconds; higher makes the shell seem to hang, lower loses names on a busy machine.
 const PATIENCE: Duration = Duration::from_millis(300);
+
+/// Stands for the value name where only jobs that have not ended make sense.
+const UNFINISHED: &str = "UNFINISHED_JOB";
 
 /// Print the possible completions of a command line
 ///
@@ -122,12 +129,15 @@ fn expected(program: Program, given: &[String], current: &str) -> Expected {
         }
     }
     let mut expected = Expected { noun, ..Expected::default() };
+    let verb = command.get_name();
     if let Some(arg) = wants_value {
-        expected.take_values(arg);
-    } else if let Some((name, _)) = current.split_once('=').filter(|_| current.starts_with("--")) {
+        expected.take_values(arg, verb, current);
+    } else if let Some((name, value)) =
+        current.split_once('=').filter(|_| current.starts_with("--"))
+    {
         if let Some(arg) = option(command, name) {
             expected.before = format!("{name}=");
-            expected.take_values(arg);
+            expected.take_values(arg, verb, value);
         }
     } else if current.starts_with('-') && !only_positionals {
         let options = command.get_arguments().filter(|arg| !arg.is_hide_set());
@@ -140,7 +150,11 @@ fn expected(program: Program, given: &[String], current: &str) -> Expected {
         let many = |arg: &&Arg| arg.get_num_args().is_some_and(|range| range.max_values() > 1);
         let next = positionals.get(n_positionals).copied();
         if let Some(arg) = next.or_else(|| positionals.last().copied().filter(many)) {
-            expected.take_values(arg);
+            expected.take_values(arg, verb, current);
+            let flags = given.iter().filter(|word| option(command, word).is_none());
+            let selected = flags.rev().find_map(|flag| values::selected_by(flag));
+            let unfinished = matches!(verb, "cancel" | "change-priority").then_some(UNFINISHED);
+            expected.objects = selected.or(unfinished).map(str::to_owned).or(expected.objects);
         }
     }
     expected
@@ -164,7 +178,8 @@ fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 }
 
 impl Expected {
-    fn take_values(&mut self, arg: &Arg) {
+    fn take_values(&mut self, arg: &Arg, verb: &str, typed: &str) {
+        self.words.extend(values::candidates(verb, arg.get_long().unwrap_or_default(), typed));
         let values = arg.get_possible_values();
         if !values.is_empty() {
             let shown = values.iter().filter(|value| !value.is_hide_set());
@@ -190,6 +205,13 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
         "INSTANCE" | "INSTANCES" => column(Resource::Instance, "name").await?,
         "NODE" | "NODES" | "NODE[:NODE]" => column(Resource::Node, "name").await?,
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
+        UNFINISHED => {
+            let table = client.query(Resource::Job, &["id", "status"], &[]).await.ok()?;
+            let is_open =
+                |word: &str| JobStatus::ALL.iter().any(|it| !it.is_final() && it.as_str() == word);
+            let open = records(&table).filter(|job| is_open(&job.text("status")));
+            return Some(open.map(|job| job.text("id")).collect());
+        }
         "TAG" | "TAGS" => {
             let mut tags = column(Resource::Instance, "tags").await.unwrap_or_default();
             tags.extend(column(Resource::Node, "tags").await.unwrap_or_default());

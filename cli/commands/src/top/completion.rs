@@ -59,8 +59,16 @@ pub(crate) fn script(shell: Shell, names: &[&str]) -> String {
     match shell {
         Shell::Bash => format!(
             r#"_gantry() {{
-    local IFS=$'\n'
-    COMPREPLY=($({GANTRY} complete -- "${{COMP_WORDS[@]:0:COMP_CWORD+1}}" 2>/dev/null))
+    local IFS=$'\n' words=() word glue= cut
+    # Bash splits words at : and =, and replaces only the last part.
+    for word in "${{COMP_WORDS[@]:0:COMP_CWORD+1}}"; do
+        if [[ $glue || $word == [:=] ]]; then words[-1]+=$word; else words+=("$word"); fi
+        [[ $word == [:=] ]] && glue=yes || glue=
+    done
+    cut=${{words[-1]%"${{words[-1]##*[:=]}}"}}
+    COMPREPLY=($({GANTRY} complete -- "${{words[@]}}" 2>/dev/null))
+    COMPREPLY=("${{COMPREPLY[@]#"$cut"}}")
+    if [[ ${{COMPREPLY-}} == *[:=] ]]; then compopt -o nospace 2>/dev/null; fi
 }}
 complete -o default -F _gantry {all}
 "#

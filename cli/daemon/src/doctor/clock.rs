@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gantry_client::Client;
 use gantry_commands::machine::Finding;
 use gantry_host::Command;
+use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
@@ -43,8 +45,12 @@ pub(super) async fn kept(patient: &Patient) -> Finding {
 
 const CHECK: &str = "clock of master";
 
-/// How far the clock is from that of the master. The daemon's check says why there is none to ask.
-pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Finding {
+/// How far the clock is from the master's; on the master, from those of all other nodes.
+pub(super) async fn of_master(
+    patient: &Patient,
+    daemon: Option<&Client>,
+    nodes: &[(String, NodeUuid)],
+) -> Finding {
     let Some(client) = daemon else {
         return match &patient.node {
             None => ok(CHECK, "skipped: this machine is not a node yet"),
@@ -54,7 +60,13 @@ pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Fin
     let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(patient, client)).await;
     match answer {
         Ok(Ok(Reading { master, .. })) if patient.is_node(&master) => {
-            ok(CHECK, "this node is the master")
+            let others = nodes.iter().filter(|(name, _)| *name != master);
+            let readings = others.map(|(name, node)| {
+                tokio::time::timeout(MASTER_TIME_MAX, read(patient, client, name, *node))
+            });
+            let readings = join_all(readings).await.into_iter().flatten().flatten();
+            let wrong = readings.map(|it| judge(&it)).find(|it| it.advice.is_some());
+            wrong.unwrap_or_else(|| ok(CHECK, "this node is the master"))
         }
         Ok(Ok(reading)) => judge(&reading),
         Ok(Err(error)) => {
@@ -81,11 +93,20 @@ struct Reading {
 
 async fn ask(patient: &Patient, client: &Client) -> Result<Reading, gantry_client::ClientError> {
     let master = client.cluster().await?.master;
+    read(patient, client, master.name.as_str(), master.uuid).await
+}
+
+async fn read(
+    patient: &Patient,
+    client: &Client,
+    name: &str,
+    node: NodeUuid,
+) -> Result<Reading, gantry_client::ClientError> {
     let asked = Instant::now();
-    let said = client.links(master.uuid).await?;
+    let said = client.links(node).await?;
     let (took, here) = (asked.elapsed(), (patient.clock)());
     let there = Duration::from_micros(said.now.0);
-    Ok(Reading { master: master.name.to_string(), there, here, took })
+    Ok(Reading { master: name.to_owned(), there, here, took })
 }
 
 fn judge(reading: &Reading) -> Finding {

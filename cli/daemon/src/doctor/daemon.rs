@@ -9,10 +9,12 @@ use std::time::Duration;
 use gantry_client::{Client, LocalTransport};
 use gantry_commands::machine::Finding;
 use gantry_link::local::{LocalClient, LocalDialError};
+use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{ClusterInfo, LocalGuest, QueryCluster, cluster_path};
 use gantry_model::query::{Cell, Resource};
+use gantry_model::units::Timestamp;
 use gantry_wire::{BootId, ErrorChain, Role};
-use serde_json::json;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Patient, failed, ok, show, warning};
@@ -156,7 +158,7 @@ impl Reached {
             Err(error @ LocalDialError::Refused { .. }) => warning(
                 CHECK,
                 error.to_string(),
-                "`gpasswd -a USER GROUP` adds a user to one of the groups",
+                "`gpasswd -a USER gantry-admin` gives a user full access",
             ),
             Err(error) => failed(
                 CHECK,
@@ -192,10 +194,28 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
     (finding, None)
 }
 
+/// The nodes that are not marked offline. Other checks say why if the cluster does not answer.
+pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUuid)> {
+    let Some(client) = daemon else { return Vec::new() };
+    let table = client.query(Resource::Node, &["name", "uuid", "offline"], &[]).await;
+    let node = |row: Vec<Cell>| match row.as_slice() {
+        [Cell::Value(name), Cell::Value(id), Cell::Value(offline)] if offline == false => {
+            Some((name.as_str()?.to_owned(), id.as_str()?.parse().ok()?))
+        }
+        _ => None,
+    };
+    table.into_iter().flat_map(|table| table.rows).filter_map(node).collect()
+}
+
 /// Whether the other nodes that keep the configuration answer the master.
-pub(super) fn others(cluster: &ClusterInfo) -> Finding {
+pub(super) fn others(cluster: &ClusterInfo, n_online: usize) -> Finding {
     const CHECK: &str = "other nodes";
     match cluster.holders.silent.as_slice() {
+        [] if cluster.holders.voters.len() == 1 && n_online >= 3 => warning(
+            CHECK,
+            format!("only one of {n_online} nodes votes: no other node can replace the master"),
+            "`gnt-node modify --master-candidate yes NODE`, until there are three candidates",
+        ),
         [] => ok(CHECK, "all nodes that hold the log respond"),
         silent => warning(
             CHECK,
@@ -229,6 +249,25 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     }
 }
 
+/// Whether all instances are in the state that was requested.
+pub(super) async fn instances(client: &Client) -> Finding {
+    const CHECK: &str = "instances";
+    let table = match client.query(Resource::Instance, &["status"], &[]).await {
+        Ok(table) => table,
+        Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "try again"),
+    };
+    let is_fine =
+        |cell: &Cell| matches!(cell, Cell::Value(Value::String(it)) if !it.starts_with("ERROR"));
+    match table.rows.iter().flatten().filter(|cell| !is_fine(cell)).count() {
+        0 => ok(CHECK, "none is in an error state"),
+        n_wrong => warning(
+            CHECK,
+            format!("{n_wrong} of {} in an error state", table.rows.len()),
+            "see `gnt-instance list`; `gnt-instance info NAME` shows what happened",
+        ),
+    }
+}
+
 /// Whether the master can open the secrets of the cluster, and so certify nodes.
 pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "cluster key";
@@ -245,9 +284,9 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
 /// Whether instances that fail are started again.
 pub(super) fn watcher(patient: &Patient, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
-    let now = (patient.clock)().as_secs();
+    let now = Timestamp((patient.clock)().as_secs().saturating_mul(1_000_000));
     let pause = cluster.cluster.settings.watcher_pause;
-    match pause.filter(|pause| pause.until().seconds() > now) {
+    match pause.and_then(|pause| pause.in_force_until(now)) {
         None => ok(CHECK, "restarts failed instances"),
         Some(_) => warning(
             CHECK,

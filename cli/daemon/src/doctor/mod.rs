@@ -113,11 +113,15 @@ pub(crate) async fn examine(patient: &Patient, say: &mut (dyn FnMut(Finding) + S
     say(master);
     if let Some(info) = info {
         let cluster = &info.cluster;
-        say(daemon::others(&info));
+        let nodes = daemon::online_nodes(daemon.client()).await;
+        say(daemon::others(&info, nodes.len()));
         say(daemon::guests(daemon.client()).await);
+        if let Some(client) = daemon.client() {
+            say(daemon::instances(client).await);
+        }
         say(daemon::cluster_key(&info));
         say(daemon::watcher(patient, &info));
-        say(clock::of_master(patient, daemon.client()).await);
+        say(clock::of_master(patient, daemon.client(), &nodes).await);
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
             say(disks::shared_storage(cluster));
         }

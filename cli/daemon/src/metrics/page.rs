@@ -174,7 +174,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     for guest in state.guests.values() {
         let word = match guest.last.state {
             Some(GuestState::Running) => "running",
-            Some(GuestState::Paused) => "paused",
+            Some(GuestState::Paused | GuestState::Arriving) => "paused",
             Some(GuestState::Moved) => "moved",
             Some(GuestState::Shutdown) => "shutdown",
             None => "none",

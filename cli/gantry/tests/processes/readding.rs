@@ -130,7 +130,7 @@ fn a_directory_of_a_node_takes_no_other_node() {
     let refused = cluster.join(2, &token);
     refused.failure(1);
     let text = refused.to_string();
-    assert!(text.contains("belongs to node node2.t of cluster cluster.t already"), "{text}");
+    assert!(text.contains("already belongs to node node2.t of cluster cluster.t"), "{text}");
     assert!(text.contains("gantry node add --readd node2.t"), "{text}");
     cluster.start(2);
     cluster.wait_for_reports();

@@ -76,6 +76,20 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Whether the peer answered, and TLS failed on either side.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        let code = match self {
+            Self::Connection { source: ConnectionError::TransportError(error), .. } => error.code,
+            Self::Connection { source: ConnectionError::ConnectionClosed(it), .. } => it.error_code,
+            _ => return false,
+        };
+        // RFC 9001, section 4.8.
+        (0x100..0x200).contains(&u64::from(code))
+    }
+}
+
+impl DialError {
     /// The error with its cause, on one line.
     pub(super) fn with_cause(&self) -> String {
         match std::error::Error::source(self) {

@@ -85,7 +85,7 @@ fn an_answer_does_not_end_a_wait() {
 #[test]
 fn a_job_that_waits_for_a_holder_says_so_and_goes_on_with_a_warning() {
     let mut driver = Driver::of([give_log(), create(0)]);
-    let waits = JobEffect::Waits(Some("give the log to node 2".into()));
+    let waits = JobEffect::Waits(Some("the step 'give the log to node 2'".into()));
     driver.run_until(|effect| *effect == waits);
     driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder(_)));
     assert_eq!(driver.effects_of(JobEvent::Elapsed), [], "it ends with an answer");

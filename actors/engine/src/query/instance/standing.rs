@@ -167,8 +167,9 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     }
     let others: Vec<String> =
         wrong_nodes(state, live, instance).map(|node| state.name_of_node(node)).collect();
+    let here = guest(state, live, instance).ok().flatten();
     match others.is_empty() {
-        true if matches!(guest(state, live, instance), Ok(Some(it)) if it.state == GuestState::Paused) => {
+        true if here.is_some_and(|guest| guest.state == GuestState::Paused) => {
             text("it is paused; `gnt-instance startup` resumes it")
         }
         true => Cell::Unavailable,

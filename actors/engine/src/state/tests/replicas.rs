@@ -111,6 +111,7 @@ fn any_sight() -> impl Strategy<Value = GuestSeen> {
     ];
     let guest = proptest::option::of((state, (0..3_u64).prop_map(RunEpoch)));
     (1..5_u8, 1..4_u8, guest, any::<Option<bool>>()).prop_map(|(n, on, guest, end)| GuestSeen {
+        node_booted: Timestamp(0),
         instance: instance_id(n),
         node: node_id(on),
         guest,

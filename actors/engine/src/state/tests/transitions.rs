@@ -23,7 +23,7 @@ fn with_instance(admin_state: AdminState) -> Log {
 fn seen(guest: Option<(GuestState, u64)>) -> GuestSeen {
     let guest = guest.map(|(state, epoch)| (state, RunEpoch(epoch)));
     let (instance, node) = (instance_id(1), node_id(1));
-    GuestSeen { instance, node, guest, end: None, at: Timestamp(77) }
+    GuestSeen { node_booted: Timestamp(0), instance, node, guest, end: None, at: Timestamp(77) }
 }
 
 /// The end of a guest, told while its instance was to be down or not.
@@ -107,7 +107,11 @@ fn every_change_has_a_revision_and_stands_in_the_history() {
 fn what_a_stranger_says_and_of_whom_nobody_knows_is_left_out() {
     let mut log = with_instance(AdminState::Up);
     let stranger = GuestSeen { node: node_id(2), ..seen(Some((Running, 1))) };
-    let nobody = GuestSeen { instance: instance_id(9), ..seen(Some((Running, 1))) };
+    let nobody = GuestSeen {
+        node_booted: Timestamp(0),
+        instance: instance_id(9),
+        ..seen(Some((Running, 1)))
+    };
     assert_eq!(tell(&mut log, vec![stranger, nobody]), None);
     assert!(log.state.guests.is_empty());
     let many = vec![seen(None); TRANSITIONS_MAX + 1];
@@ -136,4 +140,12 @@ fn a_quick_restart_is_a_stop_and_a_start_however_it_is_reported() {
         let causes: Vec<_> = log.state.guests[&instance].all().map(|event| event.cause).collect();
         assert_eq!(causes, [Started, Stopped, Started]);
     }
+}
+
+#[test]
+fn a_guest_that_is_missing_after_a_boot_went_down_with_its_node() {
+    let mut log = with_instance(AdminState::Up);
+    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    let missing = GuestSeen { node_booted: Timestamp(78), ..seen(None) };
+    assert_eq!(tell(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
 }

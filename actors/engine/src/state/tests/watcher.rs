@@ -61,7 +61,7 @@ fn die(log: &mut Log, epoch: u64) {
     for guest in [Some((GuestState::Running, RunEpoch(epoch))), None] {
         let (instance, node) = (instance_id(1), node_id(1));
         let end = guest.is_none().then_some(GuestEnd { signal: None, is_ordered: false });
-        let seen = GuestSeen { instance, node, guest, end, at: log.now };
+        let seen = GuestSeen { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
         let reign = log.state.reign;
         log.apply(Command::Transitions { reign, seen: vec![seen] });
     }

@@ -185,8 +185,10 @@ fn conflict(node: &Node) -> Fault {
 
 /// Whether a text can be where a daemon is reached.
 pub(super) fn check_address(address: &str) -> Result<(), Fault> {
+    // Debian gives 127.0.1.1 to every host's own name.
+    let is_anybodys = |ip: IpAddr| ip.is_unspecified() || ip == IpAddr::from([127, 0, 1, 1]);
     match address.rsplit_once(':') {
-        Some((host, _)) if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) => {
+        Some((host, _)) if host.parse().is_ok_and(is_anybodys) => {
             let text = format!("address {address:?} does not identify a machine");
             Err(Fault::new(FaultCode::WrongInput, text))
         }

@@ -1,8 +1,8 @@
 //! OP_NODE_SET_PARAMS (rows O27, C113, P30 to P39): flags, addresses and parameters of a node.
 //!
 //! What becomes of the log when a node is a candidate, or none any more, is the leader's business
-//! ([`crate::duties::holders`]); the opcode waits for it, so that whoever takes a node out of use knows
-//! when it may be switched off.
+//! ([`crate::duties::holders`]). The opcode waits for it, so that the operator knows when the node
+//! may be switched off.
 
 mod returned;
 mod role;

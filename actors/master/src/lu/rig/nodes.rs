@@ -102,7 +102,7 @@ impl Nodes {
             NodeCall::InstanceStart(call) => return self.start(node, &call.spec, call.paused),
             NodeCall::InstanceStop(call) => self.stop(node, call),
             NodeCall::InstanceAccept(call) => {
-                let shell = guest_of(&call.spec, GuestState::Paused);
+                let shell = guest_of(&call.spec, GuestState::Arriving);
                 self.shells.insert((node, call.spec.instance), shell);
             }
             NodeCall::InstanceMigrate(call) => return self.migrate(node, call),

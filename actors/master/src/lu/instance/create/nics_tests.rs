@@ -56,7 +56,7 @@ fn an_address_on_the_same_link_is_refused_unless_it_is_not_to_be_checked() {
     rig.run(with(vec![addressed()]));
     let (code, text) = rig.refusal(second(vec![addressed()]));
     assert_eq!(code, FaultCode::ResourceNotUnique);
-    assert!(text.contains("instance web1 has address 192.0.2.7"), "{text}");
+    assert!(text.contains("instance web1 already has address 192.0.2.7"), "{text}");
     let nicparams = NicOverrides { link: Some("br7".into()), ..NicOverrides::default() };
     let elsewhere = addressed().connected(nicparams);
     assert!(rig.check(&second(vec![elsewhere]).into()).is_ok());

@@ -90,8 +90,11 @@ mod tests {
         let plan = rig.check(&create().into()).expect("not refused");
         let names = names(&plan);
         let at = |wanted: &str| names.iter().position(|name| name == wanted).expect(wanted);
-        assert!(at("create disk 1") < at("wipe disk 0 from 0 MiB on"), "{names:?}");
-        assert!(at("wipe disk 1 from 510 MiB on") < at("copy an image onto disk 0"), "{names:?}");
+        assert!(at("create disk 1") < at("wipe disk 0 from offset 0 MiB"), "{names:?}");
+        assert!(
+            at("wipe disk 1 from offset 510 MiB") < at("copy an image onto disk 0"),
+            "{names:?}"
+        );
         rig.run(create());
         assert_eq!(rig.nodes.wiped.len(), 22, "eleven parts of each: what is left over is one");
     }

@@ -149,7 +149,7 @@ fn a_disk_never_shrinks() {
     assert_eq!(rig.refusal(to(1023)), (FaultCode::WrongInput, text.into()));
     // Larger on disk than on record.
     rig.nodes.sizes.insert((node_id(2), disk(&rig).uuid), MiB(1100));
-    assert!(rig.refusal(to(1050)).1.starts_with("disk 1 has 1100 MiB"));
+    assert!(rig.refusal(to(1050)).1.starts_with("disk 1 is 1100 MiB"));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn what_is_added_is_wiped_before_the_guest_sees_it() {
     let mut rig = Rig::with_running();
     rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let names: Vec<String> = steps(&rig, to(1029)).into_iter().map(|step| step.name).collect();
-    let wipes = (1024..1029).map(|offset| format!("wipe disk 1 from {offset} MiB on"));
+    let wipes = (1024..1029).map(|offset| format!("wipe disk 1 from offset {offset} MiB"));
     let last = "notify the guest of the new size of disk 1".to_owned();
     assert_eq!(names[2..], wipes.chain([last]).collect::<Vec<_>>());
 }

@@ -60,7 +60,8 @@ pub(super) fn other_node(
         guest::elsewhere_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
     let likeliest = nodes.filter(|node| !node.offline).max_by_key(|node| {
         let answer = facts.answer(node.uuid, &guest::guest_question(instance));
-        (answer.and_then(Option::as_ref).map(|guest| guest.epoch), answer.is_none())
+        let epoch = answer.and_then(Option::as_ref).map(|guest| guest.epoch);
+        (epoch.filter(|epoch| *epoch > instance.run_epoch), answer.is_none(), epoch)
     });
     likeliest.map(|node| node.name.clone()).ok_or_else(|| {
         Fault::new(FaultCode::WrongState, "no other node is online; name the target with -n")
@@ -96,11 +97,14 @@ pub(super) fn check(
         false => guest::running(facts, instance, target)?,
     };
     let executes = |report: &&GuestReport| report.state == GuestState::Running;
-    let moved = there.filter(executes).filter(|report| report.epoch > instance.run_epoch);
+    let newer = there.filter(|report| report.epoch > instance.run_epoch);
+    // One that is paused has run there, for example until its disk was full.
+    let moved =
+        newer.filter(|report| matches!(report.state, GuestState::Running | GuestState::Paused));
     let stays = here.filter(|report| report.epoch == instance.run_epoch);
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     // What waits for its memory there has never executed.
-    let waits_there = there.is_some_and(|report| report.epoch > instance.run_epoch);
+    let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
     let (home, other, epoch, left) = match (moved, stays) {
         (Some(_), Some(stays)) if executes(&stays) => {
             return refuse(

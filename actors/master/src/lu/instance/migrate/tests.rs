@@ -233,3 +233,21 @@ fn an_old_run_on_the_other_node_is_never_taken_for_the_instance() {
     let text = "Instance does not seem to be running at all";
     assert!(rig.refusal(cleanup()).1.starts_with(text));
 }
+
+#[test]
+fn old_memory_is_not_resumed_beside_a_guest_that_has_run_on_the_new_node() {
+    for state in [GuestState::Paused, GuestState::Shutdown] {
+        let mut rig = with_mirrored();
+        let instance = rig.instance().clone();
+        let old = rig.nodes.guests.remove(&instance.uuid).expect("it runs");
+        let new = GuestReport { state, epoch: old.epoch.next(), ..old.clone() };
+        rig.nodes
+            .shells
+            .insert((node_id(2), instance.uuid), GuestReport { state: GuestState::Moved, ..old });
+        rig.nodes.shells.insert((node_id(3), instance.uuid), new);
+        match state {
+            GuestState::Paused => assert!(said(&rig, cleanup()).contains("running on: node3")),
+            _ => assert!(rig.refusal(cleanup()).1.contains("'gnt-instance startup' starts it")),
+        }
+    }
+}

@@ -73,7 +73,10 @@ impl Case<'_> {
         // Of a flag that is not set nothing is unset.
         let comes_back = op.offline == Some(false) && node.offline;
         let text = if has_switch && comes_back && !(node.powered || op.powered == Some(true)) {
-            format!("Node {name} needs to be turned on before its offline status can be reset")
+            format!(
+                "Node {name} needs to be turned on before its offline status can be reset; if it \
+                 is on, add --node-powered yes"
+            )
         } else if !has_switch && op.powered.is_some() {
             format!(
                 "Unable to change powered state for node {name} as it does not support \

@@ -174,7 +174,8 @@ fn a_machine_that_was_switched_off_comes_back_only_with_power() {
     let mut rig = offline();
     rig.run(oob(OobAction::PowerOff));
     let back = NodeSetParams { offline: Some(false), ..modify_node(2) };
-    let text = "Node node2 needs to be turned on before its offline status can be reset";
+    let text = "Node node2 needs to be turned on before its offline status can be reset; if it is \
+                on, add --node-powered yes";
     assert_eq!(rig.refusal(back.clone()), (FaultCode::WrongState, text.into()));
     rig.run(NodeSetParams { powered: Some(true), ..back });
     let node = &rig.state.nodes[&node_id(2)];
