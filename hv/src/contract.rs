@@ -23,7 +23,6 @@ use tokio::sync::broadcast;
 
 use crate::capabilities::Capabilities;
 use crate::error::HvError;
-use crate::migration::LiveMigration;
 use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
 

@@ -336,7 +336,7 @@ async fn the_directory_of_a_guest_is_closed_to_others_and_emptied_at_its_end() {
     let entries = std::fs::read_dir(&dir).expect("lists");
     let mut left: Vec<_> = entries.map(|entry| entry.expect("lists").file_name()).collect();
     left.sort();
-    assert_eq!(left, ["ended", "spec"]);
+    assert_eq!(left, ["console", "ended", "spec"]);
 }
 
 #[tokio::test]

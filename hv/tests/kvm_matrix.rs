@@ -257,8 +257,8 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
         }
     }
     matrix.say();
-    // Only root can run a guest as somebody else.
-    matrix.refused.retain(|what| !what.starts_with("security_"));
+    // Only root can run a guest as somebody else, and not every QEMU has the QXL card.
+    matrix.refused.retain(|what| !what.starts_with("security_") && what != "vga=qxl");
     assert_eq!(matrix.refused, REFUSED.map(str::to_owned).into());
 }
 

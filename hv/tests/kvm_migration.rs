@@ -106,7 +106,10 @@ async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
         assert!(matches!(error, HvError::NotSent { .. }), "{error}");
     }
     let error = arrives.resume(spec.instance, other.epoch).await.expect_err("another machine");
-    assert!(matches!(&error, HvError::NotArrived { why, .. } if !why.is_empty()), "{error}");
+    assert!(
+        matches!(&error, HvError::NotArrived { why, .. } if !why.contains("without a message")),
+        "{error}"
+    );
     assert_eq!(new.query(spec.instance).await.expect("asks"), None);
     leaves.resume(spec.instance, spec.epoch).await.expect("it stays");
     let found = old.query(spec.instance).await.expect("asks").expect("it is there");

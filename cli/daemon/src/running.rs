@@ -504,7 +504,13 @@ async fn start_link(
     .map_err(DaemonError::part("open the network"))?;
     let link = Arc::new(link);
     if file.master != file.node {
-        link.know(file.master.into(), vec![lookup(&file.master_address).await?]);
+        match lookup(&file.master_address).await {
+            Ok(master) => link.know(file.master.into(), vec![master]),
+            Err(error) => {
+                let (address, error) = (&file.master_address, ErrorChain(&error));
+                tracing::warn!(address, %error, "cannot find the master; waiting for it to call");
+            }
+        }
     }
     Ok(link)
 }

@@ -387,7 +387,7 @@ impl StateDir {
         let stays = |name: &str| {
             name.starts_with("left-")
                 || ADMINISTRATORS_FILES.contains(&name)
-                || ["run", "lock"].contains(&name)
+                || ["run", "lock", gantry_client::SERVING_FILE].contains(&name)
         };
         for name in self.entries()?.into_iter().filter(|name| !stays(name)) {
             let (from, to) = (self.0.join(&name), aside.join(&name));

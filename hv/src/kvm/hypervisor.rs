@@ -16,7 +16,6 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
-use crate::capabilities::DiskResize;
 use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
 use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
@@ -29,7 +28,6 @@ use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
 use crate::kvm::scope::GuestScopes;
 use crate::kvm::taps::{self, Taps};
 use crate::kvm::watch::{Attached, signal_in};
-use crate::migration::LiveMigration;
 use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
 

@@ -301,7 +301,7 @@ impl KvmHypervisor {
             return Err(error);
         }
         let said = self.on_disk(&dir, RunDir::ended).await?.map(|ended| ended.last_words);
-        Err(HvError::NotArrived { instance, why: said.unwrap_or_default() })
+        Err(not_arrived(instance, said.unwrap_or_default()))
     }
 
     /// A guest that is not here any more is no failure if it was resumed and has ended since.
@@ -309,7 +309,7 @@ impl KvmHypervisor {
         match self.on_disk(dir, RunDir::ended).await? {
             Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
             Some(ended) if ended.epoch == epoch => {
-                Err(HvError::NotArrived { instance: dir.instance(), why: ended.last_words })
+                Err(not_arrived(dir.instance(), ended.last_words))
             }
             _ => Err(HvError::NotRunning { instance: dir.instance() }),
         }
@@ -418,6 +418,12 @@ async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
         // Told too early, it looks again; told of the end, the guest begins at once.
         let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
     }
+}
+
+fn not_arrived(instance: InstanceUuid, last_words: String) -> HvError {
+    let why =
+        if last_words.is_empty() { "QEMU has ended without a message".into() } else { last_words };
+    HvError::NotArrived { instance, why }
 }
 
 fn status_of(answer: &Value) -> Status {

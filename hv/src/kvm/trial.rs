@@ -23,8 +23,8 @@ const KNOWN_MAX: usize = 256;
 const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
 
 impl KvmHypervisor {
-    /// Lets QEMU make the machine with its processors, unless both are QEMU's own choice or this
-    /// has been tried before.
+    /// Lets QEMU make the machine with its processors and graphics card, unless QEMU chooses them
+    /// all or this has been tried before.
     pub(super) async fn try_machine(
         &self,
         program: &Path,
@@ -32,7 +32,9 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         params: &KvmParams,
     ) -> Result<(), HvError> {
-        if params.machine_version.is_empty() && params.cpu_type.is_empty() {
+        // Since Debian 13 this card is in a package of its own.
+        let has_qxl = params.vga == "qxl";
+        if params.machine_version.is_empty() && params.cpu_type.is_empty() && !has_qxl {
             return Ok(());
         }
         let mut command = Command::new("/bin/sh").args(["-c", SCRIPT]).arg(program);
@@ -43,6 +45,9 @@ impl KvmHypervisor {
             .timeout(TRIAL_TIME_MAX);
         if !params.cpu_type.is_empty() {
             command = command.args(["-cpu", &params.cpu_type]);
+        }
+        if has_qxl {
+            command = command.args(["-vga", "qxl"]);
         }
         let line = command.line();
         if self.good_machines.lock().await.contains(&line) {
@@ -72,6 +77,7 @@ impl KvmHypervisor {
 fn refused(params: &KvmParams, said: &str) -> HvError {
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
+        _ if why.contains("VGA") => ("vga", params.vga.clone()),
         (machine, "") => ("machine_version", machine.to_owned()),
         ("", cpu) => ("cpu_type", cpu.to_owned()),
         (machine, cpu) => ("machine_version with cpu_type", format!("{machine} with {cpu}")),

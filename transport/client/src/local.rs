@@ -59,6 +59,17 @@ impl LocalTransport {
         }
     }
 
+    /// Waits until the daemon of a state directory has exited; `false` if it still runs after 20 s.
+    pub async fn until_gone(state_dir: &Path) -> bool {
+        let Ok(file) = File::open(state_dir.join(SERVING_FILE)) else { return true };
+        let gone = async {
+            while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+                tokio::time::sleep(START_POLL).await;
+            }
+        };
+        tokio::time::timeout(START_WAIT, gone).await.is_ok()
+    }
+
     /// Over a connection that was made.
     #[must_use]
     pub fn over(client: LocalClient) -> Self {

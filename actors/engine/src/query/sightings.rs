@@ -38,9 +38,12 @@ impl Sightings {
                 }
                 ReportEvent::Gone { instance, signal } => {
                     let known = state.instances.get(instance);
-                    let is_ordered = known.is_some_and(|i| {
-                        i.admin_state != AdminState::Up || i.primary != report.node
-                    }) || is_being_stopped(state, *instance);
+                    if known.is_some_and(|known| known.primary != report.node) {
+                        // What a migration has left on another node is not the instance's guest.
+                        continue;
+                    }
+                    let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up)
+                        || is_being_stopped(state, *instance);
                     self.instances
                         .insert(*instance, Some(GuestEnd { signal: *signal, is_ordered }));
                 }

@@ -9,7 +9,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
 use gantry_model::objects::{AdminState, Instance};
 use gantry_model::report::GuestState;
-use gantry_model::transitions::{GuestEnd, GuestPast, GuestSeen, Transition, TransitionCause};
+use gantry_model::transitions::{GuestPast, GuestSeen, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
 
 use super::{ClusterState, Emitted, HistoryEvent};
@@ -51,11 +51,7 @@ impl ClusterState {
         let (last, (_, epoch)) = (self.last_transition(seen.instance)?, seen.guest?);
         seen.end
             .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.is_over()))?;
-        // The job that has started the new run may have ended before the report arrived.
-        let end = seen
-            .end
-            .map(|end| GuestEnd { is_ordered: end.is_ordered || end.signal.is_none(), ..end });
-        let end = self.transition(&GuestSeen { guest: None, end, ..*seen })?;
+        let end = self.transition(&GuestSeen { guest: None, ..*seen })?;
         Some(Transition { node: last.node, ..end })
     }
 

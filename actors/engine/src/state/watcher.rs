@@ -109,6 +109,18 @@ impl ClusterState {
         self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
     }
 
+    /// What the watcher has tried for an instance that is down, for people.
+    pub(crate) fn restart_attempts(&self, instance: &Instance) -> Option<String> {
+        let ends = tried(self).remove(&instance.name)?;
+        match attempts(&ends, self.died_at(instance.uuid)?).len() {
+            0 => None,
+            n_attempts @ ..ATTEMPTS_MAX => Some(format!(
+                "the watcher has made {n_attempts} of {ATTEMPTS_MAX} attempts to restart it"
+            )),
+            _ => Some("the watcher has given up; `gnt-instance startup` starts it".to_owned()),
+        }
+    }
+
     /// When the guest of an instance was last seen to be gone.
     fn died_at(&self, instance: InstanceUuid) -> Option<Timestamp> {
         let last = self.last_transition(instance)?;

@@ -1,5 +1,6 @@
 //! `gantry cluster destroy` (C7)
 
+use gantry_client::LocalTransport;
 use gantry_model::opcodes::ClusterDestroy;
 
 use crate::context::Context;
@@ -30,6 +31,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
     }
     let request = ctx.request(ClusterDestroy {}, &args.job.op());
-    run_one(ctx, request, args.job.submit).await?;
-    Ok(())
+    if run_one(ctx, request, args.job.submit).await?.is_none() || !args.job.takes_effect() {
+        return Ok(());
+    }
+    if ctx.globals.endpoint.is_none() && !LocalTransport::until_gone(&ctx.state_dir()).await {
+        ctx.warn("The daemon is still stopping; wait for it before you create another cluster.")?;
+    }
+    ctx.warn(
+        "The cluster's log and keys are kept in the folder left-UUID of the state directory. \
+         Delete it when you no longer need them.",
+    )
 }

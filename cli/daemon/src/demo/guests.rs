@@ -99,8 +99,7 @@ impl Guests {
             }
             say("It was adopted, not booted again: no second boot on its console.");
         }
-        stage.gantry(2, &["instance", "shutdown", "web1.demo"], say).await?;
-        stage.gantry(2, &["instance", "remove", "-f", "web1.demo"], say).await
+        Ok(())
     }
 }
 

@@ -62,13 +62,7 @@ async fn show(stage: &mut Stage, say: Say<'_>) -> Result<(), DaemonError> {
     let mut guests = Guests::new(hypervisor);
     guests.create(stage, say).await?;
     stage.headline("The cluster now", say);
-    for command in [
-        &["node", "list"][..],
-        &["instance", "list"],
-        &["job", "list"],
-        &["debug", "locks"],
-        &["debug", "actors"],
-    ] {
+    for command in [&["node", "list"][..], &["instance", "list"], &["job", "list"]] {
         stage.gantry(1, command, say).await?;
     }
     guests.remove_one(stage, say).await?;

@@ -73,11 +73,11 @@ fn after_the_end_of_a_cluster_another_begins_in_its_directory() {
     cluster.gantry(&["debug", "delay", "0.01"]).success();
     let first = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
     cluster.gantry(&["cluster", "destroy", "--yes-do-it"]).success();
-    cluster.wait_end(1).success();
     let orphan = cluster.gantry(&["cluster", "info"]);
     orphan.failure(5);
 
     cluster.init().success();
+    cluster.wait_end(1).success();
     cluster.start(1);
     let second = cluster.json(&["cluster", "info"])["cluster"]["uuid"].clone();
     assert_ne!(first, second);

@@ -2,8 +2,7 @@
 
 use gantry_model::objects::Instance;
 use gantry_model::params::{
-    BackendParams, CLUSTER_ONLY, FakeParams, HvParams, HypervisorDefaults, HypervisorKind,
-    KvmParams, ParamRef, ParameterSet,
+    BackendParams, CLUSTER_ONLY, HvParams, HypervisorDefaults, ParamRef, ParameterSet,
 };
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
@@ -63,19 +62,9 @@ fn hv(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     if let Some(own) = instance.hvparams.get(name) {
         return Cell::Value(json!(own));
     }
-    let kind = instance.hypervisor();
-    let default = match (&state.cluster, kind) {
-        (Some(cluster), HypervisorKind::Kvm) => value_of(&cluster.hvparams.kvm, name),
-        (Some(cluster), HypervisorKind::Fake) => value_of(&cluster.hvparams.fake, name),
-        (None, HypervisorKind::Kvm) => value_of(&KvmParams::default(), name),
-        (None, HypervisorKind::Fake) => value_of(&FakeParams::default(), name),
-    };
-    default.map_or(Cell::Unavailable, Cell::Value)
-}
-
-fn value_of<P: ParameterSet>(params: &P, name: &str) -> Option<Value> {
-    let at = P::SPECS.iter().position(|spec| spec.name == name)?;
-    Some(json!(params.values()[at]))
+    let defaults = state.cluster.iter().flat_map(|it| it.hvparams.values(instance.hypervisor()));
+    let mut found = defaults.filter(|(known, _)| *known == name);
+    found.next().map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }
 
 /// `by_name!(be: "name", "Title", Kind; … hv: …)`: a column for each parameter.
@@ -211,7 +200,7 @@ mod tests {
     #[test]
     fn every_parameter_has_a_column() {
         let names: Vec<&str> = COLUMNS.iter().map(|column| column.name).collect();
-        let hv = KvmParams::SPECS.iter().chain(FakeParams::SPECS);
+        let hv = gantry_model::params::HypervisorKind::ALL.iter().flat_map(|kind| kind.specs());
         let hv = hv.map(|spec| format!("hv/{}", spec.name));
         let be = BackendParams::SPECS.iter().map(|spec| format!("be/{}", spec.name));
         for name in hv.chain(be) {

@@ -172,6 +172,9 @@ fn fault(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
         true if here.is_some_and(|guest| guest.state == GuestState::Paused) => {
             text("it is paused; `gnt-instance startup` resumes it")
         }
+        true if is_down(state, live, instance) => {
+            state.restart_attempts(instance).map_or(Cell::Unavailable, text)
+        }
         true => Cell::Unavailable,
         false => text(format!("it runs on {}", others.join(" and "))),
     }

@@ -144,3 +144,17 @@ fn nothing_is_started_during_a_pause() {
     assert_eq!(log.state.watcher_pause(log.now), None);
     assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
 }
+
+#[test]
+fn attempts_are_counted_until_somebody_starts_the_instance() {
+    let mut log = cluster();
+    let mut job = the_job(look(&mut Watcher::default(), &mut log)).expect("it is started");
+    for (epoch, is_counted) in [(1, true), (2, false)] {
+        let id = log.submit(job.clone());
+        end(&mut log, id);
+        die(&mut log, epoch);
+        let told = log.state.restart_attempts(&instance(1));
+        assert_eq!(told.is_some_and(|text| text.contains("1 of 5")), is_counted);
+        job.ops[0].common.reason.clear();
+    }
+}
