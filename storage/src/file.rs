@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, DiskSpace, durable, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{Disk, DiskLocation, DiskTemplate};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::units::MiB;
 
 use crate::allowed_paths::AllowedPaths;
@@ -28,6 +28,10 @@ use crate::rename::Rename;
 use crate::shared_mark::SharedMark;
 
 const MIB_BYTES: u64 = 1024 * 1024;
+
+/// The limits of Linux for a path and for each name in it.
+const PATH_BYTES_MAX: usize = 4095;
+const NAME_BYTES_MAX: usize = 255;
 
 /// Image files in one directory.
 pub struct FileStorage {
@@ -94,7 +98,7 @@ impl FileStorage {
     async fn on_file<T: Send + 'static>(
         &self,
         attempt: &'static str,
-        disk: &Disk,
+        disk: &Volume,
         work: impl FnOnce(&Place) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let directory = self.directory.clone();
@@ -110,7 +114,7 @@ impl FileStorage {
 
     /// Where a disk was that gets another name.
     fn before(&self, rename: &DiskRename) -> Result<Place, StorageError> {
-        self.directory.place(&Disk { location: rename.from.clone(), ..rename.disk.clone() })
+        self.directory.place(&Volume { location: rename.from.clone(), ..rename.disk.clone() })
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
@@ -126,7 +130,12 @@ impl FileStorage {
                 self.on_file("recover", &rename.disk, is_renamed).await.map(done)
             }
             DiskIntent::Remove(remove) => {
-                self.on_file("recover", &remove.disk, |place| place.is_removed()).await.map(done)
+                let mark = self.mark.clone();
+                let is_removed = |place: &Place| {
+                    Ok(mark.is_none_or(|mark| mark.check(&place.base).is_ok())
+                        && place.is_removed()?)
+                };
+                self.on_file("recover", &remove.disk, is_removed).await.map(done)
             }
             DiskIntent::Grow(grow) => {
                 let grown = self.on_file("recover", &grow.disk, |place| place.has_grown()).await?;
@@ -192,25 +201,30 @@ impl Storage for FileStorage {
         }))
     }
 
-    fn remove<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
-        Box::pin(self.on_file("remove a disk", disk, |place| place.remove()))
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        let mark = self.mark.clone();
+        Box::pin(self.on_file("remove a disk", disk, |place| {
+            // Where the directory is not mounted, the disk only seems to be gone.
+            mark.filter(|_| !place.path.exists()).map_or(Ok(()), |mark| mark.check(&place.base))?;
+            place.remove()
+        }))
     }
 
-    fn find<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
             let size = self.on_file("look for a disk", disk, |place| place.size()).await?;
             Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
         })
     }
 
-    fn attach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Device, StorageError>> {
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(self.on_file("attach a disk", disk, |place| {
             place.check_holds()?;
             Ok(Device::Path(place.path.clone()))
         }))
     }
 
-    fn detach<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<(), StorageError>> {
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         // A file is used by opening it: there is nothing to take back, only a place to check.
         Box::pin(self.on_file("detach a disk", disk, |_| Ok(())))
     }
@@ -226,7 +240,7 @@ impl Storage for FileStorage {
 }
 
 impl Grow for FileStorage {
-    fn grow<'a>(&'a self, disk: &'a Disk) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(self.on_file("grow a disk", disk, |place| place.grow()))
     }
 }
@@ -268,7 +282,7 @@ struct Directory {
 
 impl Directory {
     /// Where a disk is, if it may be there.
-    fn place(&self, disk: &Disk) -> Result<Place, StorageError> {
+    fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
         let path = match &disk.location {
             DiskLocation::File { path } | DiskLocation::SharedFile { path }
                 if disk.template() == self.template =>
@@ -295,6 +309,17 @@ impl Directory {
 
     /// Refuses what is not inside.
     fn check(&self, place: &Path) -> Result<(), StorageError> {
+        if place.as_os_str().len() > PATH_BYTES_MAX
+            || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
+        {
+            let accepted = format!(
+                "at most {PATH_BYTES_MAX} bytes long, and {NAME_BYTES_MAX} between two slashes"
+            );
+            return Err(StorageError::PathNotAllowed {
+                path: place.display().to_string(),
+                accepted,
+            });
+        }
         let inside = place != self.path && place.starts_with(&self.path);
         if is_plain(place) && inside && self.holds(place)? {
             return Ok(());
@@ -332,7 +357,7 @@ fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Sto
 struct Place {
     path: PathBuf,
     base: PathBuf,
-    disk: Disk,
+    disk: Volume,
     size_bytes: u64,
 }
 
@@ -350,7 +375,7 @@ impl Place {
     }
 
     fn temporary(&self) -> Result<PathBuf, StorageError> {
-        durable::temporary_of(&self.path).map_err(io_error("name a file beside", &self.path))
+        durable::temporary_of(&self.path).map_err(io_error("name a temporary file for", &self.path))
     }
 
     /// The size of the disk, which must exist.
@@ -441,7 +466,7 @@ impl Place {
             && let Err(error) = durable::remove(&temporary)
         {
             let path = temporary.display();
-            tracing::warn!(%path, %error, "could not remove a half-made disk");
+            tracing::warn!(%path, %error, "could not remove an incomplete disk");
         }
         made.map(|()| created(true))
     }

@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Seek, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -125,16 +125,9 @@ fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::
     match fallocate(&*file, flags, signed(start)?, signed(end)? - signed(start)?) {
         Ok(()) => Ok(()),
         // Some network file systems cannot reserve: there, only writing tells.
-        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
-            file.seek(io::SeekFrom::Start(start))?;
-            write_zeros(file, end - start)
-        }
+        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => crate::BulkWriter::new(file).wipe(start..end),
         Err(errno) => Err(errno.into()),
     }
-}
-
-fn write_zeros(file: &mut File, bytes: u64) -> io::Result<()> {
-    io::copy(&mut io::repeat(0).take(bytes), file).map(|_| ())
 }
 
 /// The content of a file, `None` if it is not there.
@@ -226,9 +219,10 @@ mod tests {
     #[test]
     fn both_ways_of_preallocating_give_zeros_of_full_length() {
         let dir = tempfile::tempdir().expect("tempdir");
-        for (name, make) in
-            [("a", preallocate as fn(&mut File, u64) -> io::Result<()>), ("b", write_zeros)]
-        {
+        for (name, make) in [
+            ("a", preallocate as fn(&mut File, u64) -> io::Result<()>),
+            ("b", |file, bytes| crate::BulkWriter::new(file).wipe(0..bytes)),
+        ] {
             let path = dir.path().join(name);
             let mut file = File::create(&path).expect("creates");
             make(&mut file, 70_000).expect("has room");

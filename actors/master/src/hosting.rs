@@ -31,10 +31,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::absences::Absences;
 use crate::context::{MasterConfig, MasterContext};
-use crate::holders::{SILENT_FOR, membership};
+use crate::duties::holders::{SILENT_FOR, membership};
+use crate::duties::master_ip::Address;
 use crate::job_actor::JobActor;
 use crate::lu;
-use crate::master_ip::Address;
 use crate::wishes::Wishes;
 
 /// How long a host may need to apply what the master already has. The entry is on its way when it
@@ -257,7 +257,7 @@ impl Handler<TouchHosted> for JobHost {
             let path = hosted_path((job, attempt));
             let told = host.system.actor_ref::<JobTouched>(path).tell(JobTouched {});
             // It may have ended meanwhile. Else it finds the wish when it wants to go on.
-            tracing::debug!(%job, ?applied, ?told, "a job of another node is touched");
+            tracing::debug!(%job, ?applied, ?told, "notified a hosted job of a change");
             reply.send(());
         });
     }

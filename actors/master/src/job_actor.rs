@@ -170,7 +170,7 @@ impl JobActor {
     /// if not, the log may take it later.
     fn stranded(&mut self, fault: &Fault, ctx: &mut Context<Self>) {
         let (trace, fault) = (self.shown(), fault.one_line());
-        tracing::warn!(job = %self.id, trace, fault, "the log does not take the job");
+        tracing::warn!(job = %self.id, trace, fault, "the log rejected the job");
         ctx.after(RETRY_MAX.into(), |actor, ctx| actor.place_again(ctx)).detach();
     }
 
@@ -245,7 +245,8 @@ impl JobActor {
             }
             JobEffect::AwaitMasterIp => {
                 let context = self.context.clone();
-                let changed = async move { crate::master_ip::await_master_ip(&context).await };
+                let changed =
+                    async move { crate::duties::master_ip::await_master_ip(&context).await };
                 self.follow(changed, ctx);
             }
             JobEffect::Waits(what) => self.tell(JobNews::Waits(what)),

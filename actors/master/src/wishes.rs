@@ -1,6 +1,6 @@
 //! What jobs and commands want of the holders of the log for the moment, and waiting for it.
 //!
-//! Shared by them and by the task that changes the holders ([`crate::holders`]), which alone does
+//! Shared by them and by the duty for the holders ([`crate::duties::holders`]), which alone does
 //! it. Lasts as long as the reign: the next leader is asked again.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::holders::holds;
+use crate::duties::holders::holds;
 use crate::job_actor::connected;
 
 /// How often it is looked whether a wish has come true. A look reads a few words in memory; higher
@@ -79,7 +79,7 @@ pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(
         wishes.leaving.remove(&node);
     });
     let name = context.state().name_of_node(node);
-    let text = format!("node {name} still holds the log, which no majority changes");
+    let text = format!("node {name} still holds the log: no majority has confirmed its removal");
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
@@ -93,8 +93,8 @@ pub(crate) async fn await_holder(context: &MasterContext, node: NodeUuid) -> Res
         return Ok(());
     }
     let text = match wanted() {
-        true => "it does not hold it yet, and will as soon as it answers",
-        false => "it still holds it: do not switch it off yet",
+        true => "the node will receive the log as soon as it responds",
+        false => "it still holds the log: do not switch it off yet",
     };
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }

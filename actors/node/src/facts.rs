@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_hv::{GuestMemory, KernelView};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery};
-use gantry_model::objects::{Disk, DiskTemplate, GuestSpec};
+use gantry_model::objects::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::{ImageFile, Room};
@@ -18,7 +19,6 @@ use crate::calls::{
     cannot_move, disk_fault, disk_room, guest_fault, mirror_state, storage_units, volumes,
 };
 use crate::env::{NodeEnv, pool_fault};
-use crate::memory::{Division, GuestMemory, divide};
 
 /// Answers one question. What cannot be found out is answered as *no*, with the reason: a unit must
 /// not decide on a guess. `here` are the guests as last seen.
@@ -34,7 +34,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         FactQuery::Guests => guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec).await,
         FactQuery::Mirror(disk) => {
-            mirror_state(&env, disk, "look at a half of a disk").await.map(Fact::Mirror)
+            mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
         FactQuery::DiskRoom(disk) => disk_room(&env, disk).await,
         FactQuery::StorageRoom { template, pool } => storage_room(&env, *template, pool).await,
@@ -52,7 +52,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         FactQuery::Allocator { program, options, request } => {
             crate::allocator::ask(&env, program, options, request).await
         }
-        FactQuery::NewAuthority => Ok(no("only the leader makes authorities")),
+        FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
     };
     answer.unwrap_or_else(|fault| Fact::No { reason: fault.one_line() })
 }
@@ -62,7 +62,7 @@ fn no(reason: impl Into<String>) -> Fact {
 }
 
 async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
-    let (kind, attempted) = (spec.hvparams.kind(), "look whether the guest can move");
+    let (kind, attempted) = (spec.hvparams.kind(), "check whether the guest can migrate");
     let hypervisor = env.hypervisors.get(kind).map_err(|error| guest_fault(&error, attempted))?;
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(kind, attempted));
@@ -78,7 +78,7 @@ async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
         let listing = hypervisor.list().await;
         let listing = listing.map_err(|error| guest_fault(&error, "list the guests"))?;
         if let Some((instance, error)) = listing.unreadable.first_key_value() {
-            return Err(guest_fault(error, &format!("find out how guest {instance} is")));
+            return Err(guest_fault(error, &format!("query the state of guest {instance}")));
         }
         all.extend(listing.guests);
     }
@@ -121,7 +121,7 @@ async fn can_run(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
     Ok(Fact::CanRun { warnings })
 }
 
-fn missing(disk: &Disk) -> String {
+fn missing(disk: &Volume) -> String {
     let hint = match disk.template() {
         DiskTemplate::SharedFile => "; is the shared directory mounted?",
         _ => "",
@@ -135,13 +135,13 @@ async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
         Ok(image) => Fact::Image { size: image.disk_size() },
         Err(error) => no(ErrorChain(&error).to_string()),
     };
-    let attempted = format!("look at image {path}");
-    env.quick("look at an image", look).await.map_err(|error| pool_fault(&error, &attempted))
+    let attempted = format!("inspect image {path}");
+    env.quick("inspect an image", look).await.map_err(|error| pool_fault(&error, &attempted))
 }
 
 /// What is free in a pool that may have disks.
 async fn storage_room(env: &NodeEnv, template: DiskTemplate, pool: &str) -> Result<Fact, Fault> {
-    let attempted = format!("look for space in {pool}");
+    let attempted = format!("check the free space in {pool}");
     let refused = |error| disk_fault(&error, &attempted);
     let storage = env.storage.get(template).map_err(refused)?;
     Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(refused)?.free })
@@ -197,28 +197,30 @@ pub(crate) async fn node_info(
     };
     let measured = env.quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
-    let (resources, guests) = measured
+    let (machine, guests) = measured
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
     let mut hypervisors = Vec::new();
     for hypervisor in env.hypervisors.iter() {
         match tokio::time::timeout(patience, hypervisor.node_facts()).await {
             Ok(facts) => hypervisors.push((hypervisor.kind(), facts.version)),
-            Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still finding out what it is"),
+            Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still being probed"),
         }
     }
     let moves = env.hypervisors.iter().filter(|one| one.capabilities().live_migration.is_some());
-    let memory_total = MiB::whole(resources.memory_total_bytes);
-    let available = MiB::whole(resources.memory_available_bytes);
-    let Division { free, node, guests } = divide(memory_total, available, &guests);
+    let kernel = KernelView { machine, guests };
+    let resources = match env.hypervisors.first() {
+        Some(first) => first.resources(&kernel).await.map_err(|it| guest_fault(&it, attempted))?,
+        None => kernel.resources(),
+    };
     Ok(NodeInfo {
-        memory_total,
-        memory_free: free,
-        memory_node: node,
-        memory_guests: guests,
+        memory_total: resources.memory_total,
+        memory_free: resources.memory_free,
+        memory_node: resources.memory_node,
+        memory_guests: resources.memory_guests,
         pools: pools(env).await,
         cpus: resources.cpus,
-        booted: Timestamp(resources.boot_time_seconds * 1_000_000),
-        boot_id: Uuid::from_u128(resources.boot_id),
+        booted: Timestamp(machine.boot_time_seconds * 1_000_000),
+        boot_id: Uuid::from_u128(machine.boot_id),
         cpu_sockets: resources.cpu_sockets,
         numa_nodes: resources.numa_nodes,
         hypervisors,

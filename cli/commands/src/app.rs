@@ -1,7 +1,6 @@
 //! The command line as a whole: global options, nouns, and how arguments become a command.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, Subcommand};
@@ -19,6 +18,7 @@ use crate::later::comes_later;
 use crate::local::LocalCommand;
 use crate::lvmstrap::LvmstrapCommand;
 use crate::node::NodeCommand;
+use crate::options::GlobalArgs;
 use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
@@ -50,31 +50,6 @@ const PLACEMENT: &str = "placement";
 
 /// Columns of help where nobody looks at it: in pipes and tests.
 const HELP_COLUMNS: usize = 100;
-
-/// Options that every command has.
-#[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Global options")]
-pub(crate) struct GlobalArgs {
-    /// Use the credentials and the daemon of this state directory
-    ///
-    /// The default is the value of GANTRY_STATE_DIR, or else /var/lib/gantry.
-    #[arg(long, global = true, value_name = "DIR")]
-    pub state_dir: Option<PathBuf>,
-    /// Send the command to the daemon at HOST:PORT instead of the local one
-    ///
-    /// Any node answers queries. To change something, ask a master candidate.
-    #[arg(long, global = true, value_name = "HOST:PORT")]
-    pub endpoint: Option<String>,
-    /// Log debug messages to standard error; repeat for more
-    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
-    pub debug: u8,
-    /// Reason, recorded with the jobs
-    #[arg(long, global = true, value_name = "TEXT")]
-    pub reason: Option<String>,
-    /// Print one JSON document instead of text
-    #[arg(long, global = true)]
-    pub json: bool,
-}
 
 /// All commands.
 #[derive(Clone, Debug, Subcommand)]
@@ -216,6 +191,7 @@ fn base_of(program: Program) -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .propagate_version(true)
         .infer_subcommands(false)
+        .infer_long_args(true)
         .subcommand_required(true)
         .arg_required_else_help(true)
         // As with Ganeti's parser the last one counts, so that defaults from the environment can be
@@ -262,7 +238,7 @@ pub fn command_of(program: Program) -> Command {
             LvmstrapCommand::augment_subcommands(base),
             "Create an LVM volume group on this machine",
         ),
-        _ => (DebugCommand::augment_subcommands(base), "Test and look inside"),
+        _ => (DebugCommand::augment_subcommands(base), "Debugging tools"),
     };
     // Last, because the definitions above bring descriptions of their own.
     take_what_follows(command.about(about).long_about(about))
@@ -366,7 +342,7 @@ fn with_list_defaults(
     let unreadable = |why: &dyn std::fmt::Display| {
         NoCommand::Usage(format!("error: {variable} cannot be read as options: {why}\n"))
     };
-    let line = line.to_str().ok_or_else(|| unreadable(&"it is not text in UTF-8"))?;
+    let line = line.to_str().ok_or_else(|| unreadable(&"it is not valid UTF-8"))?;
     let words = split_words(line).map_err(|error| unreadable(&error))?;
     let (before, after) = args.split_at(verb_idx + 1);
     let words = words.into_iter().map(OsString::from);

@@ -10,11 +10,10 @@ use gantry_model::opcodes::{OpCommon, OpRequest, Reason};
 use gantry_model::query::Resource;
 use serde_json::Value;
 
-use crate::app::GlobalArgs;
 use crate::error::CommandError;
 use crate::io::Io;
 use crate::machine::Machine;
-use crate::options::OpOptions;
+use crate::options::{GlobalArgs, OpOptions};
 
 pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 
@@ -117,7 +116,9 @@ impl<'a> Context<'a> {
         let client = client.telling(Arc::new(move |why, left| {
             let left = left.as_secs();
             notice(&format!(
-                "No master can be asked: {why}. Guests keep running. Waiting up to {left} s."
+                "No master is reachable: {why}. Guests keep running. Waiting up to {left} s.\n\
+                 `gantry local list` shows the guests of this node. If the other nodes are lost \
+                 for good, see `gantry state recover --help`."
             ));
         }));
         let (daemon, trace) = (client.describe(), client.trace());

@@ -258,14 +258,17 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
             let create = "create a cluster with `gantry cluster init NAME`, or join one with \
                           `gantry join TOKEN`";
             let where_else = "to use another state directory, set --state-dir or GANTRY_STATE_DIR";
-            (CommandErrorKind::NotACluster, hints(&[create, where_else]))
+            let remote = "to manage a cluster from here, get a certificate with `gantry cluster \
+                          issue-certificate` on one of its nodes";
+            (CommandErrorKind::NotACluster, hints(&[create, remote, where_else]))
         }
         ClientError::NoEndpoint { .. } | ClientError::NoDaemon { .. } => {
             (CommandErrorKind::Failed, start_hints())
         }
         ClientError::NotPermitted { .. } => {
             let group = "root can give a user full access with `gpasswd -a USER gantry-admin`, or \
-                         read-only access with `gpasswd -a USER gantry-rdonly`";
+                         read-only access with `gpasswd -a USER gantry-rdonly`; if the group is \
+                         missing, create it with `groupadd` and restart the daemon";
             (CommandErrorKind::Failed, hints(&[group]))
         }
         ClientError::File { source, .. }
@@ -290,18 +293,22 @@ fn client_kind(error: &ClientError) -> (CommandErrorKind, Vec<String>) {
                 return (CommandErrorKind::Failed, hints);
             }
             if kind == CommandErrorKind::NotMaster {
-                all.push("most of the master candidates must be up and reach each other".into());
+                all.push(
+                    "a majority of the master candidates must be up and reach each other".into(),
+                );
             }
             if last.no_master().is_some() {
-                all.push("guests keep running: `gantry local list` shows those of a node".into());
                 all.push(
-                    "start the nodes that are missing; if they are gone for good, `gantry state \
-                     recover` lets one that is left go on alone"
+                    "guests keep running: `gantry local list` shows the guests of a node".into(),
+                );
+                all.push(
+                    "start the missing nodes; if they are lost for good, `gantry state recover` \
+                     lets one remaining node continue alone"
                         .into(),
                 );
             }
             if *message == SubmitJobs::WIRE_NAME {
-                all.push("the jobs of the cluster are shown by `gantry job list`".to_owned());
+                all.push("`gantry job list` shows the jobs of the cluster".to_owned());
             }
             (kind, all)
         }
@@ -326,7 +333,8 @@ fn only_looks(message: &str) -> bool {
 
 fn start_hints() -> Vec<String> {
     vec![
-        "`systemctl restart gantry` starts it, also if it hangs; by hand: `gantry daemon`"
+        "`systemctl restart gantry` starts the daemon, even if it hangs; without systemd, run \
+         `gantry daemon`"
             .to_owned(),
         "to ask another node, use --endpoint HOST:PORT".to_owned(),
     ]
@@ -397,7 +405,9 @@ impl From<DisksError> for CommandError {
     fn from(error: DisksError) -> Self {
         let hint = match error {
             DisksError::BothForms => Some("-s SIZE is short for --disk 0:size=SIZE".to_owned()),
-            DisksError::Diskless => Some("leave --disk and -s out, or name another -t".to_owned()),
+            DisksError::Diskless => {
+                Some("omit --disk and -s, or choose another template with -t".to_owned())
+            }
             DisksError::None(template) => Some(format!(
                 "disk template {template} needs at least one disk: give -s SIZE or --disk \
                  0:size=SIZE"

@@ -69,10 +69,13 @@ pub(crate) fn show(
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
     warn_unknown(ctx, &table.unknown_fields)?;
+    if let Some(caveat) = &table.caveat {
+        ctx.warn(&format!("Note: {caveat}."))?;
+    }
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {
-        for line in format_answer(table, &args.style(units, ctx)) {
+        for line in format_answer(table, &args.style(units, ctx.io)) {
             ctx.say(&line)?;
         }
     }

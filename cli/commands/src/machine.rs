@@ -116,6 +116,8 @@ pub struct JoinArgs {
 /// What `gantry join` made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
+    /// The name of the cluster.
+    pub cluster_name: ClusterName,
     /// Id of the cluster.
     pub cluster: ClusterUuid,
     /// Name of this node.
@@ -202,8 +204,8 @@ pub enum MachineErrorKind {
 }
 
 /// What to do when scripts of operators do not allow something.
-pub const HOOKS_HINT: &str = "repair the script, or remove it from that node; one that is marked \
-                              offline is not asked (`gantry node modify --offline yes NODE`)";
+pub const HOOKS_HINT: &str = "repair the script, or remove it from that node; hooks do not run on \
+                              offline nodes (`gantry node modify --offline yes NODE`)";
 
 /// Why something could not be done on this machine.
 #[derive(Debug, thiserror::Error)]

@@ -49,7 +49,7 @@ pub(crate) async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     if stopping.is_empty() {
         return;
     }
-    tracing::info!(n_guests = stopping.len(), "the machine goes down: guests are shut down");
+    tracing::info!(n_guests = stopping.len(), "the machine is shutting down: stopping its guests");
     service::stopping_for(GUESTS_TIME_MAX + MARGIN, stopping.len());
     let n_stopping = stopping.len();
     let mut stopping = futures_util::stream::iter(stopping).buffer_unordered(n_stopping);
@@ -109,7 +109,7 @@ mod tests {
     async fn all_guests_are_asked_to_shut_down() {
         let hypervisor = Arc::new(FakeHypervisor::new(&FakeWorld::in_memory(), "node1"));
         for number in 1..=3 {
-            hypervisor.start(&guest(number), &[], false).await.expect("starts");
+            hypervisor.start(&guest(number), &[]).await.expect("starts");
         }
         shut_guests_down(&HypervisorRegistry::new().with(hypervisor.clone())).await;
         assert!(hypervisor.list().await.expect("lists").guests.is_empty());

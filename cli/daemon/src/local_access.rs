@@ -5,6 +5,8 @@
 //! are readers. Groups are looked up at each connection: who is added to one need not wait.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -122,6 +124,16 @@ pub(crate) async fn listen(
     }
 }
 
+/// Makes commands wait for the socket while the returned file is open. Without it they try the
+/// network, so a failure here is no reason to stop.
+pub(crate) fn announce(state_dir: &StateDir) -> Option<File> {
+    state_dir.load_node().ok()??;
+    let path = state_dir.path().join(gantry_client::SERVING_FILE);
+    let file = File::options().create(true).append(true).read(true).mode(MODE_OWNER).open(path);
+    let locked = file.and_then(|file| file.lock_shared().map(|()| file));
+    locked.inspect_err(|error| tracing::warn!(%error, "commands will not wait for restarts")).ok()
+}
+
 fn display(path: PathBuf) -> String {
     path.display().to_string()
 }
@@ -225,8 +237,8 @@ fn decide(
     let name = account.map_or_else(|| format!("uid {}", who.uid), |a| format!("user {}", a.name));
     let LocalGroups { admin, reader, console } = groups;
     Err(format!(
-        "{name} is neither root nor in group {admin} (may do everything), {reader} (may look) or \
-         {console} (may look, also at serial consoles)"
+        "{name} is neither root nor in group {admin} (full access), {reader} (read-only) or \
+         {console} (read-only and serial consoles)"
     ))
 }
 

@@ -8,13 +8,13 @@ use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
+use gantry_model::ids::with_names;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, MakeWriter, SubscriberBuilder};
 use tracing_subscriber::registry::LookupSpan;
-use uuid::Uuid;
 
 /// Set by systemd for what writes to the journal: device and inode of the stream.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
@@ -83,27 +83,6 @@ impl<W: io::Write> io::Write for Named<W> {
     }
 }
 
-/// Characters of an id as it is written.
-const ID_CHARS: usize = uuid::fmt::Hyphenated::LENGTH;
-
-fn with_names(line: &str, name: impl Fn(Uuid) -> Option<String>) -> String {
-    let mut named = String::with_capacity(line.len());
-    let mut rest = line;
-    while let Some(hyphen) = rest.find('-') {
-        // The first group of an id has eight digits.
-        let begin = hyphen.saturating_sub(8);
-        let id = rest.get(begin..begin + ID_CHARS).and_then(|text| text.parse().ok());
-        let (kept, end) = match id.and_then(&name) {
-            Some(name) => (rest[..begin].to_owned() + &name, begin + ID_CHARS),
-            None => (rest[..=hyphen].to_owned(), hyphen + 1),
-        };
-        named.push_str(&kept);
-        rest = &rest[end..];
-    }
-    named.push_str(rest);
-    named
-}
-
 /// As lines of the journal.
 fn for_journal<F, W>(
     builder: SubscriberBuilder<format::DefaultFields, format::Format, F, W>,
@@ -156,6 +135,8 @@ mod tests {
     use std::io::Write;
     use std::os::unix::fs::MetadataExt;
     use std::sync::{Arc, Mutex};
+
+    use uuid::Uuid;
 
     use super::*;
 

@@ -56,7 +56,7 @@ impl Machine for LocalMachine {
     }
 
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {
-        Box::pin(async move { initialise(args).await.map_err(refused("make the cluster")) })
+        Box::pin(async move { initialise(args).await.map_err(refused("create the cluster")) })
     }
 
     fn join(&self, args: JoinArgs) -> BoxFuture<'_, Result<Joined, MachineError>> {
@@ -79,7 +79,7 @@ impl Machine for LocalMachine {
 
     fn recover_state(&self, state_dir: PathBuf) -> BoxFuture<'_, Result<PathBuf, MachineError>> {
         Box::pin(async move {
-            let attempted = "go on with the log of this node";
+            let attempted = "continue with the log of this node";
             let state_dir = StateDir::new(absolute(state_dir).map_err(refused(attempted))?);
             recover(&state_dir).await.map_err(refused(attempted))
         })
@@ -158,16 +158,17 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
         Err(error) => {
             let error = ErrorChain(&error);
-            tracing::warn!(%error, "it will not be known which signals end guests");
+            tracing::warn!(%error, "cannot track which signals kill guests");
         }
     }
+    let mut serving = crate::local_access::announce(&options.state_dir);
     let mut has_run = false;
     loop {
         let node = match RunningNode::start(options.clone()).await {
             Ok(node) => node,
             // What has run a moment ago will run again, when its disk has room for it.
             Err(error) if has_run && error.may_pass() => {
-                tracing::error!(error = %ErrorChain(&error), "the node does not start again yet");
+                tracing::error!(error = %ErrorChain(&error), "could not restart the node yet");
                 tokio::select! {
                     biased;
                     _ = terminate.recv() => return Ok(()),
@@ -177,6 +178,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
             Err(error) => return Err(error),
         };
         has_run = true;
+        serving.take_if(|_| !options.state_dir.socket().exists());
         let file = node.file();
         service::ready(&format!("node {} of cluster {}", file.name, file.cluster_name));
         service::keep_alive(node.system());
@@ -191,9 +193,11 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         match node.run(stop).await? {
             Ending::Changed => {}
             Ending::Left => return Ok(()),
-            Ending::Stopped => return end_with_machine(&options.state_dir).await,
+            Ending::Stopped => break,
         }
     }
+    drop(serving);
+    end_with_machine(&options.state_dir).await
 }
 
 /// Shuts the guests down if the machine goes down.
@@ -289,7 +293,12 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
         (given, _) => (own_address(given, &host_name()?).await?, false),
     };
     let file = join(&state_dir, &token, address).await?;
-    Ok(Joined { cluster: file.cluster, node_name: file.name, address: file.address })
+    Ok(Joined {
+        cluster: file.cluster,
+        cluster_name: file.cluster_name,
+        node_name: file.name,
+        address: file.address,
+    })
 }
 
 /// Certificates are compared with the real time, whatever clock a node has.
@@ -306,7 +315,7 @@ fn absolute(path: PathBuf) -> Result<PathBuf, DaemonError> {
 fn host_name() -> Result<NodeName, DaemonError> {
     let name = nix::unistd::gethostname().map_err(DaemonError::part("ask for the host's name"))?;
     NodeName::new(&name.to_string_lossy())
-        .map_err(DaemonError::part("use the host's name as the node's; give another"))
+        .map_err(DaemonError::part("use the host name as the node name; give another name"))
 }
 
 /// What is wrong with the files of a node so that trying again would not help, and its name.
@@ -370,8 +379,8 @@ impl Damage {
             ],
             Self::OlderLog => vec![
                 "put the newer log back if you still have it".to_owned(),
-                "otherwise 'gantry state recover' continues with this one; what is missing in it \
-                 is lost"
+                "otherwise 'gantry state recover' continues with this one; the missing entries \
+                 are lost"
                     .to_owned(),
             ],
         }
@@ -400,7 +409,7 @@ fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError 
                 MachineErrorKind::Failed
             }
             DaemonError::NotANode { .. } => {
-                hints.push("make a cluster with 'gantry cluster init'".to_owned());
+                hints.push("create a cluster with 'gantry cluster init'".to_owned());
                 hints.push("or join one with 'gantry join'".to_owned());
                 MachineErrorKind::NotACluster
             }

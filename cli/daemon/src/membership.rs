@@ -64,13 +64,18 @@ impl NodeMembership {
     }
 
     async fn follow(&self, order: FollowMaster) -> Result<LogHeld, Fault> {
-        let FollowMaster { master, address, hold_log, distrust, .. } = order;
+        let FollowMaster { master, address, own_address, hold_log, distrust, .. } = order;
         let _changing = self.changing.lock().await;
         let failed = |error: StateDirError| {
-            Fault::from_error(FaultCode::EnvironmentError, "note who leads", &error)
+            Fault::from_error(FaultCode::EnvironmentError, "record the leader", &error)
         };
         let none = || Fault::new(FaultCode::WrongState, "this node has left its cluster");
         let mut file = self.state_dir.load_node().map_err(failed)?.ok_or_else(none)?;
+        // With a name that it cannot look up, the daemon would not start again.
+        if file.address != own_address && tokio::net::lookup_host(&own_address).await.is_ok() {
+            file.address = own_address;
+            self.state_dir.save_node(&file).map_err(failed)?;
+        }
         self.certificates.know(master, &address).await;
         if (file.master, &file.master_address, &file.distrust) != (master, &address, &distrust) {
             (file.master, file.master_address, file.distrust) = (master, address, distrust);
@@ -106,7 +111,7 @@ impl NodeMembership {
             (file.holds_log, file.log_in_use) = (hold_log, false);
             self.state_dir.save_node(&file).map_err(failed)?;
         }
-        tracing::info!(hold_log, "the node's part in the log changes: its actors are restarted");
+        tracing::info!(hold_log, "this node's role has changed; restarting its actors");
         self.change.send_replace(true);
         Ok(self.held())
     }
@@ -130,8 +135,8 @@ impl Membership for NodeMembership {
         })
     }
 
-    fn believe<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
-        self.certificates.believe(bundle).boxed()
+    fn trust<'a>(&'a self, bundle: &'a str) -> BoxFuture<'a, Result<(), Fault>> {
+        self.certificates.trust(bundle).boxed()
     }
 
     fn renew_certificate(&self) -> BoxFuture<'_, Result<(), Fault>> {

@@ -59,12 +59,12 @@ impl ClusterRouter {
         let silent: Vec<NodeUuid> =
             voters.iter().filter(|node| !self.sees(**node)).copied().collect();
         if 2 * (voters.len() - silent.len()) > voters.len() {
-            return "the nodes that vote are electing one".to_owned();
+            return "the voting nodes are electing one".to_owned();
         }
         let state = store.snapshot();
         let names: Vec<String> = silent.into_iter().map(|node| state.name_of_node(node)).collect();
         let (names, n_voters) = (names.join(", "), voters.len());
-        format!("no connection to {names}, and most of the {n_voters} nodes that vote are needed")
+        format!("no connection to {names}, and a majority of the {n_voters} voting nodes is needed")
     }
 
     /// Another node leads, or nobody knows who.
@@ -86,7 +86,10 @@ impl ClusterRouter {
         let was_reached =
             *self.reached.read().unwrap_or_else(PoisonError::into_inner) == Some(master);
         match self.sees(master) {
-            false if was_reached && from.is_some() => Location::Unknown(self.why_no_master()),
+            // A master connects to the holders of the log, so they need not dial it.
+            false if (was_reached || self.store.is_some()) && from.is_some() => {
+                Location::Unknown(self.why_no_master())
+            }
             true if !was_reached => {
                 *self.reached.write().unwrap_or_else(PoisonError::into_inner) = Some(master);
                 self.on(master)
@@ -183,6 +186,13 @@ impl Router for ClusterRouter {
             Some(_) if is_revoked => Role::Node,
             Some(_) => from.role,
         }
+    }
+
+    /// The old node of an instance keeps its actor for a while. Only holders of the log know that.
+    fn has_moved(&self, path: &ActorPath, from: &Peer) -> bool {
+        path.kind() == "instance"
+            && self.store.is_some()
+            && matches!(self.instance(path, Some(from)), Location::Node(_))
     }
 
     fn doors(&self) -> String {

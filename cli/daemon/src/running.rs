@@ -31,7 +31,7 @@ use crate::log_end;
 use crate::log_parts::LogParts;
 use crate::logging;
 use crate::membership::NodeMembership;
-use crate::metrics::{self, MetricsServer, Sources};
+use crate::metrics::{MetricsServer, Sources};
 use crate::renewal::keep_fresh;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
@@ -160,7 +160,6 @@ impl RunningNode {
     /// When the directory holds no node, another daemon uses it, or a part cannot start.
     pub async fn start(options: NodeOptions) -> Result<Self, DaemonError> {
         let NodeOptions { state_dir, listen, groups, metrics, crash_at } = options;
-        metrics.map_or(Ok(()), metrics::check_address)?;
         let Some(file) = state_dir.load_node()? else {
             state_dir.end_leaving()?;
             state_dir.check_no_log()?;
@@ -206,7 +205,10 @@ impl RunningNode {
             Err(error) => {
                 // The next attempt needs the log and the address.
                 if let Err(also) = assembly.stop().await {
-                    tracing::warn!(error = %ErrorChain(&also), "a node that did not start stops");
+                    tracing::warn!(
+                        error = %ErrorChain(&also),
+                        "could not stop the node after its failed start"
+                    );
                 }
                 Err(error)
             }
@@ -268,7 +270,7 @@ impl RunningNode {
     }
 
     async fn stop(self, ending: Ending) -> Result<Ending, DaemonError> {
-        tracing::info!(node = %self.up.file.name, ?ending, "node stops");
+        tracing::info!(node = %self.up.file.name, ?ending, "node is stopping");
         self.up.keeping.send_replace(true);
         drop(self.up.metrics);
         let has_ended = self.assembly.store().is_some_and(|store| store.snapshot().destroyed);
@@ -291,7 +293,11 @@ impl RunningNode {
 fn free_shared_directory(file: &NodeFile) {
     let directory = &file.shared_file_storage_dir;
     if let Err(error) = SharedMark::new(file.cluster).remove(directory.as_ref()) {
-        tracing::debug!(directory, %error, "no mark was taken out of the shared directory");
+        tracing::debug!(
+            directory,
+            %error,
+            "could not remove the cluster's marker from the shared directory"
+        );
     }
 }
 
@@ -307,7 +313,9 @@ async fn until_known(assembly: &Assembly) {
     if !assembly.settle().await {
         tracing::warn!("no master is known yet; commands will wait");
     } else if !assembly.report().await {
-        tracing::warn!("the master has not taken a report yet; lists show none of this node");
+        tracing::warn!(
+            "the master has not accepted a report yet; lists show no live data for this node"
+        );
     }
 }
 
@@ -394,7 +402,7 @@ async fn follow_trust(
         revision.borrow_and_update();
         let state = store.snapshot();
         if state.divergence().is_some() {
-            return tracing::error!("authorities are not followed any more: the state is wrong");
+            return tracing::error!("no longer tracking the authorities: the state is wrong");
         }
         logging::know(state.clone());
         let trust = state.trust.clone();
@@ -402,7 +410,10 @@ async fn follow_trust(
             match certificates.follow(&trust).await {
                 Ok(()) => followed = Some(trust),
                 Err(fault) => {
-                    tracing::error!(fault = fault.one_line(), "the log's authorities are not used");
+                    tracing::error!(
+                        fault = fault.one_line(),
+                        "could not use the authorities from the log"
+                    );
                 }
             }
         }
@@ -432,7 +443,7 @@ async fn keep_key(
             false => certificates.fetch_key(&keyring, present).await,
         };
         if let Err(fault) = &fetched {
-            tracing::debug!(fault = fault.one_line(), "the cluster key is not here yet");
+            tracing::debug!(fault = fault.one_line(), "the cluster key has not been received yet");
         }
         tokio::select! {
             biased;
@@ -493,7 +504,13 @@ async fn start_link(
     .map_err(DaemonError::part("open the network"))?;
     let link = Arc::new(link);
     if file.master != file.node {
-        link.know(file.master.into(), vec![lookup(&file.master_address).await?]);
+        match lookup(&file.master_address).await {
+            Ok(master) => link.know(file.master.into(), vec![master]),
+            Err(error) => {
+                let (address, error) = (&file.master_address, ErrorChain(&error));
+                tracing::warn!(address, %error, "cannot find the master; waiting for it to call");
+            }
+        }
     }
     Ok(link)
 }

@@ -8,6 +8,7 @@
 //! endpoint         where the daemon listens; read by commands
 //! socket/          the socket for commands on this machine
 //! lock             held by the daemon while it runs
+//! serving          locked while commands should wait for the socket
 //! log/             the replicated log, on holders of it
 //! log-*            logs that were put aside: of a node that held it once, or before a recovery
 //! agent.redb       the intent journal
@@ -73,7 +74,7 @@ pub enum StateDirError {
     )]
     Orphaned { path: PathBuf },
     /// Written by a newer program.
-    #[error("{} has form {version}, this program knows {NODE_FILE_VERSION}", path.display())]
+    #[error("{} has format {version}, this program reads {NODE_FILE_VERSION}", path.display())]
     TooNew { path: PathBuf, version: u32 },
     /// Another daemon runs there.
     #[error("another daemon uses {}", path.display())]
@@ -386,7 +387,7 @@ impl StateDir {
         let stays = |name: &str| {
             name.starts_with("left-")
                 || ADMINISTRATORS_FILES.contains(&name)
-                || ["run", "lock"].contains(&name)
+                || ["run", "lock", gantry_client::SERVING_FILE].contains(&name)
         };
         for name in self.entries()?.into_iter().filter(|name| !stays(name)) {
             let (from, to) = (self.0.join(&name), aside.join(&name));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -16,11 +16,11 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
+use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
 use crate::contract::{
-    Capabilities, ConsoleStream, Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts,
-    Hypervisor, Listing, Started, StoppedBy,
+    Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
+    StoppedBy,
 };
-use crate::disk_resize::DiskResize;
 use crate::error::HvError;
 use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe};
 use crate::kvm::run_as::Reserved;
@@ -28,8 +28,8 @@ use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
 use crate::kvm::scope::GuestScopes;
 use crate::kvm::taps::{self, Taps};
 use crate::kvm::watch::{Attached, signal_in};
-use crate::migration::LiveMigration;
 use crate::patience::Patience;
+use crate::resources::{KernelView, Resources};
 
 /// How long QEMU may take to answer a question on its monitor. Lower and a guest on a machine that
 /// swaps is reported without its state; higher and one hung QEMU delays every list that long.
@@ -96,7 +96,8 @@ pub struct KvmHypervisor {
     slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
     /// Users that guests will run as whose starts are not through yet.
     pub(super) reserved_uids: Reserved,
-    probed: AsyncMutex<BTreeMap<PathBuf, Probed>>,
+    /// By program, with the time of its file: an upgrade replaces QEMU while the daemon runs.
+    probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
     /// Machines that QEMU has made already, as command lines.
     pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
     /// Guests that ran when the first one without a directory was asked for. Later ones have a
@@ -161,13 +162,15 @@ impl KvmHypervisor {
         let program = program.path();
         // Held while probing, so that it is done once.
         let mut probed = self.probed.lock().await;
-        if let Some(known) = probed.get(program) {
+        let modified = program.metadata().and_then(|file| file.modified()).ok();
+        if let Some((_, known)) = probed.get(program).filter(|(then, _)| *then == modified) {
             return Ok(known.clone());
         }
         let scratch = self.config.base.join("run").join("kvm-probe");
         let choice = self.config.accelerator;
         let found = probe(&*self.config.runner, program, choice, &scratch).await?;
-        probed.insert(program.to_owned(), found.clone());
+        probed.insert(program.to_owned(), (modified, found.clone()));
+        self.good_machines.lock().await.clear();
         Ok(found)
     }
 
@@ -187,7 +190,10 @@ impl KvmHypervisor {
                 *slot = None;
                 return Ok(None);
             }
-            tracing::error!(instance = %dir.instance(), "the task of a guest did not note its end");
+            tracing::error!(
+                instance = %dir.instance(),
+                "the task of a guest did not record the guest's exit"
+            );
             *slot = None;
         }
         if !self.may_exist(dir).await? {
@@ -200,9 +206,16 @@ impl KvmHypervisor {
             }
             Found::Died { event, nics } => {
                 if let Err(error) = self.taps().remove(&nics).await {
-                    tracing::warn!(instance = %dir.instance(), %error, "a tap stays");
+                    tracing::warn!(
+                        instance = %dir.instance(),
+                        %error,
+                        "could not remove a tap interface"
+                    );
                 }
-                tracing::info!(instance = %dir.instance(), "a guest ended while nobody watched");
+                tracing::info!(
+                    instance = %dir.instance(),
+                    "a guest stopped while the daemon was down"
+                );
                 self.push(event);
             }
         }
@@ -217,14 +230,20 @@ impl KvmHypervisor {
         if self.on_disk(dir, has_dir).await? {
             return Ok(true);
         }
-        let at_work =
-            self.found_at_work.get_or_try_init(|| self.on_disk(dir, RunDir::all_at_work)).await?;
-        Ok(at_work.contains(&dir.instance()))
+        Ok(self.at_work().await?.contains(&dir.instance()))
+    }
+
+    async fn at_work(&self) -> Result<&BTreeSet<InstanceUuid>, HvError> {
+        let any = self.dir(InstanceUuid(Uuid::nil()));
+        self.found_at_work.get_or_try_init(|| self.on_disk(&any, RunDir::all_at_work)).await
     }
 
     /// The report of a guest that is attached to; `None` if it ended meanwhile.
     pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
         let state = match attached.run_state().await {
+            Ok(state) if state != "running" && self.is_arriving(attached).await? => {
+                GuestState::Arriving
+            }
             Ok(state) => guest_state(&state),
             Err(_) if !attached.is_alive()? => return Ok(None),
             Err(error) => {
@@ -252,7 +271,7 @@ impl KvmHypervisor {
         match tokio::time::timeout(LISTED_TIME_MAX, self.query_one(instance)).await {
             Ok(answer) => answer,
             Err(_) => {
-                tracing::warn!(%instance, "a guest does not say how it is: its monitor hangs");
+                tracing::warn!(%instance, "cannot query the state of a guest: its monitor hangs");
                 let on_record = |dir: &RunDir| Ok((dir.record()?, dir.locate()?.pop()));
                 match self.on_disk(&self.dir(instance), on_record).await? {
                     // It exists: never say that it does not because it would not talk.
@@ -273,7 +292,10 @@ impl KvmHypervisor {
         let dirs = run_blocking(&*self.config.blocking, move || RunDir::all(&base))
             .await
             .map_err(|source| HvError::NoThread { source })??;
-        let instances: Vec<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
+        let mut instances: BTreeSet<InstanceUuid> = dirs.iter().map(RunDir::instance).collect();
+        // A guest whose directory is lost must not be listed as down.
+        instances.extend(self.at_work().await?);
+        instances.extend(self.slots.lock().unwrap_or_else(PoisonError::into_inner).keys());
         let asked = futures_util::stream::iter(instances)
             .map(|instance| async move { (instance, self.list_one(instance).await) })
             .buffered(ASKED_AT_ONCE);
@@ -313,7 +335,7 @@ impl KvmHypervisor {
                 // Whatever it was, it is not forgotten before somebody has looked at it.
                 Err(error) => {
                     let instance = dir.instance();
-                    tracing::warn!(%instance, %error, "the end of a guest cannot be read");
+                    tracing::warn!(%instance, %error, "the exit record of a guest cannot be read");
                     Ok(())
                 }
             })
@@ -345,7 +367,7 @@ impl KvmHypervisor {
         }
     }
 
-    async fn reset(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
+    async fn reset_guest(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let dir = self.dir(instance);
@@ -451,11 +473,13 @@ impl Hypervisor for KvmHypervisor {
 
     fn capabilities(&self) -> Capabilities<'_> {
         Capabilities {
-            live_migration: Some(self as &dyn LiveMigration),
-            disk_resize: Some(self as &dyn DiskResize),
-            user_shutdown: true,
-            executes: true,
-            ..Capabilities::default()
+            console: Some(self),
+            reset: Some(self),
+            pause: Some(self),
+            balloon: None,
+            hotplug: None,
+            disk_resize: Some(self),
+            live_migration: Some(self),
         }
     }
 
@@ -467,13 +491,19 @@ impl Hypervisor for KvmHypervisor {
         Box::pin(self.check_here(spec))
     }
 
+    fn resources<'a>(
+        &'a self,
+        kernel: &'a KernelView,
+    ) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(async { Ok(kernel.resources()) })
+    }
+
     fn start<'a>(
         &'a self,
         spec: &'a GuestSpec,
         disks: &'a [Device],
-        paused: bool,
     ) -> BoxFuture<'a, Result<Started, HvError>> {
-        Box::pin(self.start_guest(spec, disks, paused))
+        Box::pin(self.start_guest(spec, disks, false))
     }
 
     fn stop(
@@ -482,10 +512,6 @@ impl Hypervisor for KvmHypervisor {
         patience: Patience,
     ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
         Box::pin(self.stop_guest(instance, patience))
-    }
-
-    fn reboot(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
-        Box::pin(self.reset(instance, mark))
     }
 
     fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
@@ -500,6 +526,12 @@ impl Hypervisor for KvmHypervisor {
         self.events.subscribe()
     }
 
+    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(self.recover_intent(intent))
+    }
+}
+
+impl SerialConsole for KvmHypervisor {
     fn console(
         &self,
         instance: InstanceUuid,
@@ -507,8 +539,26 @@ impl Hypervisor for KvmHypervisor {
         Box::pin(self.open_console(instance))
     }
 
-    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
-        Box::pin(self.recover_intent(intent))
+    fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        let path = self.dir(instance).console();
+        let read = run_blocking(&*self.config.blocking, || std::fs::read(path).unwrap_or_default());
+        Box::pin(async { read.await.unwrap_or_default() })
+    }
+}
+
+impl Reset for KvmHypervisor {
+    fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.reset_guest(instance, mark))
+    }
+}
+
+impl Pause for KvmHypervisor {
+    fn start_paused<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>> {
+        Box::pin(self.start_guest(spec, disks, true))
     }
 }
 

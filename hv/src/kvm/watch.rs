@@ -277,7 +277,19 @@ impl Watcher {
                 }
             }
         }
+        self.keep_output().await;
         self.finish().await;
+    }
+
+    /// It often says why the guest has died, so it should survive a restart of the daemon.
+    async fn keep_output(&self) {
+        let Some(output) = self.shared.console.as_ref().map(|hub| hub.retained()) else { return };
+        let path = self.shared.dir.console();
+        let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
+        if let Ok(Err(error)) = write.await {
+            let instance = self.shared.dir.instance();
+            tracing::warn!(%instance, %error, "could not save the last console output");
+        }
     }
 
     async fn gone_within(&self, time: Duration) -> bool {
@@ -333,7 +345,11 @@ impl Watcher {
         let taps = Taps { runner: &*self.runner, script: None };
         if let Err(error) = taps.remove(&self.shared.record.spec.nics).await {
             // The next start of the guest removes them.
-            tracing::warn!(instance = %self.shared.dir.instance(), %error, "a tap stays");
+            tracing::warn!(
+                instance = %self.shared.dir.instance(),
+                %error,
+                "could not remove a tap interface"
+            );
         }
         let epoch = self.shared.record.spec.epoch;
         let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
@@ -342,7 +358,11 @@ impl Watcher {
         });
         let detail = noted.await.unwrap_or_else(|error| {
             // The next who looks finds no process and notes it then.
-            tracing::warn!(instance = %self.shared.dir.instance(), %error, "could not note an end");
+            tracing::warn!(
+                instance = %self.shared.dir.instance(),
+                %error,
+                "could not record the exit of a guest"
+            );
             String::new()
         });
         if self.began {

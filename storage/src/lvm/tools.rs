@@ -199,7 +199,11 @@ impl Tools {
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
                 Ok(_) => return Ok(()),
                 Err(error) if says(&error, "nsufficient") => {
-                    tracing::info!(%name, stripes, "no space for a volume with so many stripes");
+                    tracing::info!(
+                        %name,
+                        stripes,
+                        "not enough space for a volume with this number of stripes"
+                    );
                 }
                 Err(error) => return Err(failed("create", &name)(error)),
             }
@@ -219,6 +223,23 @@ impl Tools {
             }
         }
         Err(StorageError::NoSpace { path: place.into(), size, source: None })
+    }
+
+    /// Takes a read-only snapshot that has `size` for what is overwritten in its origin.
+    pub(super) async fn snapshot(
+        &self,
+        origin: Name<'_>,
+        name: &str,
+        size: MiB,
+    ) -> Result<(), StorageError> {
+        let (bytes, place) = (format!("{}b", size.bytes()), origin.to_string());
+        match self.run("lvcreate", ["-y", "-s", "-pr", "-L", &bytes, "-n", name, &place]).await {
+            Ok(_) => Ok(()),
+            Err(error) if says(&error, "nsufficient") => {
+                Err(StorageError::NoSpace { path: place.into(), size, source: None })
+            }
+            Err(error) => Err(failed("take a snapshot of", &origin)(error)),
+        }
     }
 
     pub(super) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {

@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::Report;
+use gantry_model::node_calls::NodeCall;
 use gantry_model::objects::AdminState;
 use gantry_model::report::ReportEvent;
+use gantry_model::steps::Act;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;
 
@@ -36,7 +38,12 @@ impl Sightings {
                 }
                 ReportEvent::Gone { instance, signal } => {
                     let known = state.instances.get(instance);
-                    let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up);
+                    if known.is_some_and(|known| known.primary != report.node) {
+                        // What a migration has left on another node is not the instance's guest.
+                        continue;
+                    }
+                    let is_ordered = known.is_some_and(|i| i.admin_state != AdminState::Up)
+                        || is_being_stopped(state, *instance);
                     self.instances
                         .insert(*instance, Some(GuestEnd { signal: *signal, is_ordered }));
                 }
@@ -86,6 +93,24 @@ impl Sightings {
     }
 }
 
+/// Whether a job stops the guest of an instance that stays up, as a reboot or a failover does.
+fn is_being_stopped(state: &ClusterState, instance: InstanceUuid) -> bool {
+    let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
+    let steps = jobs.flat_map(|job| &job.ops).flat_map(|op| &op.steps);
+    steps.fold(false, |stops, record| match &record.step.act {
+        Act::Call { call, .. } => match &**call {
+            NodeCall::InstanceStop(stop) if stop.instance == instance => {
+                stops || stop.epoch.is_none()
+            }
+            NodeCall::InstanceStart(start) if start.spec.instance == instance => {
+                stops && record.result.is_none()
+            }
+            _ => stops,
+        },
+        _ => stops,
+    })
+}
+
 /// What its home says of a guest now; nothing while that is not connected or cannot say it.
 fn look(
     state: &ClusterState,
@@ -99,5 +124,5 @@ fn look(
         return None;
     }
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
-    Some(GuestSeen { instance: id, node, guest, end, at })
+    Some(GuestSeen { node_booted: known.info.booted, instance: id, node, guest, end, at })
 }

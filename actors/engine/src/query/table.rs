@@ -152,7 +152,7 @@ fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
     if n_asked <= n_max {
         return Ok(());
     }
-    let text = format!("{n_asked} {what} are asked for at once, at most {n_max} may be");
+    let text = format!("{n_asked} {what} were requested at once; the limit is {n_max}");
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
@@ -294,7 +294,7 @@ fn fill<T>(
         }
     }
     let fields = shown.into_iter().map(|(def, _)| def).collect();
-    Ok(Table { fields, rows: filled, unknown_fields, rest })
+    Ok(Table { fields, rows: filled, unknown_fields, caveat: None, rest })
 }
 
 pub(super) fn text(value: impl Into<String>) -> Cell {

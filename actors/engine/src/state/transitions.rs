@@ -32,7 +32,9 @@ impl ClusterState {
             Some((state, epoch)) => (Some(state), epoch, cause_of(last, state, epoch)?),
             // It began and ended before anybody had looked.
             None if seen.end.is_some()
-                && last.is_none_or(|last| last.epoch < instance.run_epoch) =>
+                && last.is_none_or(|last| {
+                    last.state.is_none_or(GuestState::is_over) && last.epoch < instance.run_epoch
+                }) =>
             {
                 (None, instance.run_epoch, end_of(seen, instance))
             }
@@ -42,6 +44,15 @@ impl ClusterState {
         let signal = seen.end.and_then(|end| end.signal);
         let signal = signal.filter(|_| cause == TransitionCause::Died);
         Some(Transition { node, state, epoch, cause, signal, since, revision })
+    }
+
+    /// The end of the previous run, if the next one began before that could be written.
+    fn end_before(&self, seen: &GuestSeen) -> Option<Transition> {
+        let (last, (_, epoch)) = (self.last_transition(seen.instance)?, seen.guest?);
+        seen.end
+            .filter(|_| last.epoch < epoch && last.state.is_some_and(|state| !state.is_over()))?;
+        let end = self.transition(&GuestSeen { guest: None, ..*seen })?;
+        Some(Transition { node: last.node, ..end })
     }
 
     /// Notes what is a change; what is not any more is left out.
@@ -56,7 +67,7 @@ impl ClusterState {
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         for seen in all {
-            if let Some(transition) = self.transition(seen) {
+            for transition in [self.end_before(seen), self.transition(seen)].into_iter().flatten() {
                 let former = self.guests.get(&seen.instance).map(Arc::as_ref);
                 let past = GuestPast::after(former, transition);
                 self.guests.insert(seen.instance, Arc::new(past));
@@ -81,6 +92,7 @@ fn cause_of(
     Some(match (state, same_start.map(|last| last.state)) {
         (GuestState::Shutdown, _) => TransitionCause::UserDown,
         (GuestState::Moved, Some(Some(GuestState::Paused))) => return None,
+        (GuestState::Arriving, _) => return None,
         (GuestState::Paused | GuestState::Moved, _) => TransitionCause::Paused,
         (GuestState::Running, Some(Some(GuestState::Paused | GuestState::Moved))) => {
             TransitionCause::Resumed
@@ -99,6 +111,9 @@ fn cause_of_end(
 ) -> Option<TransitionCause> {
     match (last.state, instance.admin_state) {
         (None, _) | (Some(GuestState::Shutdown), AdminState::Up) => None,
+        (Some(_), AdminState::Up) if seen.end.is_none() && seen.node_booted > last.since => {
+            Some(TransitionCause::NodeDown)
+        }
         (Some(_), _) => Some(end_of(seen, instance)),
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_model::ids::InstanceUuid;
-use gantry_model::jobs::JobRecord;
+use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Instance;
@@ -106,8 +106,19 @@ impl ClusterState {
     /// Until when nobody is started again, if that is so now.
     #[must_use]
     pub fn watcher_pause(&self, now: Timestamp) -> Option<Timestamp> {
-        let pause = self.cluster.as_ref()?.settings.watcher_pause?;
-        (!pause.since.has_passed(pause.time, now)).then(|| pause.until())
+        self.cluster.as_ref()?.settings.watcher_pause?.in_force_until(now)
+    }
+
+    /// What the watcher has tried for an instance that is down, for people.
+    pub(crate) fn restart_attempts(&self, instance: &Instance) -> Option<String> {
+        let ends = tried(self).remove(&instance.name)?;
+        match attempts(&ends, self.died_at(instance.uuid)?).len() {
+            0 => None,
+            n_attempts @ ..ATTEMPTS_MAX => Some(format!(
+                "the watcher has made {n_attempts} of {ATTEMPTS_MAX} attempts to restart it"
+            )),
+            _ => Some("the watcher has given up; `gnt-instance startup` starts it".to_owned()),
+        }
     }
 
     /// When the guest of an instance was last seen to be gone.
@@ -138,6 +149,12 @@ fn tried(state: &ClusterState) -> BTreeMap<InstanceName, Vec<Timestamp>> {
     for job in state.jobs.values() {
         if let (Some(end), Some(name)) = (job.end, started_by_watcher(job)) {
             ends.entry(name.clone()).or_default().push(end);
+        } else if let Some(OpCode::InstanceStartup(op)) = job.ops.first().map(|op| &op.input.op)
+            && job.status() == JobStatus::Success
+            && job.ops.iter().all(|op| !op.input.common.dry_run)
+        {
+            // Somebody has looked after it, so the count begins again.
+            ends.remove(&op.instance_name);
         }
     }
     ends
@@ -171,7 +188,7 @@ fn start(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
     let node = state.name_of_node(instance.primary);
     let reason = Reason {
         source: WATCHER.to_owned(),
-        text: format!("should run on {node}, and does not"),
+        text: format!("should be running on {node}, but is not"),
         at_ns: now.0.saturating_mul(1000),
     };
     let op = InstanceStartup { if_wanted: true, ..InstanceStartup::new(instance.name.clone()) };

@@ -15,6 +15,7 @@ use gantry_model::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::steps::{Act, Step};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Snapshot;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::ClusterActor;
@@ -156,9 +157,12 @@ fn decide(
     for step in &steps {
         foresight::change(&mut after, &step.act, facts.now).map_err(as_prerequisite)?;
     }
-    let changes = before.differences(&after).map_err(|error| {
+    let mut changes = before.differences(&after).map_err(|error| {
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
     })?;
+    for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
+        name_ids(value, before);
+    }
     let plan = OpPlan {
         summary: op.summary(),
         locks,
@@ -169,13 +173,21 @@ fn decide(
     Ok((plan, after))
 }
 
+fn name_ids(value: &mut Value, state: &ClusterState) {
+    if let Value::Array(items) = value {
+        items.iter_mut().for_each(|item| name_ids(item, state));
+    } else if let Some(name) = value.as_str().and_then(|id| state.name_of(id.parse().ok()?)) {
+        *value = name.into();
+    }
+}
+
 type Queries = Vec<(NodeUuid, FactQuery)>;
 
 /// Answers the questions of which something would stay behind on a node; the others are left.
 fn without_traces(queries: Queries) -> (Vec<(NodeUuid, FactQuery, Fact)>, Queries) {
     let (sockets, others): (Queries, Queries) =
         queries.into_iter().partition(|(_, query)| *query == FactQuery::DelaySocket);
-    let path = "a socket that the job will make";
+    let path = "a socket that the job will create";
     let answer = |(node, query)| (node, query, Fact::DelaySocket { path: path.to_owned() });
     (sockets.into_iter().map(answer).collect(), others)
 }

@@ -92,8 +92,11 @@ impl ClusterActor {
             Resource::Job => self.live.clone(),
             _ => BTreeMap::new(),
         };
+        let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
+        let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
         let picture = Arc::clone(&self.picture);
-        let view = View { state, picture, jobs, cluster, archived: Vec::new(), locks: Vec::new() };
+        let view =
+            View { caveat, state, picture, jobs, cluster, archived: Vec::new(), locks: Vec::new() };
         if is_quick {
             return reply.send(view.table(&message));
         }
@@ -109,6 +112,7 @@ impl ClusterActor {
 
 /// Everything from which a table is filled.
 struct View {
+    caveat: Option<String>,
     state: Snapshot,
     picture: Arc<Picture>,
     jobs: BTreeMap<JobId, JobStatus>,
@@ -146,7 +150,7 @@ impl View {
             cluster: self.cluster.as_ref(),
             homes: &Homes::default(),
         };
-        table(&self.state, live, asked(message))
+        Ok(Table { caveat: self.caveat.clone(), ..table(&self.state, live, asked(message))? })
     }
 }
 
@@ -192,7 +196,7 @@ impl Handler<QueryJobs> for ClusterActor {
         let n_jobs = message.jobs.len();
         if n_jobs > WHOLE_JOBS_MAX {
             let text =
-                format!("{n_jobs} jobs are asked for at once, at most {WHOLE_JOBS_MAX} may be");
+                format!("{n_jobs} jobs were requested at once; the limit is {WHOLE_JOBS_MAX}");
             return reply.send(Err(Fault::new(FaultCode::WrongInput, text)));
         }
         let state = match self.context.believed_state() {
@@ -264,7 +268,7 @@ impl ClusterActor {
             // Sent from there: to encode a long list takes as long as to make it.
             let answer = move || reply.send(answer(found));
             if let Err(fault) = turn.compute(&context, (name, until), answer).await {
-                tracing::warn!(fault = fault.one_line(), "a question was not answered");
+                tracing::warn!(fault = fault.one_line(), "a query was not answered");
             }
         };
         ctx.spawn_then(answering, |_, (), _| {});
@@ -328,10 +332,13 @@ async fn archived_jobs(
             Fault::from_error(FaultCode::EnvironmentError, "read the archived jobs", &error)
         })?;
         if newest.being_fetched {
-            tracing::info!("a list of archived jobs lacks what is still being fetched");
+            tracing::info!("the list of archived jobs is incomplete: some are still being fetched");
         }
         for damage in &newest.damaged {
-            tracing::error!(damage, "a list of archived jobs lacks what nobody can read any more");
+            tracing::error!(
+                damage,
+                "the list of archived jobs is incomplete: some are no longer readable"
+            );
         }
         jobs = newest.jobs;
     }
@@ -375,14 +382,29 @@ impl ClusterActor {
         nodes.any(|node| self.picture.node(node.uuid).is_none() && is_here(node.uuid))
     }
 
+    /// Gives the nodes some time for their first report.
+    pub(super) fn expect_reports(&mut self, ctx: &mut Context<Self>) {
+        Arc::make_mut(&mut self.picture).expect_reports(true);
+        ctx.after(FIRST_REPORT, |actor, _| Arc::make_mut(&mut actor.picture).expect_reports(false))
+            .detach();
+    }
+
+    fn caveat(&self, state: &ClusterState) -> Option<String> {
+        let nodes = self.unheard(state).join(", ");
+        let age = (self.context.system.platform().clock().now() - self.began).as_secs();
+        (!nodes.is_empty() && !state.instances.is_empty()).then(|| {
+            format!(
+                "the master took over {age} s ago and has no report from {nodes} yet; the status \
+                 of instances there is from before that"
+            )
+        })
+    }
+
     /// Names of the nodes that may still report for the first time.
     fn unheard(&self, state: &ClusterState) -> Vec<String> {
-        if self.context.system.platform().clock().now() >= self.began + FIRST_REPORT {
-            return Vec::new();
-        }
         let runs_guests = |node: &&Arc<Node>| !node.offline && node.vm_capable && !node.witness;
         let nodes = state.nodes.values().filter(runs_guests);
-        let unheard = nodes.filter(|node| self.picture.node(node.uuid).is_none());
+        let unheard = nodes.filter(|node| self.picture.awaits(node.uuid));
         unheard.map(|node| node.name.to_string()).collect()
     }
 
@@ -406,7 +428,7 @@ impl ClusterActor {
                     vcs: self.context.config.vcs_version.clone(),
                 },
                 level: self.level_standing(&state),
-                holders: crate::holders::shown(&self.context, &state),
+                holders: crate::duties::holders::shown(&self.context, &state),
                 master_ip: self.context.address.shown(),
                 unheard: self.unheard(&state),
             }),

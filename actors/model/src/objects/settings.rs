@@ -82,6 +82,12 @@ pub struct WatcherPause {
 }
 
 impl WatcherPause {
+    /// Its end, unless it is over or was set while a clock was ahead.
+    #[must_use]
+    pub fn in_force_until(&self, now: Timestamp) -> Option<Timestamp> {
+        (!self.since.has_passed(self.time, now)).then(|| self.until())
+    }
+
     /// Its end.
     #[must_use]
     pub fn until(&self) -> Timestamp {
@@ -185,7 +191,7 @@ impl PlainParam {
     pub fn expected(&self) -> &'static str {
         match self.kind {
             PlainKind::Flag => "yes or no",
-            PlainKind::Number => "a whole number from 0 on",
+            PlainKind::Number => "a whole number (0 or more)",
             PlainKind::Port => "a whole number from 1 to 65535",
             PlainKind::Access => "kernelspace or userspace",
             PlainKind::Decimal => "a number with at most three decimals",

@@ -93,7 +93,11 @@ impl InstanceActor {
                 Ok(found) => actor.follow(found.as_ref(), ctx),
                 Err(fault) => {
                     let why = fault.one_line();
-                    tracing::warn!(instance = %actor.instance, why, "a guest was not found out");
+                    tracing::warn!(
+                        instance = %actor.instance,
+                        why,
+                        "could not query the state of a guest"
+                    );
                 }
             }
         });
@@ -141,7 +145,7 @@ impl InstanceActor {
         if let Some(node) = self.env.node_actor.get()
             && let Err(why) = node.act(told)
         {
-            tracing::debug!(instance = %self.instance, %why, "the node was not told of a call");
+            tracing::debug!(instance = %self.instance, %why, "could not notify the node of a call");
         }
     }
 
@@ -161,7 +165,7 @@ impl InstanceActor {
             Ok(hypervisor) => hypervisor,
             Err(error) => {
                 let why = guest_fault(&error, "follow a guest").one_line();
-                return tracing::warn!(instance = %self.instance, why, "a guest is not followed");
+                return tracing::warn!(instance = %self.instance, why, "could not monitor a guest");
             }
         };
         self.console.open();
@@ -230,22 +234,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceMigrate(migrate) => migrate.hypervisor,
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
-            NodeCall::DiskCreate(_)
-            | NodeCall::DiskRemove(_)
-            | NodeCall::DiskWriteImage(_)
-            | NodeCall::DiskWipe(_)
-            | NodeCall::DiskGrow(_)
-            | NodeCall::DiskRename(_)
-            | NodeCall::DiskSetRole(_)
-            | NodeCall::DiskAwaitSync(_)
-            | NodeCall::NodeDelay(_)
-            | NodeCall::NodeLeave(_)
-            | NodeCall::NodeTrust(_)
-            | NodeCall::NodeRenewCertificate(_)
-            | NodeCall::NodeOob(_)
-            | NodeCall::NodeRunHooks(_)
-            | NodeCall::StorageModify(_)
-            | NodeCall::StorageRepair(_) => return,
+            _ => return,
         };
         let instance = self.instance;
         let stopped = matches!(message.call, NodeCall::InstanceStop(_));
@@ -277,14 +266,21 @@ impl Handler<ReadConsole> for InstanceActor {
         ctx: &mut Context<Self>,
     ) {
         if self.n_readers >= READERS_MAX {
-            let text = format!("{READERS_MAX} others wait for output of this console");
+            let text = format!("{READERS_MAX} other clients are already reading this console");
             return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
         }
         self.n_readers += 1;
         let wait = Duration::from(message.wait).min(WAIT_MAX);
         let until = (Instant::now() + wait).min(reply_by(ctx));
-        let console = self.console.clone();
-        let read = async move { console.read(message.offset, until).await };
+        let (console, env, instance) = (self.console.clone(), Arc::clone(&self.env), self.instance);
+        let read = async move {
+            let chunk = console.read(message.offset, until).await;
+            if !chunk.closed || !chunk.bytes.is_empty() {
+                return chunk;
+            }
+            console.restore(&env.hypervisors, instance).await;
+            console.read(message.offset, until).await
+        };
         ctx.spawn_then(read, move |actor, chunk, _| {
             actor.n_readers -= 1;
             reply.send(Ok(chunk));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_hv::{ConsoleStream, HvError, Hypervisor};
+use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
@@ -80,6 +80,20 @@ impl Console {
         self.changed.send_replace(());
     }
 
+    /// Loads what a guest printed that ended before this console existed.
+    pub(crate) async fn restore(&self, hypervisors: &HypervisorRegistry, instance: InstanceUuid) {
+        let is_empty = || self.with(|output| output.ring.end() == 0);
+        for hypervisor in hypervisors.iter() {
+            let Some(serial) = hypervisor.capabilities().console.filter(|_| is_empty()) else {
+                continue;
+            };
+            let last = serial.last_output(instance).await;
+            if is_empty() {
+                self.push(&last);
+            }
+        }
+    }
+
     fn push(&self, bytes: &[u8]) {
         self.with(|output| output.ring.push(bytes));
         self.changed.send_replace(());
@@ -122,7 +136,7 @@ impl Console {
     /// Writes to the guest; returns when the guest's console has taken it.
     pub(crate) async fn write(&self, bytes: Vec<u8>, until: Instant) -> Result<(), Fault> {
         if self.with(|output| output.closed) {
-            return Err(Fault::new(FaultCode::WrongState, "the instance does not run"));
+            return Err(Fault::new(FaultCode::WrongState, "the instance is not running"));
         }
         let (written, done) = oneshot::channel();
         let write = async {
@@ -132,9 +146,10 @@ impl Console {
         match tokio::time::timeout_at(until, write).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(Fault::new(FaultCode::WrongState, "the console was closed meanwhile")),
-            Err(_) => {
-                Err(Fault::new(FaultCode::OutcomeUnknown, "the guest's console takes no input"))
-            }
+            Err(_) => Err(Fault::new(
+                FaultCode::OutcomeUnknown,
+                "the guest's console does not accept input",
+            )),
         }
     }
 
@@ -226,10 +241,10 @@ fn open(hypervisor: &dyn Hypervisor, instance: InstanceUuid) -> BoxFuture<'_, Op
         match hypervisor.console(instance).await {
             Ok(stream) => Opened::Stream(stream),
             Err(HvError::NotRunning { .. }) => Opened::NotNow,
-            Err(HvError::NoConsole { .. }) => Opened::HasNone,
+            Err(HvError::NoConsole { .. } | HvError::Unsupported { .. }) => Opened::HasNone,
             Err(error) => {
                 let why = guest_fault(&error, "open the console").one_line();
-                tracing::warn!(%instance, why, "a console is not read");
+                tracing::warn!(%instance, why, "could not read a console");
                 Opened::NotNow
             }
         }

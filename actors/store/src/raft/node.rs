@@ -17,7 +17,7 @@ use super::lineage::{Stamped, stop_when_outdated};
 use super::log_store::{LogShared, LogStore};
 use super::machine::{Machine, MachineParts, Published};
 use super::network::Network;
-use super::ticks::rest_while_alone;
+use super::ticks::tick_when_needed;
 use super::types::Raft;
 use super::writer::{self, WriteOrder};
 use crate::config::{
@@ -201,7 +201,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         .await
         .map_err(|e| in_raft(e.to_string()))?;
     let leadership = leadership::watch_raft(&raft, &context);
-    rest_while_alone(&raft, config.node, &context);
+    tick_when_needed(&raft, config.node, config.timing, &context);
     let brake = Arc::new(Brake {
         raft: raft.clone(),
         log: log.clone(),
@@ -323,7 +323,11 @@ fn check_recent(
     if is_alone {
         return Err(OpenError::Older { dir: config.dir.clone(), last, known });
     }
-    tracing::warn!(%last, %known, "the log lacks what this node has acted on; others must have it");
+    tracing::warn!(
+        %last,
+        %known,
+        "the log lacks entries that this node has acted on; they must come from other nodes"
+    );
     partial.lacks(known.0);
     Ok(())
 }
@@ -393,7 +397,7 @@ async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), Strin
     }
     raft.trigger().elect(false).await.map_err(|e| e.to_string())?;
     if let Err(error) = raft.wait_for_recovery(Some(RECOVERY_WAIT)).await {
-        tracing::warn!(%error, "the log is not wholly applied yet");
+        tracing::warn!(%error, "the log is not fully applied yet");
     }
     Ok(())
 }

@@ -16,11 +16,12 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::InitArgs;
 use crate::parse::ParseError;
-use crate::parse::keyval::{KeyValues, parse_key_values, parse_named_key_values};
-use crate::parse::nic::nic_overrides;
-use crate::parse::params::{
-    ParamsError, backend_overrides, hypervisor, hypervisor_overrides, later_parameters,
+use crate::parse::arguments::{
+    KeyValuesArgument, address_argument, hypervisor_help, key_values_argument,
 };
+use crate::parse::keyval::{KeyValues, parse_named_key_values};
+use crate::parse::nic::nic_overrides;
+use crate::parse::params::{ParamsError, backend_overrides, hypervisor, hypervisor_overrides};
 use crate::parse::template::parse_template;
 
 /// Create a cluster with this machine as its first node
@@ -86,38 +87,14 @@ pub(crate) struct Args {
     policy: PolicyArgs,
 }
 
-/// A list in a type of its own: clap would take a `Vec` for an option given several times.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct KeyValuesArgument(pub(crate) KeyValues);
-
-/// What `--help` says of hypervisor parameters: with those that have no effect yet.
-pub(crate) fn hypervisor_help(summary: &str) -> String {
-    format!("{summary}\n\n{}", later_parameters())
-}
-
-/// Reads a key=value list for clap.
-pub(crate) fn key_values_argument(text: &str) -> Result<KeyValuesArgument, ParseError> {
-    parse_key_values(text).map(KeyValuesArgument)
-}
-
-/// Reads `host:port` for clap; that the host exists is not checked here.
-pub(crate) fn address_argument(text: &str) -> Result<String, ParseError> {
-    let refuse = || ParseError::new("address", text, "HOST:PORT with a port from 1 to 65535");
-    let (host, port) = text.rsplit_once(':').ok_or_else(refuse)?;
-    match port.parse::<u16>() {
-        Ok(port) if port > 0 && !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(refuse()),
-    }
-}
-
 /// Reads the size of a candidate pool for clap.
 pub(crate) fn pool_size_argument(text: &str) -> Result<u32, ParseError> {
     let size = text.parse().ok().filter(|size| *size > 0);
-    size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes from 1 on"))
+    size.ok_or_else(|| ParseError::new("size", text, "a whole number of nodes (1 or more)"))
 }
 
 fn mac_prefix_argument(text: &str) -> Result<String, ParseError> {
-    let expected = "three bytes in hexadecimal with colons, of which the first is even";
+    let expected = "three hexadecimal bytes separated by colons, with an even first byte";
     let refuse = || ParseError::new("MAC prefix", text, expected);
     let bytes: Vec<u8> = text
         .split(':')
@@ -221,7 +198,7 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
     let params = backend_overrides(pairs)?.over(&defaults);
     match params.nothing() {
         Some(name) => {
-            let text = format!("backend parameter {name} of 0 is not possible");
+            let text = format!("backend parameter {name} must not be 0");
             Err(CommandError::argument(text))
         }
         None => Ok(params),
@@ -231,6 +208,7 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parse::keyval::parse_key_values;
 
     #[test]
     fn addresses_have_a_host_and_a_port() {

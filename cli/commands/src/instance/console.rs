@@ -10,6 +10,7 @@ use super::console_io::{End, Line, attach};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
+use crate::records::records;
 
 /// Connect to the serial console of an instance
 ///
@@ -38,10 +39,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return if ctx.json() { Ok(()) } else { ctx.say(&command.join(" ")) };
     }
     if ctx.json() {
-        let text = "a console is no document: --json goes with --show-cmd only";
+        let text = "--json can only be used with --show-cmd";
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
+    let (fields, names) = (["hvparams", "pnode", "network_port"], [name.to_string()]);
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
+    if let Some(display) = records(&table).find_map(|record| super::info::display(&record)) {
+        ctx.warn(&format!("This is the serial console. For the screen, use VNC: {display}"))?;
+    }
     let line = Line::anywhere(ctx.client().await?, instance);
     connect(ctx, &line, &name, &format!("gantry instance startup {name}")).await
 }
@@ -56,7 +62,7 @@ pub(crate) async fn connect(
 ) -> Result<(), CommandError> {
     let raw = match ctx.io.stdin_is_terminal {
         true => {
-            ctx.warn(&format!("Connected to the console of {name}, Ctrl-] ends it."))?;
+            ctx.warn(&format!("Connected to the console of {name}. Press Ctrl-] to disconnect."))?;
             let terminal = ctx.io.terminal.clone();
             Some(terminal.raw().map_err(|source| {
                 let action = "switch the terminal to raw mode";

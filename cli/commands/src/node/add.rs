@@ -8,13 +8,12 @@ use gantry_model::objects::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::units::Millis;
 use serde_json::json;
 
-use crate::cluster::init::{KeyValuesArgument, key_values_argument};
-use crate::context::{Context, DEFAULT_STATE_DIR};
+use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::machine::DEFAULT_PORT;
 use crate::options::{Choice, Priority};
 use crate::output::time::format_time;
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::duration::parse_duration;
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::plain_params::{
@@ -31,7 +30,7 @@ use crate::suggest::nearest;
 /// machine with the name of an old one. It keeps its instances, addresses and parameters, and is no
 /// longer offline or drained. Its old state directory is kept.
 ///
-/// With two master candidates, neither can work without the other. A small third machine solves
+/// Of two master candidates only one votes, so it must not fail. A small third machine solves
 /// this: with --witness it stores a copy of the cluster's state and votes, but it never becomes the
 /// master, and it runs no instances unless you add --vm-capable=yes.
 ///
@@ -60,7 +59,7 @@ pub(crate) struct Args {
     /// IP address for disk replication (not implemented yet)
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters (only oob_program is used yet)
+    /// Node parameters (only oob_program is used so far)
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Resources that the hypervisor itself uses (not implemented yet)
@@ -116,9 +115,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         _ => error.into(),
     })?;
-    let address = issued.address.unwrap_or_else(|| format!("{name}:{DEFAULT_PORT}"));
-    let join =
-        format!("gantry join --state-dir {DEFAULT_STATE_DIR} --address {address} {}", issued.token);
+    // Without an address the node finds its own. Its name often resolves to 127.0.1.1 there.
+    let address = issued.address.map(|it| format!("--address {it} ")).unwrap_or_default();
+    let join = format!("gantry join {address}{}", issued.token);
     if ctx.json() {
         ctx.set_document(json!({
             "node_name": name,
@@ -139,8 +138,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         true => ctx.say(&format!("Run on {name}, as root, while no daemon runs there:"))?,
         false => ctx.say(&format!("Run on {name}, as root:"))?,
     }
-    ctx.say(&format!("\n  {join}\n  gantry daemon --state-dir {DEFAULT_STATE_DIR}\n"))?;
-    ctx.say("You can change --state-dir and --address there.")?;
+    ctx.say(&format!("\n  {join}\n  systemctl enable --now gantry\n"))?;
+    ctx.say("--address IP:PORT chooses its address. Without systemd, run `gantry daemon`.")?;
     if args.readd {
         ctx.say("If this is a new machine, the old one must never be started again.")?;
     }

@@ -3,6 +3,7 @@
 //! Pure functions from text to values of the model. Whatever they refuse, they say what was given
 //! and what is accepted.
 
+pub(crate) mod arguments;
 pub mod disk;
 pub mod duration;
 pub mod filter;
@@ -78,7 +79,9 @@ impl ParseError {
         let Self { what, given, expected, .. } = self;
         match self.noticed_by {
             NoticedBy::Keys => format!("Duplicate key '{given}'"),
-            NoticedBy::Types => format!("Unknown parameter '{given}' of {what}: it has {expected}"),
+            NoticedBy::Types => {
+                format!("Unknown parameter '{given}' of {what}: known parameters are {expected}")
+            }
             NoticedBy::OptionParser | NoticedBy::Command => {
                 format!("{what}: {given:?} is not {expected}")
             }

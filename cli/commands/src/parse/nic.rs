@@ -11,6 +11,9 @@ use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 /// `nic.mac/7` rely.
 pub const NICS_MAX: u32 = 8;
 
+/// What `--net` accepts.
+pub(crate) const KEYS: &str = "mac, ip, mode, link, vlan, name";
+
 const MODES: &str = "one of bridged, routed, openvswitch, default";
 
 /// One `--net` option.
@@ -26,7 +29,7 @@ pub struct NicOption {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NicsError {
     /// Both ways to say it.
-    #[error("--net and --no-nics exclude each other")]
+    #[error("--net and --no-nics cannot be used together")]
     BothForms,
     /// A place given twice.
     #[error("interface {0} is given twice")]
@@ -59,11 +62,12 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
             "name" => request.name = name(&value)?,
             "mode" | "link" | "vlan" => set(&mut how, &key, &value)?,
             "network" => {
-                let expected = "available yet: networks come later; give link, mode and ip";
+                let expected =
+                    "available yet: networks are not implemented; give link, mode and ip";
                 return Err(ParseError::new(format!("{what}: network"), &value, expected));
             }
             _ => {
-                let expected = "mac, ip, mode, link, vlan, name";
+                let expected = KEYS;
                 return Err(ParseError::unknown_key(what, &key, expected));
             }
         }
@@ -124,9 +128,11 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
 fn ip(text: &str) -> Result<Option<std::net::IpAddr>, ParseError> {
     match text {
         "none" => Ok(None),
-        "pool" => {
-            Err(ParseError::new("interface ip", text, "available yet: pools come with networks"))
-        }
+        "pool" => Err(ParseError::new(
+            "interface ip",
+            text,
+            "available yet: pools need networks, which are not implemented",
+        )),
         "auto" => {
             let expected = "available: names are not looked up; give the address, or none";
             Err(ParseError::new("interface ip", text, expected))

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use gantry_model::names::NodeName;
 use serde_json::json;
 
-use crate::cluster::init::address_argument;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::ImportArgs;
+use crate::parse::arguments::address_argument;
 use crate::state::{LOOK_FIRST, NEW_KEY};
 
 /// Make this machine the first node of a cluster from a saved state
@@ -20,7 +20,7 @@ use crate::state::{LOOK_FIRST, NEW_KEY};
 /// machine that can reach none of them.
 ///
 /// Start the daemon afterwards. Nodes that still have their state directories reconnect
-/// automatically. Each other node needs `gantry node add --readd NAME`.
+/// automatically. All other nodes need `gantry node add --readd NAME`.
 ///
 /// Example: gantry state import --cluster-key /backup/cluster.key /backup/cluster.gantry-state
 #[derive(Clone, Debug, clap::Args)]
@@ -64,6 +64,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
              `gantry node add --readd NAME`.",
             names.join(", ")
         ))?;
+        ctx.warn(
+            "Warning: if these nodes still run the cluster, this state replaces theirs as soon as \
+             they reach this daemon, and all changes since the export are lost.",
+        )?;
+        ctx.say(super::MORE_CANDIDATES)?;
     }
     Ok(())
 }

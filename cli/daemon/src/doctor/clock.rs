@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gantry_client::Client;
 use gantry_commands::machine::Finding;
 use gantry_host::Command;
+use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
@@ -34,27 +36,37 @@ pub(super) async fn kept(patient: &Patient) -> Finding {
         .args(["show", "--property=NTPSynchronized", "--value"])
         .timeout(ANSWER_TIME_MAX);
     match patient.runner.run(command).await {
-        Ok(output) if output.text().trim() == "yes" => ok(CHECK, "kept by a time service"),
-        Ok(_) => warning(CHECK, "no time service keeps it", install),
+        Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
+        Ok(_) => warning(CHECK, "not synchronised by a time service", install),
         // Without systemd another may keep it; nothing says so.
-        Err(_) => warning(CHECK, "nobody says whether it is kept", install),
+        Err(_) => warning(CHECK, "cannot tell whether it is synchronised", install),
     }
 }
 
 const CHECK: &str = "clock of master";
 
-/// How far the clock is from that of the master. The daemon's check says why there is none to ask.
-pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Finding {
+/// How far the clock is from the master's; on the master, from those of all other nodes.
+pub(super) async fn of_master(
+    patient: &Patient,
+    daemon: Option<&Client>,
+    nodes: &[(String, NodeUuid)],
+) -> Finding {
     let Some(client) = daemon else {
         return match &patient.node {
-            None => ok(CHECK, "there is none before this machine is a node"),
-            Some(_) => warning(CHECK, "not asked: no daemon answers here", "start the daemon"),
+            None => ok(CHECK, "skipped: this machine is not a node yet"),
+            Some(_) => warning(CHECK, "skipped: no daemon answers here", "start the daemon"),
         };
     };
     let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(patient, client)).await;
     match answer {
         Ok(Ok(Reading { master, .. })) if patient.is_node(&master) => {
-            ok(CHECK, "this node is the master")
+            let others = nodes.iter().filter(|(name, _)| *name != master);
+            let readings = others.map(|(name, node)| {
+                tokio::time::timeout(MASTER_TIME_MAX, read(patient, client, name, *node))
+            });
+            let readings = join_all(readings).await.into_iter().flatten().flatten();
+            let wrong = readings.map(|it| judge(&it)).find(|it| it.advice.is_some());
+            wrong.unwrap_or_else(|| ok(CHECK, "this node is the master"))
         }
         Ok(Ok(reading)) => judge(&reading),
         Ok(Err(error)) => {
@@ -63,7 +75,7 @@ pub(super) async fn of_master(patient: &Patient, daemon: Option<&Client>) -> Fin
         }
         Err(_) => {
             let text = format!("no answer within {} s", MASTER_TIME_MAX.as_secs());
-            warning(CHECK, text, "look at the network to the master")
+            warning(CHECK, text, "check the network connection to the master")
         }
     }
 }
@@ -81,11 +93,20 @@ struct Reading {
 
 async fn ask(patient: &Patient, client: &Client) -> Result<Reading, gantry_client::ClientError> {
     let master = client.cluster().await?.master;
+    read(patient, client, master.name.as_str(), master.uuid).await
+}
+
+async fn read(
+    patient: &Patient,
+    client: &Client,
+    name: &str,
+    node: NodeUuid,
+) -> Result<Reading, gantry_client::ClientError> {
     let asked = Instant::now();
-    let said = client.links(master.uuid).await?;
+    let said = client.links(node).await?;
     let (took, here) = (asked.elapsed(), (patient.clock)());
     let there = Duration::from_micros(said.now.0);
-    Ok(Reading { master: master.name.to_string(), there, here, took })
+    Ok(Reading { master: name.to_owned(), there, here, took })
 }
 
 fn judge(reading: &Reading) -> Finding {
@@ -97,10 +118,10 @@ fn judge(reading: &Reading) -> Finding {
         None => (here.saturating_sub(there), "ahead of"),
     };
     let text = match apart.saturating_sub(*took / 2).is_zero() {
-        true => format!("no difference to {master} that could be seen"),
+        true => format!("no measurable difference from {master}"),
         false => format!("{:.3} s {word} {master}", apart.as_secs_f64()),
     };
-    let advice = "set the clock that is wrong, and let chrony or systemd-timesyncd keep both";
+    let advice = "correct the wrong clock, and synchronise both with chrony or systemd-timesyncd";
     match apart.saturating_sub(*took / 2) {
         apart if apart > SKEW_MAX => {
             let limit = SKEW_MAX.as_secs();
@@ -146,6 +167,6 @@ mod tests {
     fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
         let (verdict, text) = judged(1_003_000, 1_000_500, 5_000);
         assert_eq!(verdict, Verdict::Ok, "{text}");
-        assert!(text.starts_with("no difference"), "{text}");
+        assert!(text.starts_with("no measurable difference"), "{text}");
     }
 }

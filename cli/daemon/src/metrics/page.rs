@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use gantry_host::own_memory_bytes;
 use gantry_model::jobs::JobStatus;
+use gantry_model::objects::AdminState;
 use gantry_model::report::GuestState;
 use gantry_store::Store;
 use gantry_wire::Role;
@@ -34,6 +35,13 @@ struct OfKind {
 struct OfPeer {
     peer: String,
     role: String,
+}
+
+/// Prometheus keeps the label `instance` for the address that it has scraped.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfInstance {
+    name: String,
+    node: String,
 }
 
 /// All numbers, in the text form that Prometheus reads.
@@ -83,7 +91,7 @@ fn add_actors(sources: &Sources, registry: &mut Registry) {
         stalls.get_or_create(&of).inc_by(u64::from(actor.stalls));
     }
     registry.register("actors", "Live actors", actors);
-    registry.register("mailbox_messages", "Messages that have not begun", waiting);
+    registry.register("mailbox_messages", "Messages waiting to be handled", waiting);
     registry.register("turns", "Turns of the live actors", handled);
     registry.register("actor_restarts", "Restarts of the live actors", restarts);
     registry.register("actor_stalls", "Turns that held their thread for too long", stalls);
@@ -98,7 +106,11 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
     let links = sources.system.link().map(|link| link.traffic()).unwrap_or_default();
     // Commands come and go, each with an id of its own: they would be a new series each.
     for link in links.iter().filter(|link| is_node(link.peer.role)) {
-        let of = OfPeer { peer: link.peer.node.to_string(), role: link.peer.role.to_string() };
+        // Only holders of the log know the names of other nodes.
+        let name =
+            sources.store.as_ref().map(|it| it.snapshot().name_of_node(link.peer.node.into()));
+        let peer = name.unwrap_or_else(|| link.peer.node.to_string());
+        let of = OfPeer { peer, role: link.peer.role.to_string() };
         up.get_or_create(&of).set(1);
         if let Some(counts) = link.counts {
             rtt.get_or_create(&of).set(counts.rtt.as_secs_f64());
@@ -108,10 +120,14 @@ fn add_links(sources: &Sources, registry: &mut Registry) {
         }
     }
     registry.register("link_up", "Nodes that are connected", up);
-    registry.register("link_rtt_seconds", "Time to the node and back", rtt);
-    registry.register("link_sent_bytes", "Bytes sent over the present connection", sent);
-    registry.register("link_received_bytes", "Bytes received over it", received);
-    registry.register("link_lost_packets", "Packets of ours that were lost", lost);
+    registry.register("link_rtt_seconds", "Round-trip time to the node", rtt);
+    registry.register("link_sent_bytes", "Bytes sent over the current connection", sent);
+    registry.register(
+        "link_received_bytes",
+        "Bytes received over the current connection",
+        received,
+    );
+    registry.register("link_lost_packets", "Sent packets that were lost", lost);
 }
 
 fn is_node(role: Role) -> bool {
@@ -126,7 +142,7 @@ fn add_flushes(store: &Store, registry: &mut Registry) {
     registry.register("log_flushes", "Transactions of the log that the disk has flushed", flushes);
     let seconds = Counter::<f64, AtomicU64>::default();
     seconds.inc_by(took.as_secs_f64());
-    registry.register("log_flush_seconds", "How long the disk took for them", seconds);
+    registry.register("log_flush_seconds", "Time spent flushing the log", seconds);
 }
 
 /// What the replicated state of this node says; nothing on a node without the log.
@@ -153,12 +169,12 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
     }
     registry.register("jobs", "Jobs that are not archived, by their status in the log", jobs);
     let held: usize = state.locks.values().map(|locks| locks.len()).sum();
-    gauge(registry, ("locks_held", "Locks that jobs have acted under"), held as u64);
+    gauge(registry, ("locks_held", "Locks of jobs, as recorded in the log"), held as u64);
     let guests = Family::<OfState, Gauge>::default();
     for guest in state.guests.values() {
         let word = match guest.last.state {
             Some(GuestState::Running) => "running",
-            Some(GuestState::Paused) => "paused",
+            Some(GuestState::Paused | GuestState::Arriving) => "paused",
             Some(GuestState::Moved) => "moved",
             Some(GuestState::Shutdown) => "shutdown",
             None => "none",
@@ -166,6 +182,23 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
         guests.get_or_create(&OfState { state: word.to_owned() }).inc();
     }
     registry.register("guests", "Guests of the cluster, by their last transition", guests);
+    add_instances(store, registry);
+}
+
+fn add_instances(store: &Store, registry: &mut Registry) {
+    let state = store.snapshot();
+    let [running, wanted] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
+    for instance in state.instances.values() {
+        let of = OfInstance {
+            name: instance.name.to_string(),
+            node: state.name_of_node(instance.primary),
+        };
+        let last = state.last_transition(instance.uuid).and_then(|last| last.state);
+        running.get_or_create(&of).set((last == Some(GuestState::Running)).into());
+        wanted.get_or_create(&of).set((instance.admin_state == AdminState::Up).into());
+    }
+    registry.register("instance_running", "Whether the guest was last reported running", running);
+    registry.register("instance_admin_up", "Whether the instance should be running", wanted);
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
+use super::Sources;
 use super::page::page;
-use super::{Sources, check_address};
 use crate::error::DaemonError;
 
 /// Connections at once. One collector has one; more than a few is a mistake that shall not cost the
@@ -44,15 +44,17 @@ impl MetricsServer {
     /// Begins to listen.
     ///
     /// # Errors
-    /// When the address is not local, or is taken.
+    /// When the address is taken.
     pub(crate) fn start(address: SocketAddr, sources: Sources) -> Result<Self, DaemonError> {
-        check_address(address)?;
+        if !address.ip().is_loopback() {
+            tracing::warn!(%address, "anyone who reaches this address can read the metrics");
+        }
         let failed = DaemonError::part("listen on the metrics address");
         let listener = std::net::TcpListener::bind(address).map_err(failed)?;
         let address = listener.local_addr().map_err(DaemonError::part("know the address"))?;
         listener.set_nonblocking(true).map_err(DaemonError::part("listen without blocking"))?;
         let task = sources.system.clone().spawn_task(serve(listener, Arc::new(sources)));
-        tracing::info!(%address, "metrics are answered");
+        tracing::info!(%address, "serving metrics");
         Ok(Self { address, task })
     }
 
@@ -71,7 +73,7 @@ impl Drop for MetricsServer {
 async fn serve(listener: std::net::TcpListener, sources: Arc<Sources>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%error, "metrics cannot be answered"),
+        Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
     let seats = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
@@ -128,10 +130,10 @@ async fn respond(
         }
         Ok(Err(error)) => {
             tracing::error!(%error, "the metrics could not be written");
-            plain(StatusCode::INTERNAL_SERVER_ERROR, "the numbers could not be written\n")
+            plain(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written\n")
         }
         Err(error) => {
-            tracing::warn!(%error, "the metrics could not be made");
+            tracing::warn!(%error, "the metrics could not be collected");
             plain(StatusCode::SERVICE_UNAVAILABLE, "too busy\n")
         }
     })

@@ -76,6 +76,20 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Whether the peer answered, and TLS failed on either side.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        let code = match self {
+            Self::Connection { source: ConnectionError::TransportError(error), .. } => error.code,
+            Self::Connection { source: ConnectionError::ConnectionClosed(it), .. } => it.error_code,
+            _ => return false,
+        };
+        // RFC 9001, section 4.8.
+        (0x100..0x200).contains(&u64::from(code))
+    }
+}
+
+impl DialError {
     /// The error with its cause, on one line.
     pub(super) fn with_cause(&self) -> String {
         match std::error::Error::source(self) {
@@ -150,7 +164,7 @@ async fn dial_patiently(
         .await
         .map_err(|end| hello_failure(hub, addr, &connection, &end))?;
     if reply.node != node || reply.cluster != name.cluster {
-        return Err(refuse("the hello does not fit the certificate"));
+        return Err(refuse("the hello does not match the certificate"));
     }
     if !PROTOCOL_VERSIONS.contains(&reply.version) {
         return Err(refuse("the answer names a version that was not offered"));
@@ -303,13 +317,14 @@ async fn accept_hello(
     let version = newest_common(PROTOCOL_VERSIONS, &hello.versions).ok_or_else(|| {
         refuse(format!("no common protocol version: {PROTOCOL_VERSIONS:?}, {:?}", hello.versions))
     })?;
-    let cluster = hub.cluster.ok_or_else(|| refuse("this end accepts nobody".to_owned()))?;
+    let cluster =
+        hub.cluster.ok_or_else(|| refuse("this end accepts no connections".to_owned()))?;
     if hello.cluster.is_some_and(|theirs| theirs != cluster) {
         return Err(refuse(format!("this is cluster {cluster}")));
     }
     let (role, node, certificate) = identify(hub, connection, hello.boot);
     if node != hello.node || node == hub.node {
-        return Err(refuse("the node id does not fit the certificate".to_owned()));
+        return Err(refuse("the node id does not match the certificate".to_owned()));
     }
     let features = common_features(&hello.features);
     let agreed = features.names().map(str::to_owned).collect();

@@ -61,7 +61,7 @@ fn die(log: &mut Log, epoch: u64) {
     for guest in [Some((GuestState::Running, RunEpoch(epoch))), None] {
         let (instance, node) = (instance_id(1), node_id(1));
         let end = guest.is_none().then_some(GuestEnd { signal: None, is_ordered: false });
-        let seen = GuestSeen { instance, node, guest, end, at: log.now };
+        let seen = GuestSeen { node_booted: Timestamp(0), instance, node, guest, end, at: log.now };
         let reign = log.state.reign;
         log.apply(Command::Transitions { reign, seen: vec![seen] });
     }
@@ -143,4 +143,18 @@ fn nothing_is_started_during_a_pause() {
     pause(&mut log, Millis(0));
     assert_eq!(log.state.watcher_pause(log.now), None);
     assert!(the_job(look(&mut Watcher::default(), &mut log)).is_some());
+}
+
+#[test]
+fn attempts_are_counted_until_somebody_starts_the_instance() {
+    let mut log = cluster();
+    let mut job = the_job(look(&mut Watcher::default(), &mut log)).expect("it is started");
+    for (epoch, is_counted) in [(1, true), (2, false)] {
+        let id = log.submit(job.clone());
+        end(&mut log, id);
+        die(&mut log, epoch);
+        let told = log.state.restart_attempts(&instance(1));
+        assert_eq!(told.is_some_and(|text| text.contains("1 of 5")), is_counted);
+        job.ops[0].common.reason.clear();
+    }
 }

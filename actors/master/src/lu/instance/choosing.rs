@@ -20,8 +20,7 @@ use crate::lu::guest;
 /// disks are.
 pub(super) fn open<'a>(op: &impl Moves, state: &'a ClusterState) -> Option<&'a Instance> {
     let instance = state.instance_by_name(op.name())?;
-    let is_open = op.goes_elsewhere() && op.target_node().is_none();
-    (is_open && instance.disk_template.is_everywhere()).then_some(instance)
+    (op.target_node().is_none() && instance.disk_template.is_everywhere()).then_some(instance)
 }
 
 /// The nodes to which it may go.
@@ -75,7 +74,7 @@ pub(super) fn choice<'a, M: Moves>(
         }
         let reason = |(name, fault): &(&NodeName, Fault)| format!("{name}: {}", fault.one_line());
         let reasons = match refusals.as_slice() {
-            [] => "all others are offline, drained or run no instances".to_owned(),
+            [] => "all others are offline, drained or cannot run instances".to_owned(),
             refusals => refusals.iter().map(reason).collect::<Vec<_>>().join("; "),
         };
         let text = format!("no other node can take instance {}: {reasons}", instance.name);

@@ -38,9 +38,8 @@ use super::osparams::{OS_IMAGE, OsParams};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
 use crate::lu::guest;
-use crate::lu::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, mirror, need, one_stage,
-};
+use crate::lu::mirror::Replicas;
+use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
 
 /// Most disks of one instance.
 const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
@@ -88,11 +87,15 @@ impl LogicalUnit for InstanceCreate {
         let BackendOverrides { minmem, maxmem, .. } = self.beparams;
         for memory in [maxmem, minmem].into_iter().flatten() {
             if memory == 0 || memory > MEMORY_MAX {
-                return refuse(format!("memory of {memory} MiB is not 1 to {MEMORY_MAX} MiB"));
+                return refuse(format!(
+                    "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
+                ));
             }
         }
         if let Some(vcpus) = self.beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
-            return refuse(format!("{vcpus} virtual CPUs are not 1 to {VCPUS_MAX}"));
+            return refuse(format!(
+                "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
+            ));
         }
         check_tags(&self.tags)
             .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
@@ -197,12 +200,16 @@ impl LogicalUnit for InstanceCreate {
         }
         if plan.wipes {
             let old = instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
-            let wipes = wipe_disks(old, &plan.node);
-            steps.extend(mirror::written(&instance.disks, plan.node.uuid, wipes));
+            let wipes =
+                wipe_disks(old.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
+            steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
             let write = vec![write_image(instance, &plan.node, disk, image)];
-            steps.extend(mirror::written(&instance.disks[..1], plan.node.uuid, write));
+            steps.extend(
+                Replicas::among(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
+                    .written(write),
+            );
         }
         if let Some(secondary) = instance.secondary {
             steps.extend(mirrored::sync(instance, secondary));
@@ -305,10 +312,12 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
     let image = op.osparams.get(OS_IMAGE);
     let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && !disks::adopts(op) {
+    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
+        let typo =
+            op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
         return refuse(format!(
-            "No guest OS or OS image specified: give -O {OS_IMAGE}=PATH, or -o NAME with \
-             --no-install"
+            "No guest OS or OS image specified: give -O {OS_IMAGE}=PATH{typo}, or --no-install \
+             for empty disks"
         ));
     }
     let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
@@ -317,7 +326,7 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
         return refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"));
     }
     if image.is_some() && op.no_install {
-        return refuse(format!("{OS_IMAGE} and no-install exclude each other"));
+        return refuse(format!("{OS_IMAGE} and no-install cannot be used together"));
     }
     if image.is_some() && op.disks.is_empty() {
         return refuse(format!("{OS_IMAGE} needs a disk to copy it to"));
@@ -332,7 +341,7 @@ fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
     let holds_something = !op.disks.is_empty() && !is_record && !disks::adopts(op);
     if image.is_none() && !op.no_install && holds_something {
         let text = format!(
-            "OS '{os}' has no scripts here that could be run: give -O {OS_IMAGE}=PATH, or add \
+            "OS '{os}' has no installation scripts here: give -O {OS_IMAGE}=PATH, or add \
              --no-install"
         );
         return refuse(text);
@@ -477,7 +486,7 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
 }
 
 fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &str) -> Step {
-    let call = DiskWriteImage { disk: disk.clone(), image: image.to_owned() };
+    let call = DiskWriteImage { disk: instance.volume(disk, node.uuid), image: image.to_owned() };
     Step::new(format!("copy an image onto disk {}", disk.index), Act::call(node.uuid, call))
         .keeps(kept_locks(instance, true))
         .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))

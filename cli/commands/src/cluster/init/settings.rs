@@ -9,12 +9,12 @@ use gantry_model::objects::{
 };
 use gantry_model::params::{is_plain_path, is_url};
 
-use super::{KeyValuesArgument, key_values_argument};
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
 use crate::error::CommandError;
 use crate::options::Choice;
 use crate::parse::ParseError;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::parse::number::whole_number;
 use crate::plain_params::{
@@ -87,7 +87,7 @@ pub(super) struct SettingsArgs {
         help = later!("Resources that a hypervisor itself uses on a node"))]
     hypervisor_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values,
-        help = later!("Resources that a storage itself uses on a node"))]
+        help = later!("Resources that the storage itself uses on a node"))]
     disk_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
         help = later!("Image of a guest that runs OS scripts: a path or a URL"))]

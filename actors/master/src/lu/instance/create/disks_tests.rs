@@ -1,7 +1,7 @@
 //! Tests of the disks of new instances.
 
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{CallAnswer, CallOutcome, NodeCall};
+use gantry_model::node_calls::{Answered, DiskCreate, NodeCall};
 use gantry_model::objects::{DiskLocation, DiskTemplate};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::steps::{Act, StepResult};
@@ -104,7 +104,7 @@ fn what_disks_ask_for_must_suit_their_template() {
     let group = DiskRequest { size, vg: Some("vg0".into()), ..DiskRequest::default() };
     assert_eq!(refused_arguments(file(group)), "disk 0: template file has no volume groups");
     let old = DiskRequest { adopt: Some("old".into()), ..DiskRequest::default() };
-    let text = "disk 0: template file cannot adopt a disk that exists";
+    let text = "disk 0: template file cannot adopt an existing disk";
     assert_eq!(refused_arguments(file(old)), text);
     let some = with(|op| op.disks[1] = DiskRequest { size: MiB(1), ..DiskRequest::default() });
     assert_eq!(some, "either all disks are adopted or none");
@@ -113,7 +113,7 @@ fn what_disks_ask_for_must_suit_their_template() {
     let anywhere = with(|op| op.pnode = None);
     assert_eq!(anywhere, "name the node that has the volumes to adopt");
     let name = with(|op| op.disks[0].adopt = Some("a b".into()));
-    assert!(name.starts_with("disk 0: \"a b\" is no name in LVM"), "{name}");
+    assert!(name.starts_with("disk 0: \"a b\" is not a valid LVM name"), "{name}");
     let image = with(|op| drop(op.osparams.insert("os-image".into(), "/a".into())));
     assert_eq!(image, "os-image would overwrite the disks that are adopted");
 }
@@ -133,8 +133,7 @@ fn disks_that_read_as_zeros_are_not_wiped() {
             match call.as_ref() {
                 // Only the first disk.
                 NodeCall::DiskCreate(create) if create.disk.index == 0 => {
-                    let answer = CallAnswer::Allocated { reads_as_zeros: true };
-                    record.result = Some(StepResult::Done(CallOutcome::answering(answer)));
+                    record.result = Some(StepResult::Done(DiskCreate::outcome(true)));
                 }
                 NodeCall::DiskWipe(wipe) => wiped.push(wipe.disk.index),
                 _ => {}

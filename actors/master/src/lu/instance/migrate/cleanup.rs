@@ -8,6 +8,7 @@ use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{NodeUuid, RunEpoch};
+use gantry_model::names::NodeName;
 use gantry_model::objects::{Instance, Node};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::moving::{Script, stop_old};
 use super::live::resume;
+use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror};
 
 /// What was decided.
@@ -30,6 +32,40 @@ pub struct CleanUp {
     is_stopped: bool,
     /// What is left of it on the other node.
     left: Option<RunEpoch>,
+}
+
+impl CleanUp {
+    /// The node that the migration went to.
+    pub(super) fn target(&self) -> &NodeName {
+        if self.home.uuid == self.instance.primary { &self.other.name } else { &self.home.name }
+    }
+}
+
+/// If no node is named, all that reach the disks are asked.
+pub(super) fn facts_of_all(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
+    Ok(guest::elsewhere_queries(state, instance).chain([primary]).collect())
+}
+
+/// The node with the newest guest of the instance. If there is none, a silent node may have it.
+pub(super) fn other_node(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<NodeName, Fault> {
+    let nodes =
+        guest::elsewhere_queries(state, instance).filter_map(|(id, _)| state.nodes.get(&id));
+    let likeliest = nodes.filter(|node| !node.offline).max_by_key(|node| {
+        let answer = facts.answer(node.uuid, &guest::guest_question(instance));
+        let epoch = answer.and_then(Option::as_ref).map(|guest| guest.epoch);
+        (epoch.filter(|epoch| *epoch > instance.run_epoch), answer.is_none(), epoch)
+    });
+    likeliest.map(|node| node.name.clone()).ok_or_else(|| {
+        Fault::new(FaultCode::WrongState, "no other node is online; name the target with -n")
+    })
 }
 
 pub(super) fn facts(
@@ -61,11 +97,14 @@ pub(super) fn check(
         false => guest::running(facts, instance, target)?,
     };
     let executes = |report: &&GuestReport| report.state == GuestState::Running;
-    let moved = there.filter(executes).filter(|report| report.epoch > instance.run_epoch);
+    let newer = there.filter(|report| report.epoch > instance.run_epoch);
+    // One that is paused has run there, for example until its disk was full.
+    let moved =
+        newer.filter(|report| matches!(report.state, GuestState::Running | GuestState::Paused));
     let stays = here.filter(|report| report.epoch == instance.run_epoch);
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     // What waits for its memory there has never executed.
-    let waits_there = there.is_some_and(|report| report.epoch > instance.run_epoch);
+    let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
     let (home, other, epoch, left) = match (moved, stays) {
         (Some(_), Some(stays)) if executes(&stays) => {
             return refuse(
@@ -115,22 +154,22 @@ pub(super) fn steps(plan: &CleanUp) -> Vec<Step> {
             stopped: true,
         };
         let act = guest::change(instance.uuid, instance.serial, change);
-        let name = format!("give the instance to node {}", home.name);
+        let name = format!("assign the instance to node {}", home.name);
         script.add(Step::new(name, act).settles());
     }
     script.say(format!("* closing instance disks on node {}", other.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));
     if plan.is_stopped {
         let act = Act::call(home.uuid, resume(instance, plan.epoch));
-        let name = format!("continue instance {} on node {}", instance.name, home.name);
+        let name = format!("resume instance {} on node {}", instance.name, home.name);
         script.add(Step::new(name, act));
     }
-    script.add_all(mirror::follow(&instance.disks, other.uuid));
-    script.add_all(mirror::use_alone(&instance.disks, home.uuid));
+    script.add_all(Replicas::of(instance, other.uuid).follow());
+    script.add_all(Replicas::of(instance, home.uuid).use_alone());
     if instance.disk_template.is_mirrored() {
         script.say("* wait until resync is done");
     }
-    script.add_all(mirror::await_sync(&instance.disks, other.uuid));
+    script.add_all(Replicas::of(instance, other.uuid).await_sync());
     script.say("* done");
     script.end();
     script.steps

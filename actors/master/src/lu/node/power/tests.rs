@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::Next;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{CallAnswer, CallOutcome};
+use gantry_model::node_calls::{Answered, NodeOob};
 use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpCode};
 use gantry_model::steps::{Act, StepRecord, StepResult};
@@ -27,7 +27,7 @@ fn fails() -> StepResult {
 }
 
 fn says(powered: bool) -> StepResult {
-    StepResult::Done(CallOutcome::answering(CallAnswer::Oob(OobAnswer::Powered(powered))))
+    StepResult::Done(NodeOob::outcome(OobAnswer::Powered(powered)))
 }
 
 /// Goes to the end with these answers of the helper, and the usual ones after them.
@@ -60,10 +60,10 @@ fn machines_are_switched_one_after_the_other_and_noted() {
     assert!([2, 3].iter().all(|number| !rig.state.nodes[&node_id(*number)].powered));
     let steps = [
         "power-on of node node2 out of band",
-        "note that node node2 is on",
+        "record that node node2 is on",
         "wait after node node2",
         "power-on of node node3 out of band",
-        "note that node node3 is on",
+        "record that node node3 is on",
     ];
     assert_eq!(rig.step_names(oob(OobAction::PowerOn)), steps);
     let answer = rig.run(oob(OobAction::PowerOn));
@@ -138,7 +138,7 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     assert_eq!(steps[1], "power-status of node node2 out of band");
     assert_eq!(
         steps.last().map(String::as_str),
-        Some("note that node node2 is off and out of use")
+        Some("record that node node2 is off and out of use")
     );
     let on = vec![says(true); 11];
     for answers in
@@ -146,14 +146,14 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
     {
         let (steps, answer) = goes(&rig, &op, answers);
         let fault = answer.expect_err("nothing is proven");
-        assert!(fault.message.starts_with("node node2 is not proven to be off"), "{fault}");
-        assert!(!steps.iter().any(|name| name.starts_with("note")), "{steps:?}");
+        assert!(fault.message.starts_with("node node2 is not confirmed to be off"), "{fault}");
+        assert!(!steps.iter().any(|name| name.starts_with("record")), "{steps:?}");
     }
 }
 
 #[test]
 fn a_proof_needs_a_helper_and_silence() {
-    let text = "nothing can prove that node node2 is off: it has no oob_program";
+    let text = "Gantry cannot confirm that node node2 is off: it has no oob_program";
     let mut without = with_silence();
     without.change_cluster(|cluster| cluster.settings.ndparams.clear());
     assert_eq!(without.refusal(prove_off()), (FaultCode::WrongState, text.into()));
@@ -174,7 +174,8 @@ fn a_machine_that_was_switched_off_comes_back_only_with_power() {
     let mut rig = offline();
     rig.run(oob(OobAction::PowerOff));
     let back = NodeSetParams { offline: Some(false), ..modify_node(2) };
-    let text = "Node node2 needs to be turned on before its offline status can be reset";
+    let text = "Node node2 needs to be turned on before its offline status can be reset; if it is \
+                on, add --node-powered yes";
     assert_eq!(rig.refusal(back.clone()), (FaultCode::WrongState, text.into()));
     rig.run(NodeSetParams { powered: Some(true), ..back });
     let node = &rig.state.nodes[&node_id(2)];

@@ -14,8 +14,8 @@ use gantry_model::messages::{GatherFacts, NewJob, SubmitJobs, cluster_path};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::node_path;
 use gantry_wire::RequestId;
-use tokio::sync::watch;
 
+use super::Duty;
 use crate::context::{COMMIT_DEADLINE, MasterContext};
 
 /// Time between two looks. How many of them without an answer mean something is
@@ -26,29 +26,25 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// would make a look overlap the next.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Looks until the reign ends.
-pub(crate) async fn keep(context: MasterContext, mut ends: watch::Receiver<bool>) {
-    let mut keeper = Keeper { context, fencing: Fencing::default(), said: Vec::new() };
-    loop {
-        tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            () = async {
-                tokio::time::sleep(LOOK_EVERY).await;
-                keeper.look().await;
-            } => {}
-        }
-    }
-}
-
-struct Keeper {
+pub(super) struct Keeper {
     context: MasterContext,
     fencing: Fencing,
     /// What was found at the last look; said once.
     said: Vec<FencingEffect>,
 }
 
+impl Duty for Keeper {
+    async fn round(&mut self) {
+        tokio::time::sleep(LOOK_EVERY).await;
+        self.look().await;
+    }
+}
+
 impl Keeper {
+    pub(super) fn new(context: MasterContext) -> Self {
+        Self { context, fencing: Fencing::default(), said: Vec::new() }
+    }
+
     async fn look(&mut self) {
         let state = self.context.state();
         let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);
@@ -83,8 +79,8 @@ impl Keeper {
                 let silent = shown(silent);
                 tracing::error!(
                     silent,
-                    "too many nodes do not respond at once; their machines are not switched off, \
-                     and their instances stay"
+                    "too many nodes are unresponsive at the same time; not powering them off or \
+                     failing over their instances"
                 );
             }
             FencingEffect::Failed { node, job, again } => {
@@ -92,8 +88,8 @@ impl Keeper {
                     %node,
                     %job,
                     again = again.seconds(),
-                    "instances stay on a node that is silent: the job says why; it will be tried \
-                     again"
+                    "failover from an unresponsive node failed and will be retried; see the job \
+                     for the reason"
                 );
             }
         }
@@ -108,14 +104,22 @@ impl Keeper {
             Ok(Ok(jobs)) => match jobs.into_iter().find_map(Result::err) {
                 Some(fault) => fault.one_line(),
                 None => {
-                    tracing::warn!(%node, n_jobs, "the instances of a silent node go elsewhere");
+                    tracing::warn!(
+                        %node,
+                        n_jobs,
+                        "failing over the instances of an unresponsive node"
+                    );
                     return;
                 }
             },
             Ok(Err(fault)) => fault.one_line(),
             Err(error) => error.to_string(),
         };
-        tracing::error!(%node, refused, "the instances of a silent node stay for now");
+        tracing::error!(
+            %node,
+            refused,
+            "not failing over the instances of an unresponsive node yet"
+        );
     }
 }
 

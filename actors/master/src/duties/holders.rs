@@ -20,9 +20,9 @@ use gantry_model::objects::Node;
 use gantry_model::trust::Distrust;
 use gantry_store::MembershipForm;
 use gantry_wire::{AskError, NotDelivered, Role};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::Duty;
 use crate::cluster_key;
 use crate::context::{CertificateSigner, MasterContext};
 
@@ -93,36 +93,6 @@ pub(crate) fn shown(context: &MasterContext, state: &ClusterState) -> LogHolders
     LogHolders { silent, keyless: names(keyless), voters, learners }
 }
 
-/// Looks after the holders of the log until the reign ends.
-pub(crate) async fn keep(context: MasterContext, mut ends: watch::Receiver<bool>) {
-    install_here(&context).await;
-    let mut keeper = Keeper {
-        context,
-        asked: BTreeMap::new(),
-        handed_over: None,
-        keyed: None,
-        own_key: None,
-        distrust: Arc::default(),
-    };
-    loop {
-        let went_on = tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            went_on = keeper.look() => went_on,
-        };
-        if went_on {
-            continue;
-        }
-        let wishes = keeper.context.wishes.clone();
-        tokio::select! {
-            biased;
-            _ = ends.wait_for(|ends| *ends) => return,
-            () = wishes.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
-    }
-}
-
 /// This node does not follow whoever led before: after a recovery that may still think so.
 async fn install_here(context: &MasterContext) {
     let node = context.config.node;
@@ -131,9 +101,12 @@ async fn install_here(context: &MasterContext) {
     match here.ask(install, ANSWER).await {
         Ok(Ok(_)) => {}
         Ok(Err(fault)) => {
-            tracing::warn!(fault = fault.one_line(), "the reign is not noted on this node");
+            tracing::warn!(
+                fault = fault.one_line(),
+                "could not record the new master on this node"
+            );
         }
-        Err(error) => tracing::warn!(%error, "the reign is not noted on this node"),
+        Err(error) => tracing::warn!(%error, "could not record the new master on this node"),
     }
 }
 
@@ -141,12 +114,14 @@ async fn install_here(context: &MasterContext) {
 struct Asked {
     at: Instant,
     hold: bool,
+    /// What it was told is its address.
+    address: String,
     /// What it was told of others.
     distrust: Arc<Distrust>,
     said: Option<LogHeld>,
 }
 
-struct Keeper {
+pub(super) struct Keeper {
     context: MasterContext,
     asked: BTreeMap<NodeUuid, Asked>,
     /// When it was tried last.
@@ -159,7 +134,30 @@ struct Keeper {
     distrust: Arc<Distrust>,
 }
 
+impl Duty for Keeper {
+    async fn begin(&mut self) {
+        install_here(&self.context).await;
+    }
+
+    async fn round(&mut self) {
+        if !self.look().await {
+            let _either = tokio::time::timeout(LOOK_EVERY, self.context.wishes.changed()).await;
+        }
+    }
+}
+
 impl Keeper {
+    pub(super) fn new(context: MasterContext) -> Self {
+        Self {
+            context,
+            asked: BTreeMap::new(),
+            handed_over: None,
+            keyed: None,
+            own_key: None,
+            distrust: Arc::default(),
+        }
+    }
+
     /// Asks what must be known, and does the next thing; whether there was one.
     async fn look(&mut self) -> bool {
         let state = self.context.state();
@@ -169,9 +167,12 @@ impl Keeper {
         if state.trust.key_is_known && self.keyed.is_none_or(|at| at.elapsed() >= KEY_AGAIN) {
             self.keyed = Some(Instant::now());
             match cluster_key::rotate(&self.context).await {
-                Ok(generation) => tracing::info!(%generation, "there is another cluster key"),
+                Ok(generation) => tracing::info!(%generation, "the cluster key was replaced"),
                 Err(fault) => {
-                    tracing::warn!(fault = fault.one_line(), "old candidates know the cluster key");
+                    tracing::warn!(
+                        fault = fault.one_line(),
+                        "could not replace the cluster key; former candidates still know it"
+                    );
                 }
             }
         }
@@ -196,7 +197,7 @@ impl Keeper {
             Ok(()) => !matches!(step, HolderStep::HandOver(_)),
             Err(fault) => {
                 let fault = fault.one_line();
-                tracing::warn!(?step, fault, "the holders of the log were not changed");
+                tracing::warn!(?step, fault, "could not change which nodes hold the log");
                 // One of them may have died since it was asked: then others are to vote.
                 if let HolderStep::Vote(voters) = &step {
                     self.asked.retain(|node, _| !voters.contains(node));
@@ -221,7 +222,9 @@ impl Keeper {
             }
         };
         let lacks = |asked: &Asked| asked.said.is_some_and(|said| said.lacks_key(present));
-        let candidates = self.asked.iter().filter(|(node, _)| !state.is_witness(node));
+        let needs_key =
+            |node| state.nodes.get(node).is_some_and(|it| it.is_to_hold_log() && !it.is_witness());
+        let candidates = self.asked.iter().filter(|(node, _)| needs_key(*node));
         let others = candidates.filter(|(_, asked)| lacks(asked)).map(|(node, _)| *node);
         let own = (!has_own).then_some(self.context.config.node);
         let keyless = others.chain(own).collect();
@@ -265,8 +268,10 @@ impl Keeper {
         for node in state.nodes.values().filter(is_asked) {
             // Whoever is in the membership must not be told to put the log away.
             let hold = wanted.contains(&node.uuid) || members.has(&node.uuid);
-            let is_told =
-                self.asked.get(&node.uuid).is_some_and(|a| Arc::ptr_eq(&a.distrust, &distrust));
+            let is_told = self
+                .asked
+                .get(&node.uuid)
+                .is_some_and(|a| Arc::ptr_eq(&a.distrust, &distrust) && a.address == node.address);
             if is_told && self.is_known(node, hold, members, state) {
                 continue;
             }
@@ -274,19 +279,24 @@ impl Keeper {
                 reign: self.context.reign,
                 master: leader,
                 address: master.address.clone(),
+                own_address: node.address.clone(),
                 hold_log: hold,
                 distrust: distrust.as_ref().clone(),
             };
             let system = &self.context.system;
-            let uuid = node.uuid;
+            let (uuid, address) = (node.uuid, node.address.clone());
             let asked = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
-            asking.push(async move { (uuid, hold, asked.ask(message, ANSWER).await) });
+            asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
         }
-        for (node, hold, answer) in futures_util::future::join_all(asking).await {
+        for (node, hold, address, answer) in futures_util::future::join_all(asking).await {
             let said = match answer {
                 Ok(Ok(held)) => Some(held),
                 Ok(Err(fault)) => {
-                    tracing::warn!(%node, fault = fault.one_line(), "a node does not follow");
+                    tracing::warn!(
+                        %node,
+                        fault = fault.one_line(),
+                        "a node failed to change its role in the log"
+                    );
                     None
                 }
                 Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
@@ -298,7 +308,7 @@ impl Keeper {
                 Err(_) => None,
             };
             let distrust = Arc::clone(&distrust);
-            self.asked.insert(node, Asked { at: Instant::now(), hold, distrust, said });
+            self.asked.insert(node, Asked { at: Instant::now(), hold, address, distrust, said });
         }
     }
 
@@ -331,13 +341,13 @@ impl Keeper {
 
     async fn act(&self, step: &HolderStep) -> Result<(), Fault> {
         let store = &self.context.store;
-        let attempted = "change who holds the log";
+        let attempted = "change which nodes hold the log";
         let failed =
             |error| Fault::from_error(FaultCode::TempInsufficientResources, attempted, &error);
         match step {
             HolderStep::Add(node) => {
                 store.add_learner(*node, CHANGE).await.map_err(failed)?;
-                tracing::info!(%node, "a node holds the log");
+                tracing::info!(%node, "a node now holds the log");
             }
             HolderStep::Vote(voters) => {
                 store.change_voters(voters.clone(), CHANGE).await.map_err(failed)?;
@@ -345,12 +355,12 @@ impl Keeper {
             }
             HolderStep::Remove(node) => {
                 store.remove_learner(*node, CHANGE).await.map_err(failed)?;
-                tracing::info!(%node, "a node holds the log no more");
+                tracing::info!(%node, "a node no longer holds the log");
                 // It has the old key for as long as it likes.
                 cluster_key::rotate(&self.context).await?;
             }
             HolderStep::HandOver(node) => {
-                tracing::info!(%node, "another node is to lead");
+                tracing::info!(%node, "handing the master role over to another node");
                 store.transfer_leadership(*node, HAND_OVER).await.map_err(failed)?;
             }
         }
