@@ -11,6 +11,7 @@ use crate::kvm::QmpError;
 
 /// Why a hypervisor could not do what was asked.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum HvError {
     /// No such hypervisor here.
     #[error("hypervisor {0} is not set up on this node")]
@@ -52,14 +53,10 @@ pub enum HvError {
     },
     /// The guest is not there.
     #[error("instance {instance} is not running here")]
-    NotRunning {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    NotRunning { instance: InstanceUuid },
     /// Another start of the guest runs: a guest never runs twice.
     #[error("start of epoch {asked} refused: instance {instance} runs in epoch {running}")]
     OtherEpochRuns {
-        /// Which.
         instance: InstanceUuid,
         /// The start that was asked for.
         asked: RunEpoch,
@@ -69,7 +66,6 @@ pub enum HvError {
     /// A newer start of the guest has been here.
     #[error("start of epoch {asked} refused: instance {instance} was here in epoch {seen}")]
     StaleEpoch {
-        /// Which.
         instance: InstanceUuid,
         /// The start that was asked for.
         asked: RunEpoch,
@@ -87,20 +83,13 @@ pub enum HvError {
         "a reset would end instance {instance}: it was started with reboot_behavior=exit; use \
          reboot type hard or full"
     )]
-    EndsOnReset {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    EndsOnReset { instance: InstanceUuid },
     /// A guest is there that waits for the memory of one that runs elsewhere.
     #[error("instance {instance} is being moved here and has not arrived")]
-    Incoming {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    Incoming { instance: InstanceUuid },
     /// A guest is to move, and nobody waits for it.
     #[error("no node has accepted instance {instance} in epoch {epoch}")]
     NotAccepted {
-        /// Which.
         instance: InstanceUuid,
         /// Under which epoch it was to run there.
         epoch: RunEpoch,
@@ -110,28 +99,20 @@ pub enum HvError {
         "the devices, processors or memory of instance {instance} have been changed since it was \
          started; reboot it with the type hard or full first, or fail it over"
     )]
-    Changed {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    Changed { instance: InstanceUuid },
     /// A guest that was accepted here cannot execute.
     #[error("instance {instance} did not arrive: {why}")]
     NotArrived {
-        /// Which.
         instance: InstanceUuid,
         /// What its hypervisor says.
         why: String,
     },
     /// The migration was canceled before the guest had left.
     #[error("the migration was canceled; instance {instance} stays on its node")]
-    Stays {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    Stays { instance: InstanceUuid },
     /// The hypervisor could not send a guest.
     #[error("could not send instance {instance} to another node: {why}")]
     NotSent {
-        /// Which.
         instance: InstanceUuid,
         /// What it says.
         why: String,
@@ -141,9 +122,13 @@ pub enum HvError {
         "instance {instance} was being moved from here and is gone: it either runs on the other \
          node or went down with this one; migrate with --cleanup to find out"
     )]
-    MovedOrEnded {
-        /// Which.
+    MovedOrEnded { instance: InstanceUuid },
+    /// Resuming failed, but the guest may have executed on this node before.
+    #[error("instance {instance} may have run on this node, but its state is unknown")]
+    MayHaveRun {
         instance: InstanceUuid,
+        /// What failed.
+        source: Box<HvError>,
     },
     /// A process of this guest is there whose start is not on record.
     #[error(
@@ -151,7 +136,6 @@ pub enum HvError {
          the guest down from inside or kill that process, then start the instance again"
     )]
     Unrecorded {
-        /// Which.
         instance: InstanceUuid,
         /// The process.
         pid: u32,
@@ -172,7 +156,6 @@ pub enum HvError {
     /// The program ended instead of running the guest.
     #[error("could not start instance {instance}; log ends: {log_tail:?}")]
     StartFailed {
-        /// Which.
         instance: InstanceUuid,
         /// The last lines of its log.
         log_tail: String,
@@ -180,10 +163,15 @@ pub enum HvError {
         #[source]
         source: Option<Box<CommandError>>,
     },
+    /// Another process holds QEMU's lock on a disk of the guest.
+    #[error(
+        "could not start instance {instance}: another process has locked one of its disks; the \
+         instance probably still runs on another node"
+    )]
+    DiskLocked { instance: InstanceUuid },
     /// Talking to the guest's process failed.
     #[error("{command} failed on instance {instance}")]
     Qmp {
-        /// Which.
         instance: InstanceUuid,
         /// What it was told.
         command: String,
@@ -194,7 +182,6 @@ pub enum HvError {
     /// The guest could not be bound to its processors.
     #[error("could not bind instance {instance} to processors {cpus} (cpu_mask)")]
     Pinning {
-        /// Which.
         instance: InstanceUuid,
         /// To which.
         cpus: String,
@@ -216,7 +203,6 @@ pub enum HvError {
     /// The guest is still there although it was killed.
     #[error("instance {instance} (process {pid}) is still there after it was killed")]
     CannotKill {
-        /// Which.
         instance: InstanceUuid,
         /// Its process.
         pid: u32,
@@ -248,10 +234,7 @@ pub enum HvError {
     },
     /// The guest has no console.
     #[error("instance {instance} has no serial console: its parameter serial_console is off")]
-    NoConsole {
-        /// Which.
-        instance: InstanceUuid,
-    },
+    NoConsole { instance: InstanceUuid },
     /// A file could not be used.
     #[error("could not {attempt} {path}")]
     Io {
@@ -268,7 +251,6 @@ pub enum HvError {
     Process {
         /// A verb.
         attempt: &'static str,
-        /// Which.
         instance: InstanceUuid,
         /// Why.
         #[source]
@@ -286,7 +268,6 @@ pub enum HvError {
     Injected {
         /// What was attempted.
         attempt: &'static str,
-        /// Which.
         instance: InstanceUuid,
     },
 }
@@ -309,12 +290,14 @@ impl HvError {
             | Self::WouldShrink { .. }
             | Self::NoConsole { .. } => FaultCode::WrongState,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
+            Self::MayHaveRun { .. } => FaultCode::OutcomeUnknown,
             Self::NotRegistered(_)
             | Self::ProgramMissing { .. }
             | Self::ProgramBroken { .. }
             | Self::SocketPathTooLong { .. }
             | Self::Unrecorded { .. }
             | Self::StartFailed { .. }
+            | Self::DiskLocked { .. }
             | Self::Qmp { .. }
             | Self::Pinning { .. }
             | Self::Network { .. }

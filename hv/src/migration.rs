@@ -79,7 +79,7 @@ pub struct Progress {
 /// A guest that is to leave this node.
 #[derive(Debug)]
 pub struct Departure {
-    /// Which.
+    /// The instance concerned.
     pub instance: InstanceUuid,
     /// The epoch under which the new node has accepted it.
     pub epoch: RunEpoch,

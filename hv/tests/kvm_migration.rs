@@ -8,6 +8,7 @@ use std::sync::Arc;
 use gantry_hv::conformance::Bench;
 use gantry_hv::conformance::migration::Pair;
 use gantry_hv::{Departure, Device, Endpoint, HvError, Hypervisor, Progress, Urge};
+use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
 use gantry_model::node_calls::MigrationLimits;
 use gantry_model::objects::GuestSpec;
@@ -167,4 +168,55 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
         assert_eq!((found.state, found.epoch), (GuestState::Running, RunEpoch(5)));
     }
     old.kill(spec.instance).await.expect("killed");
+}
+
+/// Stops the QEMU process of a guest, as a dead file server would.
+async fn hang(hv: &dyn Hypervisor, spec: &GuestSpec) {
+    let found = hv.query(spec.instance).await.expect("asks").expect("it is there");
+    let pid = found.pid.expect("a process").to_string();
+    let stopped = std::process::Command::new("/bin/kill").args(["-STOP", &pid]).status();
+    assert!(stopped.expect("kill runs").success());
+}
+
+#[tokio::test]
+async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
+    let Some(mut pair) = KvmPair::new() else { return };
+    let (spec, disks) = pair.guest();
+    boot(&pair.0[0], &spec, &disks).await;
+    let [old, _] = pair.hypervisors();
+    let leaves = old.capabilities().live_migration.expect("kvm moves guests");
+    let path = pair.0[1].base().join("silent");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    let (endpoint, urge) = (Endpoint::Socket(path), Urge::default());
+    let leaving = Departure { patience: urge.patience(), ..departure(&spec, true) };
+    let mut progress = leaving.progress.subscribe();
+    let interrupt = async {
+        let connection = listener.accept().await.expect("it connects");
+        progress.changed().await.expect("it sends");
+        hang(&*old, &spec).await;
+        urge.give_up();
+        connection
+    };
+    let (sent, _connection) = tokio::join!(leaves.migrate(leaving, &endpoint), interrupt);
+    assert!(matches!(sent, Err(HvError::Stays { .. })), "{sent:?}");
+    old.kill(spec.instance).await.expect("killed");
+}
+
+#[tokio::test]
+async fn a_failure_to_resume_is_never_certain_once_the_guest_has_run_on_the_new_node() {
+    let Some(mut pair) = KvmPair::new() else { return };
+    let (spec, disks) = pair.guest();
+    boot(&pair.0[0], &spec, &disks).await;
+    let [old, new] = pair.hypervisors();
+    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
+    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = arrives.accept(&coming, &disks).await.expect("accepted");
+    leaves.migrate(departure(&spec, true), &endpoint).await.expect("sent");
+    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+    hang(&*new, &spec).await;
+    let error = arrives.resume(spec.instance, coming.epoch).await.expect_err("it hangs");
+    assert_eq!(error.code(), FaultCode::OutcomeUnknown, "{error}");
+    old.kill(spec.instance).await.expect("killed");
+    new.kill(spec.instance).await.expect("killed");
 }

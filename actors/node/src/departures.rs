@@ -178,13 +178,31 @@ async fn depart(
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(hypervisor.kind(), &attempted));
     };
+    let (failed, has_failed) = oneshot::channel();
     let migrate = async move {
         let sent = moves.migrate(departure, &passage).await;
         // If it needed no way, nobody opens one any more.
         drop(passage);
+        if sent.is_err() {
+            let _carrying = failed.send(());
+        }
         sent
     };
-    let (sent, carried) = tokio::join!(migrate, carry(way));
+    // A hypervisor that hangs never closes its end.
+    let carry = async move {
+        let too_late = async {
+            match has_failed.await {
+                Ok(()) => tokio::time::sleep(REASON_TIME_MAX).await,
+                Err(_) => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            carried = carry(way) => carried,
+            () = too_late => Ok(None),
+        }
+    };
+    let (sent, carried) = tokio::join!(migrate, carry);
     match (sent, carried) {
         (Ok(()), Ok(stream)) => {
             if let Some(mut stream) = stream

@@ -140,8 +140,11 @@ impl KvmHypervisor {
             Ok(()) => self.until_sent(&mut departure).await,
             Err(error) => Err(error),
         };
-        if sent.is_err() {
-            self.continue_here(instance).await?;
+        if sent.is_err()
+            && let Err(error) = self.continue_here(instance).await
+        {
+            // The job resumes the guest when it rolls back, and reports it if that fails, too.
+            tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
         }
         sent
     }
@@ -180,49 +183,59 @@ impl KvmHypervisor {
     async fn until_sent(&self, departure: &mut Departure) -> Result<(), HvError> {
         let instance = departure.instance;
         let (mut last, mut moved_at) = (Progress::default(), Instant::now());
-        let mut ended_by: Option<HvError> = None;
         loop {
-            let Some((status, changed)) = self.migration_of(instance).await? else {
-                continue;
-            };
-            // Also of one that is over before it was looked at the first time.
-            if status.progress != last {
-                (last, moved_at) = (status.progress, Instant::now());
-                departure.progress.send_replace(last);
-            }
-            match status.name.as_str() {
-                "completed" if self.run_state_of(instance).await? == "postmigrate" => return Ok(()),
-                "completed" => {
-                    tokio::time::sleep(SETTLE_PAUSE).await;
-                    continue;
+            // A QEMU that does not answer makes no progress, so the same limits apply.
+            let looked = self.migration_of(instance).await?;
+            if let Some((status, _)) = &looked {
+                // Also of one that is over before it was looked at the first time.
+                if status.progress != last {
+                    (last, moved_at) = (status.progress, Instant::now());
+                    departure.progress.send_replace(last);
                 }
-                "cancelled" | "failed" => {
-                    let why = match status.why.as_str() {
-                        "" => "QEMU gives no reason; the other node may have refused the guest",
-                        why => why,
-                    };
-                    let failed = HvError::NotSent { instance, why: why.to_owned() };
-                    return Err(ended_by.unwrap_or(failed));
-                }
-                // Other versions have other names for what is under way.
-                _ => {}
-            }
-            if ended_by.is_none() {
-                if departure.patience.left() == Left::GivenUp {
-                    ended_by = Some(HvError::Stays { instance });
-                } else if moved_at.elapsed() > STALLED_MAX {
-                    let why = format!("nothing was sent for {} seconds", STALLED_MAX.as_secs());
-                    ended_by = Some(HvError::NotSent { instance, why });
-                }
-                if ended_by.is_some() {
-                    self.ask_guest(instance, "migrate_cancel").await?;
+                if self.is_sent(instance, status).await? {
+                    return Ok(());
                 }
             }
-            match ended_by {
-                Some(_) => tokio::time::sleep(SETTLE_PAUSE).await,
-                None => departure.patience.wait(LOOK_PAUSE, changed.notified()).await,
+            if departure.patience.left() == Left::GivenUp {
+                return self.break_off(HvError::Stays { instance }, instance).await;
+            }
+            if moved_at.elapsed() > STALLED_MAX {
+                let why = format!("nothing was sent for {} seconds", STALLED_MAX.as_secs());
+                return self.break_off(HvError::NotSent { instance, why }, instance).await;
+            }
+            match looked {
+                Some((status, changed)) if status.name != "completed" => {
+                    departure.patience.wait(LOOK_PAUSE, changed.notified()).await;
+                }
+                _ => tokio::time::sleep(SETTLE_PAUSE).await,
             }
         }
+    }
+
+    /// False while the migration is under way; an error if it has failed.
+    async fn is_sent(&self, instance: InstanceUuid, status: &Status) -> Result<bool, HvError> {
+        match status.name.as_str() {
+            "completed" => Ok(self.run_state_of(instance).await? == "postmigrate"),
+            "cancelled" | "failed" => {
+                let why = match status.why.as_str() {
+                    "" => "QEMU gives no reason; the other node may have refused the guest",
+                    why => why,
+                };
+                Err(HvError::NotSent { instance, why: why.to_owned() })
+            }
+            // Other versions have other names for what is under way.
+            _ => Ok(false),
+        }
+    }
+
+    /// Cancels a migration and fails with `why`. The other node never resumes the guest then, even
+    /// if all of its memory has arrived.
+    async fn break_off(&self, why: HvError, instance: InstanceUuid) -> Result<(), HvError> {
+        if let Err(error) = self.end_migration(instance).await {
+            // The caller closes the connection, which ends the migration when QEMU wakes up.
+            tracing::warn!(%instance, %error, "QEMU did not cancel a migration");
+        }
+        Err(why)
     }
 
     /// What QEMU says of the migration; nothing if it is too busy with it to answer.
@@ -263,16 +276,37 @@ impl KvmHypervisor {
     /// A guest that has not left executes again. QEMU sees to that itself, unless it was told to
     /// stop the guest before.
     async fn continue_here(&self, instance: InstanceUuid) -> Result<(), HvError> {
+        let begun = Instant::now();
         loop {
             match self.run_state_of(instance).await?.as_str() {
-                "running" => return Ok(()),
-                "finish-migrate" => tokio::time::sleep(SETTLE_PAUSE).await,
-                _ => drop(self.ask_guest(instance, "cont").await?),
+                // A guest that has ended or suspended itself does not react to `cont`.
+                "running" | "suspended" | "shutdown" | "guest-panicked" | "internal-error" => {
+                    return Ok(());
+                }
+                "finish-migrate" => settle(instance, begun).await?,
+                _ => return self.ask_guest(instance, "cont").await.map(|_| ()),
             }
         }
     }
 
+    /// A failure is certain only if the guest has never executed here. Otherwise it may have
+    /// written to its disks, and the old node must not continue with the old memory.
     async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
+        let error = match self.let_execute(instance, epoch).await {
+            Err(error) if !matches!(error, HvError::OtherEpochRuns { .. }) => error,
+            certain => return certain,
+        };
+        let may_have_run = move |dir: &RunDir| {
+            let ended = dir.ended()?.filter(|ended| ended.epoch == epoch);
+            Ok(dir.may_execute() || ended.is_some_and(|ended| ended.executed))
+        };
+        match self.on_disk(&self.dir(instance), may_have_run).await {
+            Ok(false) => Err(error),
+            Ok(true) | Err(_) => Err(HvError::MayHaveRun { instance, source: Box::new(error) }),
+        }
+    }
+
+    async fn let_execute(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
         let (dir, slot) = (self.dir(instance), self.slot(instance));
         let mut slot = slot.lock().await;
         let Some(attached) = self.current(&dir, &mut slot).await? else {
@@ -288,12 +322,8 @@ impl KvmHypervisor {
             self.end_migration(instance).await?;
             return self.continue_here(instance).await;
         }
-        let error = match until_loaded(attached).await {
-            Ok(()) => match self.begin(&dir, attached, false).await {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
-            },
-            Err(error) => error,
+        let Err(error) = until_loaded(attached).await else {
+            return self.begin(&dir, attached, false).await.map(|_| ());
         };
         let is_alive = attached.is_alive()?;
         self.clear_away(&dir, &record.spec, &mut slot).await?;
@@ -318,11 +348,12 @@ impl KvmHypervisor {
     /// Nothing of this guest is sent any more.
     async fn end_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
         self.ask_guest(instance, "migrate_cancel").await?;
+        let begun = Instant::now();
         loop {
             let status = self.migration_of(instance).await?.map(|(status, _)| status.name);
             match status.as_deref() {
                 Some("" | "none" | "completed" | "cancelled" | "failed") => return Ok(()),
-                _ => tokio::time::sleep(SETTLE_PAUSE).await,
+                _ => settle(instance, begun).await?,
             }
         }
     }
@@ -390,6 +421,16 @@ fn is_same_machine(
         command(&plan).line()
     };
     Ok(line(&record.spec, started) == line(configured, &params))
+}
+
+/// Pauses while QEMU ends a migration, and fails when that has taken too long since `begun`.
+async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
+    if begun.elapsed() > STALLED_MAX {
+        let why = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
+        return Err(HvError::NotSent { instance, why });
+    }
+    tokio::time::sleep(SETTLE_PAUSE).await;
+    Ok(())
 }
 
 /// QEMU tells when a migration reaches another state.

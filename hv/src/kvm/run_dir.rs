@@ -103,7 +103,7 @@ pub(super) struct Ended {
 /// A reset of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ResetRecord {
-    /// Which.
+    /// The mark concerned.
     pub(super) mark: Uuid,
     /// Whether QEMU has said that it did it.
     pub(super) done: bool,

@@ -246,6 +246,10 @@ impl KvmHypervisor {
     async fn start_failed(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
         let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
         let instance = dir.instance();
+        let is_locked = |said: &str| said.contains("Is another process using the image");
+        if is_locked(&log_tail) || source.as_ref().is_some_and(|it| is_locked(&it.to_string())) {
+            return HvError::DiskLocked { instance };
+        }
         HvError::StartFailed { instance, log_tail, source: source.map(Box::new) }
     }
 

@@ -90,7 +90,8 @@ impl KvmHypervisor {
             Some((client, _)) => client.run_state(MONITOR_TIME_MAX).await.unwrap_or_default(),
             None => String::new(),
         };
-        tracing::info!(%instance, pid = process.pid, state, "adopted a running guest");
+        let name = &record.spec.name;
+        tracing::info!(instance = %name, pid = process.pid, state, "adopted a running guest");
         let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
         // One that waits for its memory is in another state before it has begun.
         let began = state != "prelaunch" && (was_begun || !record.incoming);
