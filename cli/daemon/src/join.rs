@@ -133,7 +133,7 @@ async fn present(token: &JoinToken, request: &Join) -> Result<Joined, DaemonErro
     let joined: Result<Joined, Fault> =
         gantry_wire::decode(&answer?).map_err(DaemonError::part("read the cluster's answer"))?;
     joined.map_err(|fault| DaemonError::Refused {
-        attempted: "join the cluster",
+        attempted: "the master refused",
         fault: whole(fault),
     })
 }

@@ -23,7 +23,7 @@ use crate::backends::hypervisors;
 use crate::bridges::default_interfaces;
 use crate::cluster_address;
 use crate::demo::{DemoOptions, demo};
-use crate::doctor::{Patient, examine};
+use crate::doctor::{Subject, examine};
 use crate::error::DaemonError;
 use crate::host_shutdown::{machine_goes_down, shut_guests_down};
 use crate::init::{InitOptions, init};
@@ -96,8 +96,8 @@ impl Machine for LocalMachine {
     ) -> BoxFuture<'a, Result<(), MachineError>> {
         Box::pin(async move {
             let state_dir = absolute(state_dir).map_err(refused("examine this machine"))?;
-            let patient = Patient::here(StateDir::new(state_dir), wall_clock);
-            examine(&patient, say).await;
+            let subject = Subject::here(StateDir::new(state_dir), wall_clock);
+            examine(&subject, say).await;
             Ok(())
         })
     }

@@ -85,10 +85,11 @@ impl NodeMembership {
             if self.keyring.is_none() {
                 self.certificates.refuse(&file.distrust.revoked);
             }
-            if file.distrust.revoked.contains_key(&file.node.into()) {
-                // As a candidate again it may be the next master, which others must obey.
-                self.certificates.nudge.notify_one();
-            }
+        }
+        if file.distrust.revoked.contains_key(&file.node.into()) {
+            // As a candidate again it may be the next master, which others must obey. The master
+            // repeats its order until this node has the cluster key, which needs a new certificate.
+            self.certificates.nudge.notify_one();
         }
         self.master.send_if_modified(|known| std::mem::replace(known, master) != master);
         // The certificate of a node that was marked offline may say less than it is now.

@@ -112,7 +112,8 @@ pub(crate) async fn keep_fresh(
         tokio::select! {
             biased;
             () = becomes_true(&mut stop) => return,
-            () = nudge.notified() => {}
+            // What failed before may succeed now, or in a moment.
+            () = nudge.notified() => pause = RETRY_FIRST,
             () = platform.clock().sleep(jittered(wait, platform)) => {}
         }
     }

@@ -64,6 +64,9 @@ impl ClusterRouter {
         let state = store.snapshot();
         let names: Vec<String> = silent.into_iter().map(|node| state.name_of_node(node)).collect();
         let (names, n_voters) = (names.join(", "), voters.len());
+        if n_voters == 1 {
+            return format!("no connection to {names}, the only voting node");
+        }
         format!("no connection to {names}, and a majority of the {n_voters} voting nodes is needed")
     }
 

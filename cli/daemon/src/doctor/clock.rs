@@ -10,7 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
-use super::{Patient, failed, ok, warning};
+use super::{Subject, failed, ok, warning};
 use crate::doctor::programs::ANSWER_TIME_MAX;
 
 /// Difference to the master from which on it is an error, as in Ganeti's verify (V33). Beyond it
@@ -28,14 +28,14 @@ const SKEW_SEEN: Duration = Duration::from_secs(2);
 const MASTER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Whether something keeps the clock.
-pub(super) async fn kept(patient: &Patient) -> Finding {
+pub(super) async fn kept(subject: &Subject) -> Finding {
     const CHECK: &str = "clock";
     let install = "install chrony or systemd-timesyncd: times of jobs and the validity of \
                    certificates are compared between machines";
     let command = Command::new("/usr/bin/timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
         .timeout(ANSWER_TIME_MAX);
-    match patient.runner.run(command).await {
+    match subject.runner.run(command).await {
         Ok(output) if output.text().trim() == "yes" => ok(CHECK, "synchronised by a time service"),
         Ok(_) => warning(CHECK, "not synchronised by a time service", install),
         // Without systemd another may keep it; nothing says so.
@@ -47,22 +47,22 @@ const CHECK: &str = "clock of master";
 
 /// How far the clock is from the master's; on the master, from those of all other nodes.
 pub(super) async fn of_master(
-    patient: &Patient,
+    subject: &Subject,
     daemon: Option<&Client>,
     nodes: &[(String, NodeUuid)],
 ) -> Finding {
     let Some(client) = daemon else {
-        return match &patient.node {
+        return match &subject.node {
             None => ok(CHECK, "skipped: this machine is not a node yet"),
             Some(_) => warning(CHECK, "skipped: no daemon answers here", "start the daemon"),
         };
     };
-    let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(patient, client)).await;
+    let answer = tokio::time::timeout(MASTER_TIME_MAX, ask(subject, client)).await;
     match answer {
-        Ok(Ok(Reading { master, .. })) if patient.is_node(&master) => {
+        Ok(Ok(Reading { master, .. })) if subject.is_node(&master) => {
             let others = nodes.iter().filter(|(name, _)| *name != master);
             let readings = others.map(|(name, node)| {
-                tokio::time::timeout(MASTER_TIME_MAX, read(patient, client, name, *node))
+                tokio::time::timeout(MASTER_TIME_MAX, read(subject, client, name, *node))
             });
             let readings = join_all(readings).await.into_iter().flatten().flatten();
             let wrong = readings.map(|it| judge(&it)).find(|it| it.advice.is_some());
@@ -91,20 +91,20 @@ struct Reading {
     took: Duration,
 }
 
-async fn ask(patient: &Patient, client: &Client) -> Result<Reading, gantry_client::ClientError> {
+async fn ask(subject: &Subject, client: &Client) -> Result<Reading, gantry_client::ClientError> {
     let master = client.cluster().await?.master;
-    read(patient, client, master.name.as_str(), master.uuid).await
+    read(subject, client, master.name.as_str(), master.uuid).await
 }
 
 async fn read(
-    patient: &Patient,
+    subject: &Subject,
     client: &Client,
     name: &str,
     node: NodeUuid,
 ) -> Result<Reading, gantry_client::ClientError> {
     let asked = Instant::now();
     let said = client.links(node).await?;
-    let (took, here) = (asked.elapsed(), (patient.clock)());
+    let (took, here) = (asked.elapsed(), (subject.clock)());
     let there = Duration::from_micros(said.now.0);
     Ok(Reading { master: name.to_owned(), there, here, took })
 }

@@ -17,7 +17,7 @@ use gantry_wire::{BootId, ErrorChain, Role};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{Patient, failed, ok, show, warning};
+use super::{Subject, failed, ok, show, warning};
 use crate::state_dir::StateDirError;
 
 /// How long the daemon may take to answer. Beyond it is stuck or the machine is.
@@ -41,9 +41,9 @@ const REJOIN: &str = "join again: `gantry node add --readd NAME` on another node
                       for `gantry join` here";
 
 /// Whether the directory belongs to a node.
-pub(super) fn identity(patient: &Patient) -> Finding {
+pub(super) fn identity(subject: &Subject) -> Finding {
     const CHECK: &str = "node";
-    match patient.state_dir.load_node() {
+    match subject.state_dir.load_node() {
         Ok(Some(node)) => ok(CHECK, format!("{} of cluster {}", node.name, node.cluster_name)),
         Ok(None) => warning(CHECK, "this machine is not in a cluster", BECOME_NODE),
         Err(StateDirError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
@@ -58,13 +58,13 @@ pub(super) fn identity(patient: &Patient) -> Finding {
 }
 
 /// How long the certificates are valid.
-pub(super) fn certificates(patient: &Patient) -> Finding {
+pub(super) fn certificates(subject: &Subject) -> Finding {
     const CHECK: &str = "certificates";
-    let Some(node) = &patient.node else { return ok(CHECK, "none needed yet") };
+    let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
     let own = if node.holds_log { Role::Candidate } else { Role::Node };
     let renew = "start the daemon, which renews them, or run `gantry cluster renew-crypto \
                  --new-node-certificates`";
-    let dir = match patient.state_dir.identity() {
+    let dir = match subject.state_dir.identity() {
         Ok(dir) => dir,
         Err(error) => {
             return failed(CHECK, ErrorChain(&error).to_string(), "`chmod 700` the directory");
@@ -87,7 +87,7 @@ pub(super) fn certificates(patient: &Patient) -> Finding {
         }
     }
     match soonest {
-        Some((role, until)) => judge_expiry(role, until, (patient.clock)().as_secs(), renew),
+        Some((role, until)) => judge_expiry(role, until, (subject.clock)().as_secs(), renew),
         None => failed(CHECK, "there are none", renew),
     }
 }
@@ -118,8 +118,8 @@ struct Answers {
 
 impl Reached {
     /// Connects.
-    pub(super) async fn of(patient: &Patient) -> Self {
-        let path = patient.state_dir.socket();
+    pub(super) async fn of(subject: &Subject) -> Self {
+        let path = subject.state_dir.socket();
         let hello = LocalClient::connect(&path, BootId(Uuid::new_v4()), HELLO_TIME_MAX).await;
         let hello = hello.map(|socket| {
             let pid = socket.daemon_pid();
@@ -139,15 +139,15 @@ impl Reached {
     }
 
     /// Whether it runs and talks to this user.
-    pub(super) fn judged(&self, patient: &Patient) -> Finding {
+    pub(super) fn judged(&self, subject: &Subject) -> Finding {
         const CHECK: &str = "daemon";
         let start = format!(
             "`systemctl start gantry`, or `gantry daemon --state-dir {}`",
-            show(patient.state_dir.path())
+            show(subject.state_dir.path())
         );
         match &self.hello {
             Ok(_) => ok(CHECK, format!("answers on {}", show(&self.path))),
-            Err(LocalDialError::Absent { .. }) if patient.node.is_none() => {
+            Err(LocalDialError::Absent { .. }) if subject.node.is_none() => {
                 warning(CHECK, "not running", BECOME_NODE)
             }
             Err(LocalDialError::Absent { .. }) => failed(
@@ -282,9 +282,9 @@ pub(super) fn cluster_key(cluster: &ClusterInfo) -> Finding {
 }
 
 /// Whether instances that fail are started again.
-pub(super) fn watcher(patient: &Patient, cluster: &ClusterInfo) -> Finding {
+pub(super) fn watcher(subject: &Subject, cluster: &ClusterInfo) -> Finding {
     const CHECK: &str = "watcher";
-    let now = Timestamp((patient.clock)().as_secs().saturating_mul(1_000_000));
+    let now = Timestamp((subject.clock)().as_secs().saturating_mul(1_000_000));
     let pause = cluster.cluster.settings.watcher_pause;
     match pause.and_then(|pause| pause.in_force_until(now)) {
         None => ok(CHECK, "restarts failed instances"),
@@ -298,9 +298,9 @@ pub(super) fn watcher(patient: &Patient, cluster: &ClusterInfo) -> Finding {
 }
 
 /// Whether the address is the daemon's, or free for it.
-pub(super) async fn port(patient: &Patient) -> Finding {
+pub(super) async fn port(subject: &Subject) -> Finding {
     const CHECK: &str = "address";
-    let Some(node) = &patient.node else { return ok(CHECK, "none needed yet") };
+    let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
     let address = &node.address;
     let addrs: Vec<_> = match tokio::net::lookup_host(address).await {
         Ok(addrs) => addrs.collect(),

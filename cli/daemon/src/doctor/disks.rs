@@ -12,7 +12,7 @@ use gantry_model::objects::Cluster;
 use gantry_storage::{AllowedPaths, LvmStorage, SharedMark, Storage as _};
 use gantry_wire::ErrorChain;
 
-use super::{Patient, failed, ok, show, warning};
+use super::{Subject, failed, ok, show, warning};
 
 /// Flushes that are measured. Fewer say little about a disk with a cache, more take too long on one
 /// that is slow.
@@ -47,9 +47,9 @@ fn try_write(dir: &Path) -> io::Result<File> {
 }
 
 /// Whether the state directory can be used, by this user alone.
-pub(super) fn state_dir(patient: &Patient) -> Finding {
+pub(super) fn state_dir(subject: &Subject) -> Finding {
     const CHECK: &str = "state directory";
-    let path = patient.state_dir.path();
+    let path = subject.state_dir.path();
     let shown = show(path);
     if !path.is_dir() {
         let advice = "`gantry cluster init` or `gantry join` creates it";
@@ -72,9 +72,9 @@ pub(super) fn state_dir(patient: &Patient) -> Finding {
 }
 
 /// Whether there is room for the log.
-pub(super) fn space(patient: &Patient) -> Finding {
+pub(super) fn space(subject: &Subject) -> Finding {
     const CHECK: &str = "free space";
-    let dir = nearest(patient.state_dir.path());
+    let dir = nearest(subject.state_dir.path());
     let shown = show(dir);
     let free = match DiskSpace::of(dir) {
         Ok(space) => space.free_bytes,
@@ -91,9 +91,9 @@ pub(super) fn space(patient: &Patient) -> Finding {
 }
 
 /// How long the disk takes to keep something.
-pub(super) fn speed(patient: &Patient) -> Finding {
+pub(super) fn speed(subject: &Subject) -> Finding {
     const CHECK: &str = "disk flush";
-    let dir = nearest(patient.state_dir.path());
+    let dir = nearest(subject.state_dir.path());
     match measure(dir) {
         Ok(times) => judge_speed(times),
         Err(error) => {
@@ -137,9 +137,9 @@ fn measure(dir: &Path) -> io::Result<Vec<Duration>> {
 }
 
 /// Whether disks can be made as files.
-pub(super) fn file_storage(patient: &Patient) -> Finding {
+pub(super) fn file_storage(subject: &Subject) -> Finding {
     const CHECK: &str = "file storage";
-    let Some(node) = &patient.node else {
+    let Some(node) = &subject.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
     let dir = Path::new(&node.file_storage_dir);
@@ -167,13 +167,13 @@ pub(super) fn shared_storage(cluster: &Cluster) -> Finding {
 }
 
 /// Whether this node has the cluster's volume group.
-pub(super) async fn volume_group(patient: &Patient, cluster: &Cluster) -> Finding {
+pub(super) async fn volume_group(subject: &Subject, cluster: &Cluster) -> Finding {
     const CHECK: &str = "volume group";
     let Some(group) = &cluster.settings.vg_name else {
         let advice = "name one with each disk: `--disk 0:size=10g,vg=GROUP`";
         return warning(CHECK, "the cluster has none, but LVM disks are enabled", advice);
     };
-    match LvmStorage::new(patient.runner.clone()).room(group).await {
+    match LvmStorage::new(subject.runner.clone()).room(group).await {
         Ok(room) => ok(CHECK, format!("{group} with {} free", room.free)),
         Err(error) => {
             let advice = format!("`lvmstrap create --vg-name {group}` creates it from free disks");
@@ -183,12 +183,12 @@ pub(super) async fn volume_group(patient: &Patient, cluster: &Cluster) -> Findin
 }
 
 /// Whether the node's own list lets files be made where the cluster wants them.
-pub(super) fn allowed_paths(patient: &Patient) -> Finding {
+pub(super) fn allowed_paths(subject: &Subject) -> Finding {
     const CHECK: &str = "allowed paths";
-    let Some(node) = &patient.node else {
+    let Some(node) = &subject.node else {
         return ok(CHECK, "skipped: this machine is not a node yet");
     };
-    let (dir, list) = (&node.file_storage_dir, patient.state_dir.storage_paths());
+    let (dir, list) = (&node.file_storage_dir, subject.state_dir.storage_paths());
     match AllowedPaths::new(&list).check(&Path::new(dir).join("disk")) {
         Ok(()) => ok(CHECK, format!("{dir} is allowed by {}", show(&list))),
         Err(error) => {

@@ -1,6 +1,6 @@
 //! `gantry doctor`: what a node needs of its machine, looked at one by one.
 //!
-//! Each check is a function from the [`Patient`] to one [`Finding`]; none changes anything that
+//! Each check is a function from the [`Subject`] to one [`Finding`]; none changes anything that
 //! lasts. What is looked at is below a root directory and asked through a runner, so that a test
 //! can have a machine of its own.
 
@@ -26,10 +26,10 @@ use self::limits::Limits;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// Lets a guest execute under KVM; says what happened in place of that.
-type KvmTrial = fn(&Patient) -> BoxFuture<'_, Result<(), String>>;
+type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), String>>;
 
 /// What is examined.
-pub(crate) struct Patient {
+pub(crate) struct Subject {
     /// `/`, but for tests.
     root: PathBuf,
     runner: Arc<dyn CommandRunner>,
@@ -41,16 +41,16 @@ pub(crate) struct Patient {
     kvm_trial: KvmTrial,
 }
 
-impl Patient {
+impl Subject {
     /// This machine.
     pub(crate) fn here(state_dir: StateDir, clock: fn() -> Duration) -> Self {
         // A damaged file is found by a check of its own.
         let node = state_dir.load_node().ok().flatten();
         let (root, runner) = ("/".into(), Arc::new(RealRunner));
-        let kvm_trial: KvmTrial = |patient| {
+        let kvm_trial: KvmTrial = |subject| {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
-            let (runner, program) = (patient.runner.clone(), Path::new(programs::QEMU));
+            let (runner, program) = (subject.runner.clone(), Path::new(programs::QEMU));
             async move { try_kvm(&*runner, program, &scratch).await }.boxed()
         };
         Self { root, runner, state_dir, node, clock, kvm_trial }
@@ -88,27 +88,27 @@ fn show(path: &Path) -> String {
 }
 
 /// Makes every check, and says each as soon as it is made.
-pub(crate) async fn examine(patient: &Patient, say: &mut (dyn FnMut(Finding) + Send)) {
-    say(programs::qemu(patient).await);
-    say(devices::kvm(patient).await);
-    say(devices::tun(patient));
-    say(devices::vhost_net(patient));
-    say(devices::bridges(patient));
-    say(devices::cgroup(patient));
-    let daemon = daemon::Reached::of(patient).await;
+pub(crate) async fn examine(subject: &Subject, say: &mut (dyn FnMut(Finding) + Send)) {
+    say(programs::qemu(subject).await);
+    say(devices::kvm(subject).await);
+    say(devices::tun(subject));
+    say(devices::vhost_net(subject));
+    say(devices::bridges(subject));
+    say(devices::cgroup(subject));
+    let daemon = daemon::Reached::of(subject).await;
     let limits = Limits::of(daemon.pid());
     say(limits.open_files());
     say(limits.locked_memory());
-    say(disks::state_dir(patient));
-    say(disks::space(patient));
-    say(disks::speed(patient));
-    say(disks::file_storage(patient));
-    say(disks::allowed_paths(patient));
-    say(daemon::identity(patient));
-    say(daemon::certificates(patient));
-    say(daemon.judged(patient));
-    say(daemon::port(patient).await);
-    say(clock::kept(patient).await);
+    say(disks::state_dir(subject));
+    say(disks::space(subject));
+    say(disks::speed(subject));
+    say(disks::file_storage(subject));
+    say(disks::allowed_paths(subject));
+    say(daemon::identity(subject));
+    say(daemon::certificates(subject));
+    say(daemon.judged(subject));
+    say(daemon::port(subject).await);
+    say(clock::kept(subject).await);
     let (master, info) = daemon::master(daemon.client()).await;
     say(master);
     if let Some(info) = info {
@@ -120,13 +120,13 @@ pub(crate) async fn examine(patient: &Patient, say: &mut (dyn FnMut(Finding) + S
             say(daemon::instances(client).await);
         }
         say(daemon::cluster_key(&info));
-        say(daemon::watcher(patient, &info));
-        say(clock::of_master(patient, daemon.client(), &nodes).await);
+        say(daemon::watcher(subject, &info));
+        say(clock::of_master(subject, daemon.client(), &nodes).await);
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
             say(disks::shared_storage(cluster));
         }
         if cluster.enabled_disk_templates.contains(&DiskTemplate::Plain) {
-            say(disks::volume_group(patient, cluster).await);
+            say(disks::volume_group(subject, cluster).await);
         }
     }
 }

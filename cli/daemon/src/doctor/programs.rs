@@ -6,7 +6,7 @@ use gantry_commands::machine::Finding;
 use gantry_host::{Command, CommandError};
 use gantry_wire::ErrorChain;
 
-use super::{Patient, failed, ok, warning};
+use super::{Subject, failed, ok, warning};
 
 /// Where Debian has it, and the default of `kvm_path`.
 pub(super) const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -19,11 +19,11 @@ const QEMU_MAJOR_MIN: u32 = 5;
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the emulator is there, and new enough.
-pub(super) async fn qemu(patient: &Patient) -> Finding {
+pub(super) async fn qemu(subject: &Subject) -> Finding {
     const CHECK: &str = "qemu";
     let install = "install the Debian package qemu-system-x86, or use the fake hypervisor only";
     let command = Command::new(QEMU).args(["--version"]).timeout(ANSWER_TIME_MAX);
-    let text = match patient.runner.run(command).await {
+    let text = match subject.runner.run(command).await {
         Ok(output) => output.text(),
         Err(CommandError::NotFound { .. }) => {
             return failed(CHECK, format!("{QEMU} is missing"), install);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 
 use gantry_host::own_memory_bytes;
+use gantry_model::ids::NodeUuid;
 use gantry_model::jobs::JobStatus;
 use gantry_model::objects::AdminState;
 use gantry_model::report::GuestState;
@@ -78,17 +79,16 @@ fn add_process(registry: &mut Registry) {
 fn add_actors(sources: &Sources, registry: &mut Registry) {
     let actors = Family::<OfKind, Gauge>::default();
     let waiting = Family::<OfKind, Gauge>::default();
-    let handled = Family::<OfKind, Counter>::default();
-    let restarts = Family::<OfKind, Counter>::default();
-    let stalls = Family::<OfKind, Counter>::default();
+    // Not counters: the sums fall when an actor ends.
+    let [handled, restarts, stalls] = [(); 3].map(|()| Family::<OfKind, Gauge>::default());
     for actor in sources.system.actors() {
         let of = OfKind { kind: actor.kind.to_owned() };
         actors.get_or_create(&of).inc();
         let messages = i64::try_from(actor.mailbox_messages).unwrap_or(i64::MAX);
         waiting.get_or_create(&of).inc_by(messages);
-        handled.get_or_create(&of).inc_by(actor.handled);
-        restarts.get_or_create(&of).inc_by(u64::from(actor.restarts));
-        stalls.get_or_create(&of).inc_by(u64::from(actor.stalls));
+        handled.get_or_create(&of).inc_by(i64::try_from(actor.handled).unwrap_or(i64::MAX));
+        restarts.get_or_create(&of).inc_by(i64::from(actor.restarts));
+        stalls.get_or_create(&of).inc_by(i64::from(actor.stalls));
     }
     registry.register("actors", "Live actors", actors);
     registry.register("mailbox_messages", "Messages waiting to be handled", waiting);
@@ -182,11 +182,19 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
         guests.get_or_create(&OfState { state: word.to_owned() }).inc();
     }
     registry.register("guests", "Guests of the cluster, by their last transition", guests);
-    add_instances(store, registry);
+    add_instances(sources, store, leads, registry);
 }
 
-fn add_instances(store: &Store, registry: &mut Registry) {
+/// Only the master is connected to all nodes, so only its numbers show a dead node at once.
+fn add_instances(sources: &Sources, store: &Store, leads: bool, registry: &mut Registry) {
     let state = store.snapshot();
+    let peers = sources.system.link().map(|link| link.peers()).unwrap_or_default();
+    let is_up = |node: NodeUuid| {
+        let is_connected = || {
+            sources.system.node() == node.into() || peers.iter().any(|it| it.node == node.into())
+        };
+        state.nodes.get(&node).is_some_and(|node| !node.offline) && (!leads || is_connected())
+    };
     let [running, wanted] = [(); 2].map(|()| Family::<OfInstance, Gauge>::default());
     for instance in state.instances.values() {
         let of = OfInstance {
@@ -194,10 +202,11 @@ fn add_instances(store: &Store, registry: &mut Registry) {
             node: state.name_of_node(instance.primary),
         };
         let last = state.last_transition(instance.uuid).and_then(|last| last.state);
-        running.get_or_create(&of).set((last == Some(GuestState::Running)).into());
+        let runs = last == Some(GuestState::Running) && is_up(instance.primary);
+        running.get_or_create(&of).set(runs.into());
         wanted.get_or_create(&of).set((instance.admin_state == AdminState::Up).into());
     }
-    registry.register("instance_running", "Whether the guest was last reported running", running);
+    registry.register("instance_running", "Whether the guest runs on a node that is up", running);
     registry.register("instance_admin_up", "Whether the instance should be running", wanted);
 }
 

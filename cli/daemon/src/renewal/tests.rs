@@ -133,3 +133,19 @@ fn a_nudge_makes_it_look_at_once() {
         assert_eq!(node.see(|state| state.looks), 3, "at the start, and for the nudge");
     });
 }
+
+#[test]
+fn a_nudge_that_comes_too_early_is_not_followed_by_a_long_pause() {
+    simulate(async {
+        let (node, nudge) = (Node::new(), Notify::new());
+        let back = node.now() + LEAF_LIFETIME_DAYS * DAY_S - DAY_S;
+        node.see(|state| state.away_until = back);
+        let too_early = async {
+            tokio::time::sleep(Duration::from_secs(back - node.now() - 1)).await;
+            nudge.notify_one();
+        };
+        tokio::join!(node.run_for(&nudge, days(LEAF_LIFETIME_DAYS)), too_early);
+        let renewed_at = node.see(|state| state.renewed_at[0]);
+        assert!(renewed_at <= back + 4 * RETRY_FIRST.as_secs().max(1), "{}", renewed_at - back);
+    });
+}
