@@ -172,7 +172,7 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
         nics: Vec::new(),
         admin_state: AdminState::Up,
         run_epoch: RunEpoch(1),
-        reserved_epoch: None,
+        open_migration: None,
         unstopped: std::collections::BTreeSet::new(),
         ctime: at,
         mtime: at,

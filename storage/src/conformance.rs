@@ -6,6 +6,7 @@
 //! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
+pub mod mirror;
 pub mod rename;
 pub mod snapshot;
 
@@ -67,7 +68,7 @@ macro_rules! conformance_tests {
             images_and_disks_that_are_not_there_are_named
             an_attached_disk_is_found_the_same_way_twice
             what_was_done_is_there_after_a_restart
-            half_a_disk_is_no_disk
+            replica_a_disk_is_no_disk
             a_lost_creation_is_resolved
             a_lost_removal_is_resolved
             free_space_is_part_of_all_space
@@ -128,9 +129,9 @@ async fn made_of(bench: &mut dyn Bench, size: MiB) -> Volume {
     let disk = bench.disk(size);
     let storage = bench.storage();
     let made = storage.create(&new_disk(&disk)).await.expect("has room");
-    // Only such a half may be written to.
+    // Only such a replica may be written to.
     if let Some(mirror) = storage.capabilities().mirror {
-        mirror.set_role(&disk, MirrorRole::Primary, false).await.expect("is the only half");
+        mirror.set_role(&disk, MirrorRole::Primary, false).await.expect("is the only replica");
     }
     if storage.capabilities().records.is_none() && !made.reads_as_zeros {
         writer().wipe(&*storage, &disk, MiB(0), size).await.expect("wiped");
@@ -364,7 +365,7 @@ pub async fn what_was_done_is_there_after_a_restart(bench: &mut dyn Bench) {
 }
 
 /// What a crash leaves of a creation is not found, is not in the way, and is cleaned up.
-pub async fn half_a_disk_is_no_disk(bench: &mut dyn Bench) {
+pub async fn replica_a_disk_is_no_disk(bench: &mut dyn Bench) {
     for resolve_first in [true, false] {
         let disk = bench.disk(SIZE);
         bench.half_make(&disk).await;

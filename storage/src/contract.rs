@@ -72,7 +72,7 @@ pub struct Capabilities<'a> {
     pub rename: Option<&'a dyn Rename>,
     /// A disk can have snapshots.
     pub snapshot: Option<&'a dyn Snapshot>,
-    /// A disk has a half on each of two nodes.
+    /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
     /// Disks are in volume groups, which can be managed.
     pub groups: Option<&'a dyn VolumeGroups>,

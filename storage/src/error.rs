@@ -11,6 +11,7 @@ use crate::image::{ImageFormat, ImageProblem};
 
 /// Why a storage could not do what was asked.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum StorageError {
     /// No such storage here.
     #[error("storage {0} is not set up on this node")]
@@ -18,7 +19,6 @@ pub enum StorageError {
     /// A disk of another storage.
     #[error("disk {disk} is a {actual} disk, not a {expected} disk")]
     WrongTemplate {
-        /// Which.
         disk: DiskUuid,
         /// This storage.
         expected: DiskTemplate,
@@ -127,50 +127,39 @@ pub enum StorageError {
     /// The disk is not there.
     #[error("disk {disk} does not exist at {place}")]
     NotFound {
-        /// Which.
         disk: DiskUuid,
         /// Where it should be.
         place: String,
     },
-    /// The half of a mirrored disk lacks what was written to the other one.
+    /// The replica of a mirrored disk lacks what was written to the other one.
     #[error(
         "the replica of disk {disk} on this node is outdated; bring the node with the current \
          one back first"
     )]
-    Outdated {
-        /// Which.
-        disk: DiskUuid,
-    },
-    /// A half gets nothing of what it lacks.
+    Outdated { disk: DiskUuid },
+    /// A replica gets nothing of what it lacks.
     #[error(
         "the replica of disk {disk} on this node lacks {missing} and has received nothing for \
          {waited_s} s; make sure that the node with the current replica is up, and start or fail \
          over the instance again"
     )]
     NotSyncing {
-        /// Which.
         disk: DiskUuid,
         /// How much it lacks.
         missing: MiB,
         /// How long nothing came.
         waited_s: u64,
     },
-    /// A guest is to come that still executes on the node of the other half.
+    /// A guest is to come that still executes on the node of the other replica.
     #[error("disk {disk} is no longer shared between its nodes; start the migration again")]
-    NotShared {
-        /// Which.
-        disk: DiskUuid,
-    },
-    /// A half is to be used alone while the other one is in use as well.
+    NotShared { disk: DiskUuid },
+    /// A replica is to be used alone while the other one is in use as well.
     #[error(
         "disk {disk} is still shared between its nodes: the other node has not closed its \
          replica; migrate with --cleanup to close it"
     )]
-    StillShared {
-        /// Which.
-        disk: DiskUuid,
-    },
-    /// What is asked of halves of disks, of a storage that has none.
+    StillShared { disk: DiskUuid },
+    /// What is asked of replicas of disks, of a storage that has none.
     #[error("{0} disks have no replicas on other nodes")]
     NotMirrored(DiskTemplate),
     /// A storage whose disks keep their size.
@@ -255,7 +244,6 @@ pub enum StorageError {
     Injected {
         /// What was attempted.
         attempt: &'static str,
-        /// Which.
         disk: DiskUuid,
     },
 }

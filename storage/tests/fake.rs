@@ -28,7 +28,7 @@ impl FakeBench {
         Self::over(false, false)
     }
 
-    /// Of halves, without the others.
+    /// Of replicas, without the others.
     fn mirrored() -> Option<Self> {
         Self::over(false, true)
     }
@@ -133,7 +133,7 @@ mod in_memory {
     gantry_storage::growth_tests!(FakeBench::in_memory);
 }
 
-mod in_halves {
+mod in_replicas {
     use super::*;
     gantry_storage::conformance_tests!(FakeBench::mirrored);
     gantry_storage::growth_tests!(FakeBench::mirrored);

@@ -1,14 +1,15 @@
-//! Disks with a half on each of two nodes: what their world does and what it notices.
+//! Disks with a replica on each of two nodes: what their world does and what it notices.
 
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::objects::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
+use gantry_storage::conformance::mirror::{self as suite, OnNode};
 use gantry_storage::conformance::{bootable, new_disk};
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Mirror, Records, Storage, StorageError};
 use uuid::Uuid;
 
-/// Two nodes, and a disk with a half on each.
+/// Two nodes, and a disk with a replica on each.
 struct Pair {
     world: FakeStore,
     one: FakeStorage,
@@ -35,13 +36,17 @@ impl Pair {
         Self { world, one, two, disk }
     }
 
-    async fn set(&self, half: &FakeStorage, role: MirrorRole) {
-        half.set_role(&self.disk, role, false).await.expect("gets it");
+    async fn set(&self, replica: &FakeStorage, role: MirrorRole) {
+        replica.set_role(&self.disk, role, false).await.expect("gets it");
     }
 
-    async fn state(&self, half: &FakeStorage) -> (Option<MirrorRole>, bool) {
-        let MirrorState { role, in_sync, .. } = half.state(&self.disk).await.expect("is there");
+    async fn state(&self, replica: &FakeStorage) -> (Option<MirrorRole>, bool) {
+        let MirrorState { role, in_sync, .. } = replica.state(&self.disk).await.expect("is there");
         (role, in_sync)
+    }
+
+    fn replicas(&self) -> [OnNode<'_>; 2] {
+        [&self.one, &self.two].map(|storage| OnNode { storage, disk: &self.disk })
     }
 
     async fn violations(&self) -> Vec<String> {
@@ -56,7 +61,7 @@ fn secondary(disk: &Volume) -> Volume {
 const FOLLOWS: (Option<MirrorRole>, bool) = (Some(MirrorRole::Secondary), true);
 
 #[tokio::test]
-async fn both_halves_are_made_and_become_the_same() {
+async fn both_replicas_are_made_and_become_the_same() {
     let pair = Pair::new().await;
     assert_eq!((pair.state(&pair.one).await, pair.state(&pair.two).await), (FOLLOWS, FOLLOWS));
     assert_eq!(pair.violations().await, [""; 0]);
@@ -70,7 +75,7 @@ async fn both_halves_are_made_and_become_the_same() {
 }
 
 #[tokio::test]
-async fn a_half_is_not_in_sync_until_it_has_everything() {
+async fn a_replica_is_not_in_sync_until_it_has_everything() {
     let pair = Pair::new().await;
     pair.two.remove(&pair.disk).await.expect("removed");
     pair.world.hold_syncs(true);
@@ -98,7 +103,7 @@ async fn two_primaries_are_a_violation_unless_both_are_shared() {
 }
 
 #[tokio::test]
-async fn a_shared_half_is_not_used_alone_before_the_other_one_follows() {
+async fn a_shared_replica_is_not_used_alone_before_the_other_one_follows() {
     let pair = Pair::new().await;
     pair.set(&pair.one, MirrorRole::Shared).await;
     pair.set(&pair.two, MirrorRole::Shared).await;
@@ -111,7 +116,7 @@ async fn a_shared_half_is_not_used_alone_before_the_other_one_follows() {
 }
 
 #[tokio::test]
-async fn only_a_primary_half_may_be_written_and_the_other_gets_it() {
+async fn only_a_primary_replica_may_be_written_and_the_other_gets_it() {
     let pair = Pair::new().await;
     let image = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(image.path(), bootable(1, 512)).expect("written");
@@ -119,14 +124,14 @@ async fn only_a_primary_half_may_be_written_and_the_other_gets_it() {
     pair.one.write_image(&pair.disk, image.path()).await.expect("written");
     assert_eq!(pair.violations().await, [""; 0]);
     let disks = pair.world.disks().await.expect("reads");
-    assert!(disks.iter().all(|half| half.image.is_some()), "{disks:?}");
+    assert!(disks.iter().all(|replica| replica.image.is_some()), "{disks:?}");
     pair.two.wipe(&pair.disk, MiB(0), MiB(1)).await.expect("the world lets it happen");
     let violations = pair.violations().await;
     assert!(violations[0].ends_with("written on node2, where it is not primary"), "{violations:?}");
 }
 
 #[tokio::test]
-async fn a_half_that_missed_something_is_not_used_unless_forced() {
+async fn a_replica_that_missed_something_is_not_used_unless_forced() {
     let pair = Pair::new().await;
     pair.world.power_cut("node1").await.expect("cut");
     assert_eq!(pair.state(&pair.one).await, (None, true));
@@ -141,7 +146,7 @@ async fn a_half_that_missed_something_is_not_used_unless_forced() {
 }
 
 #[tokio::test]
-async fn a_half_that_comes_back_gets_what_it_missed() {
+async fn a_replica_that_comes_back_gets_what_it_missed() {
     let pair = Pair::new().await;
     pair.one.attach(&pair.disk).await.expect("attaches");
     pair.world.power_cut("node2").await.expect("cut");
@@ -158,4 +163,13 @@ async fn a_new_secondary_replica_is_outdated_even_if_there_is_no_other() {
     pair.two.remove(&pair.disk).await.expect("removed");
     pair.two.create(&new_disk(&secondary(&pair.disk))).await.expect("made");
     assert_eq!(pair.state(&pair.two).await, (Some(MirrorRole::Secondary), false));
+}
+
+#[tokio::test]
+async fn it_passes_the_conformance_suite() {
+    suite::a_replica_is_primary_while_it_is_attached(Pair::new().await.replicas()).await;
+    suite::a_shared_replica_stays_shared_when_it_is_attached(Pair::new().await.replicas()).await;
+    let pair = Pair::new().await;
+    suite::a_shared_replica_becomes_primary_only_after_the_other_is_secondary(pair.replicas())
+        .await;
 }

@@ -227,6 +227,6 @@ async fn what_was_compressed_must_be_a_disk() {
     std::fs::write(bench.path("text.gz"), bench.run("/usr/bin/gzip", "-c text").await)
         .expect("written");
     let error = bench.write("text.gz").await.expect_err("a text");
-    assert!(error.to_string().contains("compressed by gzip"), "{error}");
+    assert!(error.to_string().contains("compressed with gzip"), "{error}");
     assert!(bench.is_untouched());
 }

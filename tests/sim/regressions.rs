@@ -7,11 +7,11 @@ use gantry_model::sabotage::Guard;
 
 /// Each with what it found.
 pub const REGRESSIONS: &[(u64, &str)] = &[
-    (2, "a migration went on although the old half of a disk stayed open"),
-    (9, "a failover went on although the old half of a disk stayed open"),
-    (47, "a guest was accepted onto a half that its node did not share any more"),
+    (2, "a migration went on although the old replica of a disk stayed open"),
+    (9, "a failover went on although the old replica of a disk stayed open"),
+    (47, "a guest was accepted onto a replica that its node did not share any more"),
     (36, "a node whose disk was full when it first made its log never started again"),
-    (11_193, "a half of a disk was used alone while the other one was still shared"),
+    (11_193, "a replica of a disk was used alone while the other one was still shared"),
     (10_354, "a start had the epoch of a guest that was lost while it moved"),
     (20, "a job that nobody was told of never ended after a clock had jumped"),
 ];

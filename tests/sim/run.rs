@@ -175,20 +175,20 @@ async fn lost_machines(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
 }
 
 /// Whether a removal of this instance has failed when some of its disks were gone already.
-fn is_half_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
-    let n_halves = 1 + usize::from(instance.secondary.is_some());
+fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
+    let n_replicas = 1 + usize::from(instance.secondary.is_some());
     let is_whole =
-        |disk: &Disk| disks.iter().filter(|found| found.disk == disk.uuid).count() == n_halves;
+        |disk: &Disk| disks.iter().filter(|found| found.disk == disk.uuid).count() == n_replicas;
     !instance.disks.iter().all(is_whole)
         && has_failed(state, &ops::remove(instance.name.as_str()).into())
 }
 
 /// Whether a migration of this instance has ended between its nodes: something of it is where it
-/// does not belong, or both halves of a disk may still be used.
-fn is_half_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
+/// does not belong, or both replicas of a disk may still be used.
+fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
     let home = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
     let is_shared = |disk: &FakeDisk| {
-        let role = disk.half.and_then(|half| half.role);
+        let role = disk.replica.and_then(|replica| replica.role);
         role == Some(MirrorRole::Shared) && instance.disks.iter().any(|own| own.uuid == disk.disk)
     };
     world.guests_of(instance).any(|guest| Some(&guest.node) != home.as_ref())
@@ -212,11 +212,11 @@ fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<Op
     let name = instance.name.as_str();
     let executes = world.guests_of(instance).any(|guest| guest.executes);
     let is_there = world.guests_of(instance).next().is_some();
-    if is_half_removed(state, instance, &world.disks) {
+    if is_replica_removed(state, instance, &world.disks) {
         return vec![ops::remove(name).into()];
     }
     let of_guest = match instance.admin_state == AdminState::Up {
-        true if executes && is_half_moved(state, instance, world) => {
+        true if executes && is_replica_moved(state, instance, world) => {
             vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
         }
         true if executes => Vec::new(),

@@ -210,7 +210,7 @@ impl Worker {
         self.end_of(job).await;
     }
 
-    /// Where an instance is to be, and where the other halves of its disks.
+    /// Where an instance is to be, and where the secondary replicas of its disks.
     fn places(&mut self) -> [MachineNumber; 2] {
         let on = self.machine();
         [on, self.machine()]

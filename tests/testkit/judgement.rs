@@ -46,7 +46,7 @@ impl SimCluster {
         let current = self.not_archived(&state).await;
         wrong.extend(invariants::jobs_end_once::all_ended(&state, &current));
         wrong.extend(invariants::disks_in_place::check(&state, &disks));
-        wrong.extend(invariants::halves_in_role::check(&state, &disks));
+        wrong.extend(invariants::replicas_in_role::check(&state, &disks));
         wrong.extend(invariants::nothing_left::check(&state, &disks, &running));
         wrong
     }

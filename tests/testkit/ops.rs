@@ -60,7 +60,7 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
     }
 }
 
-/// The same with a half of its disk on another node.
+/// The same with a replica of its disk on another node.
 #[must_use]
 pub fn mirrored(op: InstanceCreate, other: MachineNumber) -> InstanceCreate {
     InstanceCreate {

@@ -108,7 +108,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         nics: Vec::new(),
         admin_state: AdminState::Up,
         run_epoch: RunEpoch(1),
-        reserved_epoch: None,
+        open_migration: None,
         unstopped: BTreeSet::new(),
         ctime: AT,
         mtime: AT,

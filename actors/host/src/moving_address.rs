@@ -44,7 +44,7 @@ pub enum AddressError {
     Ip {
         /// What.
         attempted: &'static str,
-        /// Which.
+        /// The ip concerned.
         ip: IpAddr,
         /// What it said.
         #[source]

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use crate::absences::Absences;
 use crate::duties::master_ip::Address;
 use crate::lock_waits::LockWaits;
-use crate::wishes::Wishes;
+use crate::requests::Requests;
 
 /// How long a commit may take before its outcome counts as unknown. A commit is one flush of a
 /// disk; a disk that needs longer than this is broken or buried under other work, and a job that
@@ -123,7 +123,7 @@ pub(crate) struct MasterContext {
     pub(crate) store: Store,
     pub(crate) reign: ReignId,
     pub(crate) config: MasterConfig,
-    pub(crate) wishes: Wishes,
+    pub(crate) requests: Requests,
     /// Master candidates without the present cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
     /// The address of the master.

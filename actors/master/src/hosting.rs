@@ -3,11 +3,11 @@
 //! The master decides where a job runs when it begins, and keeps its locks and its entries: the
 //! job's actor there (`JobActor`, at `/job/<id>`) asks the `/job-host` of another holder of the
 //! log to carry it out, and waits. That makes the same actor, at `/hosted-job/<id>/<attempt>`: it
-//! reads the state of its own node, calls nodes itself, and has the master's half acquire locks and
+//! reads the state of its own node, calls nodes itself, and has the master's part acquire locks and
 //! commit. Every answer of the master names the revision that it rests on, and the host goes on
 //! only when it has applied that.
 //!
-//! Either half may end at any time. The master takes a job back when its host says so, or says
+//! Either part may end at any time. The master takes a job back when its host says so, or says
 //! nothing any more: another placement makes the present one void, as after a failure on the master
 //! itself. So nothing here has to be durable.
 
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_engine::state::{HolderWishes, JobFact};
+use gantry_engine::state::{HolderRequests, JobFact};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
 use gantry_model::jobs::{JobRecord, JobStatus};
@@ -35,7 +35,7 @@ use crate::duties::holders::{SILENT_FOR, membership};
 use crate::duties::master_ip::Address;
 use crate::job_actor::JobActor;
 use crate::lu;
-use crate::wishes::Wishes;
+use crate::requests::Requests;
 
 /// How long a host may need to apply what the master already has. The entry is on its way when it
 /// is asked; a host that is further behind than this only delays its jobs.
@@ -66,7 +66,7 @@ pub struct TouchHosted {
     pub revision: Revision,
 }
 
-/// Asks the master's half of a job to commit what has happened. Answered with the state that has
+/// Asks the master's part of a job to commit what has happened. Answered with the state that has
 /// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitHosted {
@@ -74,7 +74,7 @@ pub struct CommitHosted {
     pub facts: Vec<JobFact>,
 }
 
-/// Asks the master's half of a job for locks.
+/// Asks the master's part of a job for locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireHosted {
     pub attempt: JobAttempt,
@@ -93,7 +93,7 @@ pub struct HostedLocks {
     pub revision: Revision,
 }
 
-/// Tells the master's half of a job what needs no answer.
+/// Tells the master's part of a job what needs no answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TellHosted {
     pub attempt: JobAttempt,
@@ -156,7 +156,7 @@ pub(crate) fn host_for(context: &MasterContext, job: &JobRecord) -> Option<NodeU
     if placement != JobPlacement::Spread || !may_go() {
         return None;
     }
-    let (this, leaving) = (context.config.node, HolderWishes::default());
+    let (this, leaving) = (context.config.node, HolderRequests::default());
     let fit = |node: &NodeUuid| {
         let is_heard = || context.store.heard_from(*node).is_some_and(|ago| ago < SILENT_FOR);
         *node == this || (state.may_lead(*node, &leaving) && is_heard())
@@ -226,7 +226,7 @@ impl Handler<HostJob> for JobHost {
             reign,
             config: self.config.clone(),
             // Of no use here: what needs them stays on the master.
-            wishes: Wishes::default(),
+            requests: Requests::default(),
             keyless: Arc::default(),
             address: Address::default(),
             absences: Absences::default(),

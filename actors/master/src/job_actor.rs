@@ -4,7 +4,7 @@
 //! the lock actor, the nodes, the log. Spawned by the cluster actor. When it fails it is made
 //! again: the job is placed anew, which voids what the failed one had proposed, and resumed from
 //! the log. Where another node carries the job out, the machine is there, in an actor of the same
-//! kind that the host of jobs has spawned ([`crate::hosting`]), and this one is the master's half.
+//! kind that the host of jobs has spawned ([`crate::hosting`]), and this one is the master's part.
 
 mod away;
 mod haste;
@@ -32,8 +32,7 @@ use gantry_runtime::{Actor, Context, Handler, LocalRef, Protocol, Reply};
 use gantry_wire::TraceId;
 use tracing::field::{DisplayValue, display};
 
-use self::nodes::gather_more;
-use self::nodes::{call_node, is_off};
+use self::nodes::{call_node, gather_more, is_off};
 pub(crate) use self::nodes::{connected, gather_also, gather_facts};
 use self::side::Side;
 use crate::cluster_actor::ClusterActor;
@@ -240,7 +239,7 @@ impl JobActor {
             }
             JobEffect::AwaitHolder(node) => {
                 let context = self.context.clone();
-                let held = async move { crate::wishes::await_holder(&context, node).await };
+                let held = async move { crate::requests::await_holder(&context, node).await };
                 self.follow(held, ctx);
             }
             JobEffect::AwaitMasterIp => {
@@ -384,8 +383,15 @@ impl JobActor {
         let Some(request) = self.machine.as_ref().and_then(JobMachine::op) else { return };
         let (context, op) = (self.context.clone(), request.op.clone());
         let gather = async move {
-            let facts = gather_facts(context.clone(), queries).await;
+            let asked_in = context.state();
+            let mut facts = gather_facts(context.clone(), queries).await;
             let state = context.state();
+            if state.cluster != asked_in.cluster || state.groups != asked_in.groups {
+                // Questions contain defaults, and no lock protects those.
+                let mut again = lu::facts(&op, &state).unwrap_or_default();
+                again.retain(|(node, query)| facts.get(*node, query).is_none());
+                facts = gather_also(context.clone(), again, facts).await;
+            }
             gather_more(context, &op, &state, facts).await
         };
         self.later(ctx, gather, |_, facts| JobEvent::Gathered(facts));

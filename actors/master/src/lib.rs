@@ -16,7 +16,7 @@ mod lock_actor;
 mod lock_waits;
 pub mod lu;
 mod reign;
-mod wishes;
+mod requests;
 pub mod witness;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};

@@ -17,7 +17,7 @@ use crate::context::{COMMIT_DEADLINE, MasterConfig, MasterContext};
 use crate::duties;
 use crate::duties::master_ip::{self, Address};
 use crate::lock_actor::LockActor;
-use crate::wishes::Wishes;
+use crate::requests::Requests;
 
 /// Why a leader could not begin its reign.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ impl Master {
             store: store.clone(),
             reign,
             config,
-            wishes: Wishes::default(),
+            requests: Requests::default(),
             keyless: Arc::default(),
             address: Address::default(),
             absences: Absences::begin(),

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use gantry_engine::state::HolderWishes;
+use gantry_engine::state::HolderRequests;
 use gantry_model::ids::NodeUuid;
 use gantry_store::Store;
 use gantry_wire::ErrorChain;
@@ -27,7 +27,7 @@ pub async fn hand_over(store: &Store) {
     let state = store.snapshot();
     let voters = store.members().voters;
     let may_lead = |node: &&NodeUuid| {
-        **node != store.node() && state.may_lead(**node, &HolderWishes::default())
+        **node != store.node() && state.may_lead(**node, &HolderRequests::default())
     };
     for heir in voters.iter().flatten().filter(may_lead) {
         match store.transfer_leadership(*heir, HAND_OVER).await {

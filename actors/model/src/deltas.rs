@@ -11,7 +11,7 @@ use crate::ids::{DiskUuid, GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::GroupName;
 use crate::objects::{
     AdminState, Instance, InstancePolicy, JobPlacement, JoinTokenRecord, MasterIpSettings,
-    NicParams, Node, NodeChange,
+    NicParams, Node, NodeChange, OpenMigration,
 };
 use crate::params::{BackendParams, HypervisorDefaults, PrivateParams};
 use crate::tags::Tagged;
@@ -153,10 +153,7 @@ pub enum InstanceChange {
     },
     /// A guest may run under this epoch from now on, while the present one stays in force: it is
     /// being moved. Refused unless it is higher than all that were given before.
-    ReserveEpoch {
-        /// The epoch of the guest on the new node.
-        epoch: RunEpoch,
-    },
+    BeginMigration(OpenMigration),
     /// It has another OS, or other parameters of it.
     Os {
         os: String,
@@ -179,7 +176,7 @@ impl InstanceChange {
             other @ (Self::AdminState(_)
             | Self::Start { .. }
             | Self::Move { .. }
-            | Self::ReserveEpoch { .. }
+            | Self::BeginMigration(_)
             | Self::DiskSize { .. }) => other.clone(),
         }
     }

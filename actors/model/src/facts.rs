@@ -32,7 +32,7 @@ pub enum FactQuery {
     Guests,
     /// Whether it could run this guest: program there, disks there, parameters valid.
     CanRun(Box<GuestSpec>),
-    /// How the half of a mirrored disk stands there.
+    /// How the replica of a mirrored disk stands there.
     Mirror(Box<Volume>),
     /// How large this disk is there, and how much it could grow.
     DiskRoom(Box<Volume>),
@@ -95,7 +95,7 @@ pub enum Fact {
         /// Such as: emulated, not accelerated.
         warnings: Vec<String>,
     },
-    /// So the half stands.
+    /// So the replica stands.
     Mirror(MirrorState),
     /// The disk can grow, if it exists.
     DiskRoom(DiskRoom),

@@ -41,6 +41,8 @@ pub struct GuestEnd {
 pub enum TransitionCause {
     /// A new start of it runs.
     Started,
+    /// It runs on another node, and was not seen to stop on the old one.
+    Moved,
     /// It runs, and was not known to have been started or was thought to be gone.
     Adopted,
     /// It was paused.

@@ -106,7 +106,9 @@ async fn can_run(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
                 let (index, name, size) = (disk.index, &spec.name, disk.size.0);
                 return Ok(no(format!(
                     "disk {index} has {found} bytes, not {expected}; if it did not finish growing, \
-                     `gnt-instance grow-disk --absolute {name} {index} {size}m` finishes it"
+                     `gnt-instance grow-disk --absolute {name} {index} {size}m` finishes it. \
+                     If its node is offline, first run `gnt-instance shutdown --ignore-offline \
+                     {name}` and fail it over"
                 )));
             }
             Some(_) => {}

@@ -106,8 +106,8 @@ impl NodeSide {
         let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
         let options =
             || SpawnOptions { parent: Some(path.clone()), supervision, ..SpawnOptions::default() };
-        let desk = move || LocalActor::new(Arc::clone(&desk_env));
-        system.spawn(local_path(), options(), desk).map_err(StartError::Spawn)?;
+        let queue = move || LocalActor::new(Arc::clone(&desk_env));
+        system.spawn(local_path(), options(), queue).map_err(StartError::Spawn)?;
         let address_env = Arc::clone(&env);
         let address = move || MasterIpActor::new(Arc::clone(&address_env));
         let place = master_ip_path(env.node);

@@ -23,7 +23,7 @@ pub enum SimulatedError {
     /// One of them is wrong.
     #[error("{what}: cannot read '{text}'")]
     Part {
-        /// Which.
+        /// The what concerned.
         what: &'static str,
         /// What it is.
         text: String,

@@ -60,7 +60,6 @@ pub(crate) enum Failure {
     /// A job failed.
     #[error("job {job} failed")]
     Job {
-        /// Which.
         job: JobId,
         /// Why.
         #[source]
@@ -69,7 +68,6 @@ pub(crate) enum Failure {
     /// A job was cancelled.
     #[error("job {job} was canceled")]
     JobCanceled {
-        /// Which.
         job: JobId,
         /// What it has left, if it had begun to act.
         left: Option<String>,

@@ -1,7 +1,7 @@
-//! The rules of fake disks with two halves, as the world keeps them.
+//! The rules of fake disks with two replicas, as the world keeps them.
 //!
-//! What is written goes to every half that follows. One that does not, lacks it from then on, and
-//! gets it when it follows again: at once, unless the world is told to take its time.
+//! What is written goes to every replica that follows. One that does not, lacks it from then on,
+//! and gets it when it follows again: at once, unless the world is told to take its time.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};
 
-/// What a half of a mirrored disk is, beside a disk.
+/// What a replica of a mirrored disk is, beside a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FakeReplica {
     /// Its role; `None` after its machine lost its power.
@@ -28,62 +28,63 @@ impl FakeReplica {
     }
 }
 
-fn half(disk: &FakeDisk) -> Option<FakeReplica> {
-    disk.half.filter(|_| disk.whole)
+fn replica(disk: &FakeDisk) -> Option<FakeReplica> {
+    disk.replica.filter(|_| disk.whole)
 }
 
-/// Whether two halves may be used at the same time.
+/// Whether two replicas may be used at the same time.
 fn may_both(here: MirrorRole, there: MirrorRole) -> bool {
     here == MirrorRole::Shared && there == MirrorRole::Shared
 }
 
 impl View<'_, '_> {
-    /// The halves of a disk on other nodes.
-    fn other_halves(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
+    /// The replicas of a disk on other nodes.
+    fn other_replicas(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
         let all = self.disks_of(disk)?.into_iter().filter(|other| other.node != node);
-        Ok(all.filter_map(|other| Some((other.node.clone(), half(&other)?))).collect())
+        Ok(all.filter_map(|other| Some((other.node.clone(), replica(&other)?))).collect())
     }
 
-    fn change_half(
+    fn change_replica(
         &mut self,
         node: &str,
         disk: DiskUuid,
         change: impl FnOnce(&mut FakeReplica),
     ) -> io::Result<()> {
         self.change(node, disk, |record| {
-            if let Some(half) = &mut record.half {
-                change(half);
-                record.attached = half.is_used();
+            if let Some(replica) = &mut record.replica {
+                change(replica);
+                record.attached = replica.is_used();
             }
         })
     }
 
     /// Sets up a replica that has just been created. It is up to date only if it is the source.
-    pub(super) fn begin_half(
+    pub(super) fn begin_replica(
         &mut self,
         node: &str,
         disk: DiskUuid,
         in_sync: bool,
     ) -> io::Result<()> {
-        self.change_half(node, disk, |half| {
-            *half = FakeReplica { role: Some(MirrorRole::Secondary), in_sync };
+        self.change_replica(node, disk, |replica| {
+            *replica = FakeReplica { role: Some(MirrorRole::Secondary), in_sync };
         })?;
-        self.sync_halves(disk)
+        self.sync_replicas(disk)
     }
 
-    /// Gives every half that follows what it lacks, if there is one that has it.
-    pub(super) fn sync_halves(&mut self, disk: DiskUuid) -> io::Result<()> {
-        let halves = self.disks_of(disk)?;
+    /// Gives every replica that follows what it lacks, if there is one that has it.
+    pub(super) fn sync_replicas(&mut self, disk: DiskUuid) -> io::Result<()> {
+        let replicas = self.disks_of(disk)?;
         let is = |record: &&FakeDisk, in_sync: bool| {
-            half(record).is_some_and(|half| half.role.is_some() && half.in_sync == in_sync)
+            replica(record)
+                .is_some_and(|replica| replica.role.is_some() && replica.in_sync == in_sync)
         };
-        let Some(source) = halves.iter().find(|record| is(record, true)) else { return Ok(()) };
+        let Some(source) = replicas.iter().find(|record| is(record, true)) else { return Ok(()) };
         if self.syncs_are_held() {
             return Ok(());
         }
-        for lacking in halves.iter().filter(|record| is(record, false)) {
+        for lacking in replicas.iter().filter(|record| is(record, false)) {
             self.copy_content(source, &lacking.node)?;
-            self.change_half(&lacking.node, disk, |half| half.in_sync = true)?;
+            self.change_replica(&lacking.node, disk, |replica| replica.in_sync = true)?;
         }
         Ok(())
     }
@@ -95,7 +96,7 @@ impl View<'_, '_> {
         })
     }
 
-    /// Gives a half a role. The world lets it happen also where it must not.
+    /// Gives a replica a role. The world lets it happen also where it must not.
     pub(super) fn set_role(
         &mut self,
         node: &str,
@@ -103,14 +104,14 @@ impl View<'_, '_> {
         role: MirrorRole,
         force: bool,
     ) -> io::Result<()> {
-        self.change_half(node, disk, |half| half.role = Some(role))?;
-        self.sync_halves(disk)?;
+        self.change_replica(node, disk, |replica| replica.role = Some(role))?;
+        self.sync_replicas(disk)?;
         if role == MirrorRole::Secondary {
             return Ok(());
         }
-        let own = self.disk(node, disk)?.as_ref().and_then(half);
-        let forced = force && own.is_some_and(|half| !half.in_sync);
-        for (other, there) in self.other_halves(node, disk)? {
+        let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        let forced = force && own.is_some_and(|replica| !replica.in_sync);
+        for (other, there) in self.other_replicas(node, disk)? {
             let theirs = there.role.filter(|_| there.is_used());
             if let Some(theirs) = theirs.filter(|theirs| !may_both(role, *theirs)) {
                 let (here, there) = (role.as_str(), theirs.as_str());
@@ -120,48 +121,48 @@ impl View<'_, '_> {
             }
             // What is written here from now on is not written there.
             if there.role.is_none() || forced {
-                self.change_half(&other, disk, |half| half.in_sync = false)?;
+                self.change_replica(&other, disk, |replica| replica.in_sync = false)?;
             }
         }
         if forced {
-            self.change_half(node, disk, |half| half.in_sync = true)?;
+            self.change_replica(node, disk, |replica| replica.in_sync = true)?;
         }
-        self.sync_halves(disk)
+        self.sync_replicas(disk)
     }
 
-    /// Whether a half can be used: it has everything, or the other one is there to give it.
+    /// Whether a replica can be used: it has everything, or the other one is there to give it.
     pub(super) fn is_usable(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
-        let own = self.disk(node, disk)?.as_ref().and_then(half);
-        if own.is_none_or(|half| half.in_sync) {
+        let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        if own.is_none_or(|replica| replica.in_sync) {
             return Ok(true);
         }
-        let others = self.other_halves(node, disk)?;
-        Ok(others.iter().any(|(_, half)| half.role.is_some() && half.in_sync))
+        let others = self.other_replicas(node, disk)?;
+        Ok(others.iter().any(|(_, replica)| replica.role.is_some() && replica.in_sync))
     }
 
-    /// Whether this half is shared and the other one in use.
+    /// Whether this replica is shared and the other one in use.
     pub(super) fn is_still_shared(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
-        let own = self.disk(node, disk)?.as_ref().and_then(half);
-        let is_used = self.other_halves(node, disk)?.iter().any(|(_, other)| other.is_used());
-        Ok(is_used && own.is_some_and(|half| half.role == Some(MirrorRole::Shared)))
+        let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        let is_used = self.other_replicas(node, disk)?.iter().any(|(_, other)| other.is_used());
+        Ok(is_used && own.is_some_and(|replica| replica.role == Some(MirrorRole::Shared)))
     }
 
-    /// Whatever is written to a half must not be written to one that follows.
+    /// Whatever is written to a replica must not be written to one that follows.
     pub(super) fn check_written(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        match self.disk(node, disk)?.as_ref().and_then(half) {
-            Some(half) if !half.is_used() => {
+        match self.disk(node, disk)?.as_ref().and_then(replica) {
+            Some(replica) if !replica.is_used() => {
                 self.violate(&format!("disk {disk} was written on {node}, where it is not primary"))
             }
             _ => Ok(()),
         }
     }
 
-    /// What was written to one half is on each that follows and lacks nothing else.
+    /// What was written to one replica is on each that follows and lacks nothing else.
     pub(super) fn spread_content(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        let Some(written) = self.disk(node, disk)?.filter(|record| record.half.is_some()) else {
+        let Some(written) = self.disk(node, disk)?.filter(|record| record.replica.is_some()) else {
             return Ok(());
         };
-        for (other, there) in self.other_halves(node, disk)? {
+        for (other, there) in self.other_replicas(node, disk)? {
             if there.role.is_some() && there.in_sync {
                 self.copy_content(&written, &other)?;
             }
@@ -169,13 +170,14 @@ impl View<'_, '_> {
         Ok(())
     }
 
-    /// The machine of a half loses its power. A half that is used elsewhere goes on without it.
+    /// The machine of a replica loses its power. A replica that is used elsewhere goes on without
+    /// it.
     pub(super) fn lose_power(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        let used = self.other_halves(node, disk)?.iter().any(|(_, half)| half.is_used());
+        let used = self.other_replicas(node, disk)?.iter().any(|(_, replica)| replica.is_used());
         self.change(node, disk, |record| record.attached = false)?;
-        self.change_half(node, disk, |half| {
-            half.role = None;
-            half.in_sync &= !used;
+        self.change_replica(node, disk, |replica| {
+            replica.role = None;
+            replica.in_sync &= !used;
         })
     }
 }

@@ -18,7 +18,7 @@ use crate::image::{ImageFile, ImageFormat};
 use crate::mirror::Mirror;
 use crate::rename::Rename;
 
-/// The storage of one node in a [`FakeStore`]: of disks that are there alone, or of halves.
+/// The storage of one node in a [`FakeStore`]: of disks that are there alone, or of replicas.
 pub struct FakeStorage {
     world: FakeStore,
     node: String,
@@ -33,7 +33,7 @@ impl FakeStorage {
         Self { world: world.clone(), node: node.chars().map(plain).collect(), mirrored: false }
     }
 
-    /// The same for disks with a half on each of two nodes.
+    /// The same for disks with a replica on each of two nodes.
     #[must_use]
     pub fn mirrored(world: &FakeStore, node: &str) -> Self {
         Self { mirrored: true, ..Self::new(world, node) }
@@ -128,12 +128,12 @@ impl FakeStorage {
         self.effect(FakeStoreEffect::Reserve, uuid, reserve).await?;
         let finish = move |view: &mut View<'_, '_>, node: &str| {
             view.change(node, uuid, |record| record.whole = true)?;
-            if mirrored { view.begin_half(node, uuid, is_source) } else { Ok(()) }
+            if mirrored { view.begin_replica(node, uuid, is_source) } else { Ok(()) }
         };
         let finished = self.effect(FakeStoreEffect::Create, uuid, finish).await;
         if finished.is_err() {
             // As real storage does: what is not whole goes.
-            self.drop_half(uuid).await?;
+            self.drop_replica(uuid).await?;
         }
         finished.map(|()| created)
     }
@@ -159,7 +159,7 @@ impl FakeStorage {
         Ok(MiB(self.world.capacity().0.saturating_sub(used.0)))
     }
 
-    async fn drop_half(&self, disk: DiskUuid) -> Result<(), StorageError> {
+    async fn drop_replica(&self, disk: DiskUuid) -> Result<(), StorageError> {
         let node = self.node.clone();
         self.world
             .work(move |view| match view.disk(&node, disk)? {
@@ -209,20 +209,20 @@ impl FakeStorage {
         .await
     }
 
-    /// How a half stands, which must be there.
-    async fn half(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
+    /// How a replica stands, which must be there.
+    async fn replica(&self, disk: &Volume) -> Result<MirrorState, StorageError> {
         self.existing(disk).await?;
         let (node, uuid) = (self.node.clone(), disk.uuid);
-        let half = self
+        let replica = self
             .world
             .work(move |view| {
-                view.sync_halves(uuid)?;
-                Ok(view.disk(&node, uuid)?.and_then(|record| record.half))
+                view.sync_replicas(uuid)?;
+                Ok(view.disk(&node, uuid)?.and_then(|record| record.replica))
             })
             .await?;
-        let in_sync = half.is_some_and(|half| half.in_sync);
+        let in_sync = replica.is_some_and(|replica| replica.in_sync);
         let missing = if in_sync { MiB(0) } else { disk.size };
-        Ok(MirrorState { role: half.and_then(|half| half.role), in_sync, missing })
+        Ok(MirrorState { role: replica.and_then(|replica| replica.role), in_sync, missing })
     }
 
     async fn give_role(
@@ -252,7 +252,7 @@ impl FakeStorage {
             DiskIntent::Create(create) => match self.created(&create.disk).await {
                 Ok(()) => return Ok(Recovery::Done(allocated(&create.disk).outcome())),
                 Err(StorageError::NotFound { .. }) => {
-                    self.drop_half(create.disk.uuid).await?;
+                    self.drop_replica(create.disk.uuid).await?;
                     false
                 }
                 Err(error) => return Err(error),
@@ -261,7 +261,7 @@ impl FakeStorage {
             DiskIntent::Remove(remove) => {
                 let gone = self.whole(&remove.disk).await?.is_none();
                 if gone {
-                    self.drop_half(remove.disk.uuid).await?;
+                    self.drop_replica(remove.disk.uuid).await?;
                 }
                 gone
             }
@@ -320,7 +320,7 @@ impl Mirror for FakeStorage {
     }
 
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
-        Box::pin(self.half(disk))
+        Box::pin(self.replica(disk))
     }
 }
 
@@ -391,7 +391,7 @@ impl Storage for FakeStorage {
             self.existing(disk).await?;
             if !self.mirrored {
                 self.set_attached(disk, true).await?;
-            } else if self.half(disk).await?.role != Some(MirrorRole::Shared) {
+            } else if self.replica(disk).await?.role != Some(MirrorRole::Shared) {
                 let effect = FakeStoreEffect::Attach;
                 self.give_role(disk, MirrorRole::Primary, false, effect).await?;
             }

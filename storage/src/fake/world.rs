@@ -35,7 +35,7 @@ pub enum FakeStoreEffect {
     Attach,
     /// It is detached.
     Detach,
-    /// A half of a mirrored disk gets a role.
+    /// A replica of a mirrored disk gets a role.
     SetRole,
     /// A disk becomes larger.
     Grow,
@@ -58,8 +58,8 @@ pub struct FakeDisk {
     pub image: Option<String>,
     /// How far it was wiped.
     pub wiped: MiB,
-    /// What it is as a half, if it is one of two.
-    pub half: Option<FakeReplica>,
+    /// What it is as a replica, if it is one of two.
+    pub replica: Option<FakeReplica>,
 }
 
 struct Inner {
@@ -114,12 +114,12 @@ impl FakeStore {
         *self.inner.capacity.lock().unwrap_or_else(PoisonError::into_inner) = capacity;
     }
 
-    /// Whether halves that lack something keep lacking it from now on, in this process.
+    /// Whether replicas that lack something keep lacking it from now on, in this process.
     pub fn hold_syncs(&self, held: bool) {
         self.inner.syncs_held.store(held, Ordering::Release);
     }
 
-    /// A node loses its power: nothing there is attached any more, and no half has a role.
+    /// A node loses its power: nothing there is attached any more, and no replica has a role.
     ///
     /// # Errors
     /// When the world cannot be changed.
@@ -230,7 +230,7 @@ impl View<'_, '_> {
         self.put(&format!("violation.{number:08}"), &text.to_owned())
     }
 
-    /// Takes space for a disk, or for a half of one. The world lets it happen also where it must
+    /// Takes space for a disk, or for a replica of one. The world lets it happen also where it must
     /// not.
     pub(super) fn reserve(
         &mut self,
@@ -258,7 +258,7 @@ impl View<'_, '_> {
             attached: false,
             image: None,
             wiped: MiB(0),
-            half: mirrored.then_some(FakeReplica { role: None, in_sync: false }),
+            replica: mirrored.then_some(FakeReplica { role: None, in_sync: false }),
         };
         self.put(&disk_name(node, disk), &record)
     }
@@ -275,10 +275,10 @@ impl View<'_, '_> {
         self.put(&disk_name(node, disk), &record)
     }
 
-    /// Whether a disk that is no half is attached. A half has to be, to be written to.
+    /// Whether a disk that is no replica is attached. A replica has to be, to be written to.
     fn is_attached_whole(&self, node: &str, disk: DiskUuid) -> io::Result<bool> {
         let record = self.disk(node, disk)?;
-        Ok(record.is_some_and(|record| record.attached && record.half.is_none()))
+        Ok(record.is_some_and(|record| record.attached && record.replica.is_none()))
     }
 
     /// Writes an image. The world lets it happen also where it must not.

@@ -84,7 +84,7 @@ impl ImageFile {
             program.end().map_err(|source| self.not_converted(source))?;
         }
         if !is_disk(&head) {
-            let found = format!("compressed by {}, and inside {}", self.format, describe(&head));
+            let found = format!("{}, compressed with {}", describe(&head), self.format);
             return Err(self.unfit(ImageProblem::Unknown { found }));
         }
         Ok(size::by_partition_table(&head).unwrap_or(stored_bytes).max(n_bytes as u64))

@@ -113,7 +113,7 @@ fn what_a_node_still_runs_that_was_given_up_ends_when_it_comes_back() {
 
 // covers: I17 D87
 #[test]
-fn a_migration_waits_until_the_halves_are_the_same() {
+fn a_migration_waits_until_the_replicas_are_the_same() {
     simulate(async {
         let cluster = with_mirrored(4).await;
         cluster.disks().power_cut("node1_example").await.expect("a world in memory");

@@ -19,7 +19,7 @@ const SEED: u64 = 11;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Create,
-    /// The same with halves of its disk on both machines.
+    /// The same with replicas of its disk on both machines.
     CreateMirrored,
     /// A creation whose image cannot be copied: it is taken back.
     CreateInVain,
@@ -32,7 +32,7 @@ pub(crate) enum Operation {
     /// It is stopped and started.
     RebootFull,
     Remove,
-    /// The same with halves of its disk on both machines.
+    /// The same with replicas of its disk on both machines.
     RemoveMirrored,
     /// It is stopped and started on the other machine.
     Failover,
@@ -43,7 +43,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// Whether the disk of the instance has halves on both machines.
+    /// Whether the disk of the instance has replicas on both machines.
     fn is_mirrored(self) -> bool {
         matches!(
             self,
@@ -178,8 +178,8 @@ impl Scenario {
         let running = cluster.guests().running().await.expect("a world in memory");
         assert_eq!(running.len(), n_running, "{context}");
         let images = cluster.disks().disks().await.expect("a world in memory");
-        let n_halves = if self.operation.is_mirrored() { 2 } else { 1 };
-        assert_eq!(images.len(), n_instances * n_halves, "{context}");
+        let n_replicas = if self.operation.is_mirrored() { 2 } else { 1 };
+        assert_eq!(images.len(), n_instances * n_replicas, "{context}");
         assert!(images.iter().all(|disk| disk.image.is_some()), "{context}: {images:?}");
         // A guest that does not run has given up its disks.
         let n_attached = images.iter().filter(|disk| disk.attached).count();

@@ -7,10 +7,10 @@ pub mod disks_in_place;
 pub mod exclusive_owners;
 pub mod guest_once;
 pub mod guests_as_wanted;
-pub mod halves_in_role;
 pub mod jobs_end_once;
 pub mod nothing_left;
 pub mod released_locks;
+pub mod replicas_in_role;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;

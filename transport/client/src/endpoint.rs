@@ -64,7 +64,11 @@ impl ClientConfig {
 pub(crate) fn without_daemon(error: ClientError, state_dir: &Path) -> ClientError {
     let is_node = endpoint_in(state_dir).is_ok() || state_dir.join("node.json").exists();
     match error {
-        ClientError::NotACluster { .. } | ClientError::NoDaemon { .. } if is_node => {
+        ClientError::NotACluster { .. }
+        | ClientError::NoEndpoint { .. }
+        | ClientError::NoDaemon { .. }
+            if is_node =>
+        {
             let address =
                 endpoint_in(state_dir).unwrap_or_else(|_| state_dir.display().to_string());
             ClientError::NoDaemon { address, reason: "the daemon is not running".to_owned() }

@@ -37,7 +37,7 @@ pub enum ClientError {
     /// A file cannot be read.
     #[error("cannot read {}", path.display())]
     File {
-        /// Which.
+        /// The path concerned.
         path: PathBuf,
         /// What the system said.
         #[source]

@@ -105,7 +105,7 @@ impl JobMachine {
             CallEnd::Late(fault) if direction == Direction::Act && self.may_fail(seq) => {
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }
-            CallEnd::Failed(fault) | CallEnd::GivenUp(fault) => {
+            CallEnd::Failed(fault) => {
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }
             // What never left can be given up; what must be taken back cannot.
@@ -115,8 +115,8 @@ impl JobMachine {
                 self.owe_nothing(seq);
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }
-            // An earlier sending may have had its effect before the machine went off.
-            CallEnd::Off(fault) => {
+            // An earlier sending may have had its effect, whatever became of the last one.
+            CallEnd::Off(fault) | CallEnd::GivenUp(fault) => {
                 let fault = Fault { code: FaultCode::OutcomeUnknown, ..fault };
                 return self.on_acted(direction, seq, StepResult::Failed(fault), now);
             }

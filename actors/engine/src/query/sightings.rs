@@ -16,7 +16,7 @@ use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;
 
 use super::picture::Picture;
-use crate::state::{ClusterState, TRANSITIONS_MAX};
+use crate::state::{ClusterState, TRANSITIONS_MAX, is_busy};
 
 /// Guests to be looked at again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,8 +72,14 @@ impl Sightings {
                 self.instances.entry(instance.uuid).or_default();
             }
         }
-        let mut changed = Vec::new();
+        let (mut changed, mut migrating) = (Vec::new(), BTreeMap::new());
         while let Some((id, end)) = self.instances.pop_first() {
+            // The new node reports the guest before the instance belongs to it, and only once.
+            let instance = state.instances.get(&id);
+            if instance.is_some_and(|it| it.open_migration.is_some() && is_busy(state, it)) {
+                migrating.insert(id, end);
+                continue;
+            }
             let seen = look(state, picture, (id, end), at);
             let seen = seen.filter(|seen| state.transition(seen).is_some());
             changed.extend(seen);
@@ -81,6 +87,7 @@ impl Sightings {
                 break;
             }
         }
+        self.instances.append(&mut migrating);
         changed
     }
 

@@ -7,7 +7,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::names::GroupName;
 use gantry_model::objects::{
-    AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, WatcherPause,
+    AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration, WatcherPause,
 };
 use gantry_model::units::Timestamp;
 
@@ -352,7 +352,7 @@ impl ClusterState {
         let is_offline = |node: &NodeUuid| self.nodes.get(node).is_some_and(|node| node.offline);
         match change {
             // Nothing that anybody sees of the instance is another then.
-            InstanceChange::ReserveEpoch { epoch } => return reserve_epoch(instance, *epoch),
+            InstanceChange::BeginMigration(open) => return begin_migration(instance, *open),
             InstanceChange::AdminState(state) => instance.admin_state = *state,
             InstanceChange::Os { os, osparams, osparams_private } => {
                 instance.os.clone_from(os);
@@ -394,14 +394,14 @@ impl ClusterState {
 fn raise_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
     check_above(instance, epoch, instance.run_epoch)?;
     instance.run_epoch = epoch;
-    instance.reserved_epoch = instance.reserved_epoch.filter(|reserved| *reserved > epoch);
+    instance.open_migration = instance.open_migration.filter(|open| open.epoch > epoch);
     Ok(())
 }
 
 /// No other start may have the epoch of a guest that is being moved, whatever becomes of it.
-fn reserve_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
-    check_above(instance, epoch, instance.last_epoch())?;
-    instance.reserved_epoch = Some(epoch);
+fn begin_migration(instance: &mut Instance, open: OpenMigration) -> Result<(), Fault> {
+    check_above(instance, open.epoch, instance.last_epoch())?;
+    instance.open_migration = Some(open);
     Ok(())
 }
 

@@ -62,10 +62,11 @@ impl ClusterState {
         })
     }
 
-    /// Whether an unfinished job has such an opcode.
+    /// Whether an unfinished job has such an opcode. A dry run does nothing, so it does not count.
     fn is_to_be_done(&self, wanted: impl Fn(&OpCode) -> bool) -> bool {
         let unfinished = self.unfinished.iter().filter_map(|job| self.jobs.get(job));
-        unfinished.flat_map(|job| &job.ops).any(|op| wanted(&op.input.op))
+        let mut ops = unfinished.flat_map(|job| &job.ops).map(|op| &op.input);
+        ops.any(|input| !input.common.dry_run && wanted(&input.op))
     }
 
     /// What a node is called, for people: its name, or its id where the configuration does not know

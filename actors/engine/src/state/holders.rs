@@ -47,7 +47,7 @@ impl Membership {
 
 /// What is wanted of the holders for the moment, whatever the flags of nodes say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HolderWishes {
+pub struct HolderRequests {
     /// These are about to leave the cluster.
     pub leaving: BTreeSet<NodeUuid>,
     /// This candidate is to lead.
@@ -72,17 +72,17 @@ impl ClusterState {
     /// Whether a node is to hold the log: a candidate or a witness that is in use and does not
     /// leave.
     #[must_use]
-    pub fn is_to_hold(&self, node: NodeUuid, wishes: &HolderWishes) -> bool {
+    pub fn is_to_hold(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
         let known = self.nodes.get(&node);
-        known.is_some_and(|node| node.is_to_hold_log()) && !wishes.leaving.contains(&node)
+        known.is_some_and(|node| node.is_to_hold_log()) && !requests.leaving.contains(&node)
     }
 
     /// Whether a node may be the master: a candidate that is in use and does not leave.
     #[must_use]
-    pub fn may_lead(&self, node: NodeUuid, wishes: &HolderWishes) -> bool {
+    pub fn may_lead(&self, node: NodeUuid, requests: &HolderRequests) -> bool {
         let known = self.nodes.get(&node);
         known.is_some_and(|node| node.role() == NodeRole::Candidate)
-            && !wishes.leaving.contains(&node)
+            && !requests.leaving.contains(&node)
     }
 
     /// Whether a node is a witness.
@@ -93,8 +93,12 @@ impl ClusterState {
 
     /// Which nodes are to hold the log: those of [`Self::is_to_hold`], and whoever leads.
     #[must_use]
-    pub fn wanted_holders(&self, leader: NodeUuid, wishes: &HolderWishes) -> BTreeSet<NodeUuid> {
-        let holders = self.nodes.keys().copied().filter(|node| self.is_to_hold(*node, wishes));
+    pub fn wanted_holders(
+        &self,
+        leader: NodeUuid,
+        requests: &HolderRequests,
+    ) -> BTreeSet<NodeUuid> {
+        let holders = self.nodes.keys().copied().filter(|node| self.is_to_hold(*node, requests));
         holders.chain([leader]).collect()
     }
 
@@ -106,12 +110,13 @@ impl ClusterState {
     pub fn next_holder_step(
         &self,
         leader: NodeUuid,
-        wishes: &HolderWishes,
+        requests: &HolderRequests,
         membership: &Membership,
         said: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<HolderStep> {
-        let wanted = self.wanted_holders(leader, wishes);
-        let next = wishes.next.or_else(|| self.keeper_of_the_key(leader, wishes, membership, said));
+        let wanted = self.wanted_holders(leader, requests);
+        let next =
+            requests.next.or_else(|| self.keeper_of_the_key(leader, requests, membership, said));
         let voters = self.wanted_voters((leader, next), &wanted, membership, said);
         if membership.is_joint || voters != membership.voters {
             return Some(HolderStep::Vote(voters));
@@ -123,14 +128,14 @@ impl ClusterState {
         if let Some(node) = wanted.iter().find(|node| !membership.has(node) && waits(node)) {
             return Some(HolderStep::Add(*node));
         }
-        self.heir((leader, next), wishes, &voters, said).map(HolderStep::HandOver)
+        self.heir((leader, next), requests, &voters, said).map(HolderStep::HandOver)
     }
 
     /// If the leader has lost the cluster key: a node that has it, leads next and sends it back.
     fn keeper_of_the_key(
         &self,
         leader: NodeUuid,
-        wishes: &HolderWishes,
+        requests: &HolderRequests,
         membership: &Membership,
         said: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
@@ -138,7 +143,7 @@ impl ClusterState {
         said.get(&leader).filter(|said| said.lacks_key(present))?;
         let has_key = |said: &LogHeld| said.holds && !said.lacks_key(present);
         let mut others = said.iter().filter(|(_, said)| has_key(said)).map(|(node, _)| *node);
-        others.find(|node| membership.has(node) && self.may_lead(*node, wishes))
+        others.find(|node| membership.has(node) && self.may_lead(*node, requests))
     }
 
     /// Which voter is to lead in place of the present leader, if another is: the one that is
@@ -146,15 +151,15 @@ impl ClusterState {
     fn heir(
         &self,
         (leader, next): (NodeUuid, Option<NodeUuid>),
-        wishes: &HolderWishes,
+        requests: &HolderRequests,
         voters: &BTreeSet<NodeUuid>,
         said: &BTreeMap<NodeUuid, LogHeld>,
     ) -> Option<NodeUuid> {
-        let fits = |node: &NodeUuid| *node != leader && self.may_lead(*node, wishes);
+        let fits = |node: &NodeUuid| *node != leader && self.may_lead(*node, requests);
         if next.is_some() {
             return next.filter(|next| fits(next) && voters.contains(next));
         }
-        let stays = self.may_lead(leader, wishes) || !self.nodes.contains_key(&leader);
+        let stays = self.may_lead(leader, requests) || !self.nodes.contains_key(&leader);
         let answers = |node: &&NodeUuid| said.get(node).is_some_and(|said| said.holds);
         voters.iter().filter(answers).find(|node| !stays && fits(node)).copied()
     }

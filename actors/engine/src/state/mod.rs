@@ -33,7 +33,7 @@ pub(crate) use find::{not_found, unknown};
 pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
 pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
 pub use history::{Emitted, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord};
-pub use holders::{HolderStep, HolderWishes, Membership, VOTERS_MAX, n_voters};
+pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};
 #[cfg(feature = "next-version")]
 pub use level::{NEXT_LEVEL, NEXT_LEVELS};
 pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};

@@ -29,6 +29,9 @@ impl ClusterState {
         }
         let last = self.last_transition(seen.instance);
         let (state, epoch, cause) = match seen.guest {
+            Some((GuestState::Running, epoch)) if has_moved(last, seen) => {
+                (Some(GuestState::Running), epoch, TransitionCause::Moved)
+            }
             Some((state, epoch)) => (Some(state), epoch, cause_of(last, state, epoch)?),
             // It began and ended before anybody had looked.
             None if seen.end.is_some()
@@ -77,6 +80,14 @@ impl ClusterState {
         }
         Ok(())
     }
+}
+
+/// Whether the guest was last seen on another node, and nobody saw it end there.
+fn has_moved(last: Option<&Transition>, seen: &GuestSeen) -> bool {
+    let was_elsewhere = |last: &Transition| {
+        last.node != seen.node && last.state.is_some_and(|state| state != GuestState::Shutdown)
+    };
+    seen.end.is_none() && last.is_some_and(was_elsewhere)
 }
 
 /// Why a guest is there; none if it was there already.

@@ -8,7 +8,7 @@ use gantry_model::messages::MasterFailover;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
-use crate::wishes::hand_over;
+use crate::requests::hand_over;
 
 impl Handler<MasterFailover> for ClusterActor {
     fn handle(

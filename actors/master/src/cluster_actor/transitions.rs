@@ -28,7 +28,7 @@ impl ClusterActor {
         let seen = self.sightings.take(&context.state(), &self.picture, context.now());
         if seen.is_empty() {
             self.writes_transitions = false;
-            return;
+            return self.write_transitions_later(ctx);
         }
         let command = Command::Transitions { reign: context.reign, seen: seen.clone() };
         ctx.spawn_then(async move { context.commit(command).await }, move |actor, done, ctx| {

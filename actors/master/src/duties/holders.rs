@@ -141,7 +141,7 @@ impl Duty for Keeper {
 
     async fn round(&mut self) {
         if !self.look().await {
-            let _either = tokio::time::timeout(LOOK_EVERY, self.context.wishes.changed()).await;
+            let _either = tokio::time::timeout(LOOK_EVERY, self.context.requests.changed()).await;
         }
     }
 }
@@ -180,15 +180,15 @@ impl Keeper {
         let members = membership(&self.context.store.members());
         self.ask(&state, &members).await;
         self.look_for_keys(&state).await;
-        let (leader, wishes) = (self.context.config.node, self.context.wishes.all());
+        let (leader, requests) = (self.context.config.node, self.context.requests.all());
         let own_key = self.own_key.filter(|(_, has)| *has).map(|(generation, _)| generation);
         let said = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?)));
         let said = said.chain([(leader, LogHeld { holds: true, key: own_key })]);
-        let step = state.next_holder_step(leader, &wishes, &members, &said.collect());
+        let step = state.next_holder_step(leader, &requests, &members, &said.collect());
         let Some(step) = step else { return false };
         if let HolderStep::HandOver(_) = &step {
             let lately = self.handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN);
-            if wishes.next.is_none() && lately {
+            if requests.next.is_none() && lately {
                 return false;
             }
             self.handed_over = Some(Instant::now());
@@ -250,8 +250,8 @@ impl Keeper {
     /// Asks the nodes of which something is not known, all at once.
     async fn ask(&mut self, state: &ClusterState, members: &Membership) {
         let leader = self.context.config.node;
-        let wishes = self.context.wishes.all();
-        let wanted = state.wanted_holders(leader, &wishes);
+        let requests = self.context.requests.all();
+        let wanted = state.wanted_holders(leader, &requests);
         self.asked.retain(|node, _| state.nodes.contains_key(node));
         let Some(master) = state.nodes.get(&leader) else { return };
         let distrust = state.distrust();
@@ -263,7 +263,7 @@ impl Keeper {
         let mut asking = Vec::new();
         // Who is about to leave puts everything away with that.
         let is_asked = |node: &&Arc<Node>| {
-            node.uuid != leader && !node.offline && !wishes.leaving.contains(&node.uuid)
+            node.uuid != leader && !node.offline && !requests.leaving.contains(&node.uuid)
         };
         for node in state.nodes.values().filter(is_asked) {
             // Whoever is in the membership must not be told to put the log away.

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::Duty;
 use crate::context::MasterContext;
-use crate::wishes::becomes;
+use crate::requests::becomes;
 
 /// How often it is looked whether this node still leads for certain, while it has the address. Two
 /// nodes may have it for this long after a lease; lower wakes the master more often.

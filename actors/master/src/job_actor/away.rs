@@ -1,4 +1,4 @@
-//! The master's half of a job that another node carries out: see [`crate::hosting`].
+//! The master's part of a job that another node carries out: see [`crate::hosting`].
 
 use std::time::Duration;
 

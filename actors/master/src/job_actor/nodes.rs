@@ -161,14 +161,19 @@ async fn send(
     trace: Option<TraceId>,
 ) -> CallEnd {
     if let NodeCall::NodeLeave(_) = message.call
-        && let Err(fault) = crate::wishes::release(&context, node).await
+        && let Err(fault) = crate::requests::release(&context, node).await
     {
         return CallEnd::Failed(fault);
     }
     let of_node = |fault| of_node(&context, node, fault);
     if let Err(fault) = reach(&context, node).await {
-        let end = if is_off(&context, node) { CallEnd::Off } else { CallEnd::NotSent };
-        return end(of_node(fault));
+        if is_off(&context, node) {
+            return CallEnd::Off(of_node(fault));
+        }
+        let (mut fault, name) = (of_node(fault), context.state().name_of_node(node));
+        fault.message +=
+            &format!("; if its machine is dead, run `gnt-node modify --offline yes {name}`");
+        return CallEnd::NotSent(fault);
     }
     let (path, timeout) = (message.call.target().path(node), message.call.timeout());
     let clock = context.system.platform().clock();

@@ -29,8 +29,8 @@ pub(super) enum Side {
     Host(Hosted),
 }
 
-/// The master's half of a job.
-fn half<M: Message>(context: &MasterContext, hosted: &Hosted, job: JobId) -> ActorRef<M> {
+/// The master's part of a job.
+fn on_master<M: Message>(context: &MasterContext, hosted: &Hosted, job: JobId) -> ActorRef<M> {
     context.system.remote(hosted.master.into(), job_path(job))
 }
 
@@ -56,7 +56,7 @@ impl Side {
         let (cluster, locks) = match self {
             Self::Master { cluster, locks } => (cluster, locks),
             Self::Host(hosted) => {
-                return half(context, hosted, job).tell(TellHosted { attempt, news });
+                return on_master(context, hosted, job).tell(TellHosted { attempt, news });
             }
         };
         match news {
@@ -92,7 +92,7 @@ impl Side {
             });
         };
         let message = AcquireHosted { attempt, priority, changes };
-        let asked = half(context, hosted, job).ask(message, LOCK_WAIT_MAX);
+        let asked = on_master(context, hosted, job).ask(message, LOCK_WAIT_MAX);
         let context = context.clone();
         Box::pin(async move {
             match asked.await.map_err(|error| lost(attempted, &error))? {
@@ -127,7 +127,7 @@ impl Side {
                 // The master's own patience, and the way there and back.
                 let patience = COMMIT_DEADLINE + CATCH_UP;
                 let message = CommitHosted { attempt, facts };
-                let asked = half(&context, hosted, job).ask(message, patience);
+                let asked = on_master(&context, hosted, job).ask(message, patience);
                 Box::pin(async move {
                     let answer = asked.await.map_err(|error| lost("write to the log", &error))?;
                     catch_up(&context, answer?).await

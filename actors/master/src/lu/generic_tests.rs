@@ -372,7 +372,7 @@ fn world(rig: &Rig) -> (Nodes, Vec<Instance>, usize) {
         let mut instance = instance.as_ref().clone();
         (instance.mtime, instance.serial, instance.run_epoch) = Default::default();
         // A number that was given out is not taken back.
-        instance.reserved_epoch = None;
+        instance.open_migration = None;
         instance
     });
     (rig.nodes.clone(), instances.collect(), rig.state.nodes.len())

@@ -40,7 +40,7 @@ pub(super) fn find<'a>(
 }
 
 /// Its primary node, online or not.
-pub(super) fn home<'a>(
+pub(super) fn primary_even_if_offline<'a>(
     state: &'a ClusterState,
     instance: &Instance,
 ) -> Result<&'a Arc<Node>, Fault> {
@@ -55,7 +55,7 @@ pub(super) fn primary<'a>(
     state: &'a ClusterState,
     instance: &Instance,
 ) -> Result<&'a Arc<Node>, Fault> {
-    let node = home(state, instance)?;
+    let node = primary_even_if_offline(state, instance)?;
     if node.offline {
         let text = format!("node {} of instance {} is offline", node.name, instance.name);
         return Err(Fault::new(FaultCode::WrongState, text));
@@ -80,7 +80,10 @@ pub(super) fn secondary<'a>(
 }
 
 /// Its secondary node, if it has one that is in use. One that is offline is not asked for anything.
-pub(super) fn helper<'a>(state: &'a ClusterState, instance: &Instance) -> Option<&'a Arc<Node>> {
+pub(super) fn online_secondary<'a>(
+    state: &'a ClusterState,
+    instance: &Instance,
+) -> Option<&'a Arc<Node>> {
     state.nodes.get(&instance.secondary?).filter(|node| !node.offline)
 }
 
@@ -214,20 +217,46 @@ pub(super) struct Stray {
     epoch: RunEpoch,
     /// Whether it executes, and is not only what a migration has left.
     executes: bool,
+    /// Whether it is what a finished migration left behind. It can never run again.
+    pub(super) is_leftover: bool,
 }
 
-/// What the other nodes said. A node that does not answer does not block the operation: if the
-/// disks need its data, they refuse to start.
+/// What the other nodes said. A node that does not answer is left out.
 pub(super) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -> Vec<Stray> {
     let question = guest_question(instance);
     let stray = |(node, _)| {
         let report = facts.answer(node, &question)?.as_ref()?;
         let name = state.nodes.get(&node)?.name.clone();
         let executes = report.state == GuestState::Running;
-        Some(Stray { node, name, epoch: report.epoch, executes })
+        let is_leftover = report.state == GuestState::Moved && report.epoch < instance.run_epoch;
+        Some(Stray { node, name, epoch: report.epoch, executes, is_leftover })
             .filter(|_| report.state != GuestState::Shutdown)
     };
     elsewhere_queries(state, instance).filter_map(stray).collect()
+}
+
+/// The target of an unfinished migration may run the guest, so its silence proves nothing. Only of
+/// a node that is marked offline has somebody said that it runs nothing.
+fn migration_target_answers(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let target = instance.open_migration.and_then(|open| state.nodes.get(&open.target));
+    let Some(target) = target.filter(|node| node.vm_capable && !node.offline) else {
+        return Ok(());
+    };
+    if facts.answer(target.uuid, &guest_question(instance)).is_some() {
+        return Ok(());
+    }
+    let (name, node) = (&instance.name, &target.name);
+    let text = format!(
+        "instance {name} may be running on node {node}, which does not answer: a migration to \
+         that node did not finish. When the node is back, run `gnt-instance migrate --cleanup \
+         {name}`. If its machine is dead, make sure that it stays off and run `gnt-node modify \
+         --offline yes {node}`"
+    );
+    Err(Fault::new(FaultCode::WrongState, text))
 }
 
 /// The guest does not run on another node, except for the one that is to take it over.
@@ -237,7 +266,8 @@ pub(super) fn not_elsewhere(
     instance: &Instance,
     target: Option<NodeUuid>,
 ) -> Result<(), Fault> {
-    let mut strays = strays(state, facts, instance).into_iter();
+    migration_target_answers(state, facts, instance)?;
+    let mut strays = strays(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
     let Some(Stray { node, name: place, .. }) = strays.find(|stray| Some(stray.node) != target)
     else {
         return Ok(());
@@ -247,6 +277,10 @@ pub(super) fn not_elsewhere(
         true => format!(
             "instance {name} runs on its secondary node {place}; `gnt-instance migrate --cleanup \
              {name}` makes that its primary node, `gnt-instance shutdown {name}` stops it there"
+        ),
+        false if instance.open_migration.is_some_and(|open| open.target == node) => format!(
+            "a migration of instance {name} to node {place} did not finish; `gnt-instance migrate \
+             --cleanup {name}` finds out where it runs"
         ),
         false => format!(
             "instance {name} still runs on its former node {place}; `gnt-instance shutdown {name}` \

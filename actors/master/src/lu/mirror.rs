@@ -1,4 +1,4 @@
-//! Steps on the halves of mirrored disks, which several units share.
+//! Steps on the replicas of mirrored disks, which several units share.
 //!
 //! Of disks that are not mirrored there are none, so that a unit need not ask.
 
@@ -10,7 +10,7 @@ use gantry_model::objects::{Instance, MirrorRole, Node, Volume};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
-/// Whether a node may get halves of disks, or an instance from another node. In Ganeti's words.
+/// Whether a node may get replicas of disks, or an instance from another node. In Ganeti's words.
 pub(super) fn check_usable(node: &Node) -> Result<(), Fault> {
     let name = &node.name;
     let text = if node.offline {

@@ -93,7 +93,7 @@ pub(super) fn instance() -> Instance {
         nics: Vec::new(),
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(3),
-        reserved_epoch: None,
+        open_migration: None,
         unstopped: BTreeSet::new(),
         ctime: NOW,
         mtime: NOW,
@@ -167,7 +167,7 @@ pub(super) struct Rig {
     pub(super) silent: BTreeSet<NodeUuid>,
     /// Given to the question whether a guest can run.
     pub(super) can_run: Fact,
-    /// Whether halves of disks have everything.
+    /// Whether replicas of disks have everything.
     pub(super) in_sync: bool,
     /// Whether the hypervisor can move running guests.
     pub(super) movable: bool,

@@ -95,7 +95,7 @@ pub(super) fn with_volumes() -> Rig {
     rig
 }
 
-/// The same with halves of its disks on node 3.
+/// The same with replicas of its disks on node 3.
 pub(super) fn create_mirrored() -> InstanceCreate {
     InstanceCreate {
         snode: Some(node_name(3)),
@@ -109,7 +109,7 @@ pub(super) fn somewhere(op: InstanceCreate) -> InstanceCreate {
     InstanceCreate { pnode: None, snode: None, ..op }
 }
 
-/// `web1` with halves of its disks on nodes 2 and 3, running on the first of them.
+/// `web1` with replicas of its disks on nodes 2 and 3, running on the first of them.
 pub(super) fn with_mirrored() -> Rig {
     let mut rig = Rig::new();
     rig.run(create_mirrored());
@@ -395,7 +395,7 @@ pub(super) fn with_user_down() -> Rig {
     rig
 }
 
-/// Those with disks that have halves on two nodes.
+/// Those with disks that have replicas on two nodes.
 fn on_two_nodes() -> Vec<Sample> {
     let sample = |name, op: OpCode, rig| Sample { name, op, rig };
     let output_fields = vec!["name".to_owned()];

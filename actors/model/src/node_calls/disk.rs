@@ -62,17 +62,17 @@ pub struct DiskGrow {
     pub disk: Volume,
 }
 
-/// Gives the half of a mirrored disk on this node a role. Done again, it changes nothing.
+/// Gives the replica of a mirrored disk on this node a role. Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskSetRole {
     pub disk: Volume,
     pub role: MirrorRole,
-    /// To be used here although the other half may have what this one lacks, which is lost then.
+    /// To be used here although the other replica may have what this one lacks, which is lost then.
     pub force: bool,
 }
 
-/// Waits until the half of a mirrored disk on this node has all that the other one has.
+/// Waits until the replica of a mirrored disk on this node has all that the other one has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskAwaitSync {

@@ -168,9 +168,9 @@ node_calls! {
     DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => ReadsAsZeros(bool);
     /// Gives the storage of a disk another name.
     DiskRename = "disk.rename", Normal, |call| disk(&call.disk);
-    /// Gives the half of a mirrored disk a role.
+    /// Gives the replica of a mirrored disk a role.
     DiskSetRole = "disk.set-role", Normal, |call| disk(&call.disk);
-    /// Waits until the halves of a mirrored disk are the same.
+    /// Waits until the replicas of a mirrored disk are the same.
     DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk);
     /// Starts a guest.
     InstanceStart = "instance.start", Normal, |call| Instance(call.spec.instance);

@@ -37,14 +37,14 @@ impl DiskMode {
     }
 }
 
-/// What one half of a mirrored disk does on its node.
+/// What one replica of a mirrored disk does on its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MirrorRole {
-    /// It follows the other half. Nothing uses it.
+    /// It follows the other replica. Nothing uses it.
     Secondary,
-    /// It is used here, and the other half may be used too: while a running guest moves.
+    /// It is used here, and the other replica may be used too: while a running guest moves.
     Shared,
     /// It is used here and nowhere else.
     Primary,
@@ -62,7 +62,7 @@ impl MirrorRole {
     }
 }
 
-/// How one half of a mirrored disk stands, as its node says.
+/// How one replica of a mirrored disk stands, as its node says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MirrorState {
     /// Its role; `None` where it does not even follow, as after a boot of the machine.

@@ -35,6 +35,16 @@ impl AdminState {
     }
 }
 
+/// A migration that began and did not finish. The guest may have run on the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OpenMigration {
+    /// The epoch of the guest on the target. No other start may use it.
+    pub epoch: RunEpoch,
+    /// The node that was to take the guest.
+    pub target: NodeUuid,
+}
+
 /// An instance as configured.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -44,7 +54,7 @@ pub struct Instance {
     pub name: InstanceName,
     /// The node it runs on.
     pub primary: NodeUuid,
-    /// The node with the other halves of its disks, where they are mirrored.
+    /// The node with the secondary replicas of its disks, where they are mirrored.
     pub secondary: Option<NodeUuid>,
     /// What runs it, and how that differs from the cluster's defaults.
     pub hvparams: HvOverrides,
@@ -67,9 +77,9 @@ pub struct Instance {
     /// How often it has been started or given to another node. A guest of an older epoch must not
     /// run.
     pub run_epoch: RunEpoch,
-    /// The epoch of a migration that has not come to its end: a guest may have run under it, so
-    /// nothing else may. Gone when a higher one, or this one, comes into force.
-    pub reserved_epoch: Option<RunEpoch>,
+    /// The last migration, if it did not finish. Cleared when its epoch or a higher one comes into
+    /// force.
+    pub open_migration: Option<OpenMigration>,
     /// Nodes that may still run a guest of it: former ones that did not answer when it was moved
     /// away, and after a recovery all others, because the last moves may be missing in the state.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -115,7 +125,7 @@ impl Instance {
     /// The highest epoch that was ever given to a run of it.
     #[must_use]
     pub fn last_epoch(&self) -> RunEpoch {
-        self.run_epoch.max(self.reserved_epoch.unwrap_or_default())
+        self.open_migration.map_or(self.run_epoch, |open| open.epoch.max(self.run_epoch))
     }
 
     /// As views get it: without the values that nobody is shown.

@@ -13,7 +13,7 @@ mod settings;
 pub use crate::disks::{DiskLocation, DiskTemplate};
 pub use cluster::{Cluster, JoinTokenRecord, TOKEN_VALID_MAX};
 pub use disk::{DISKS_MAX, Disk, DiskMode, MirrorRole, MirrorState, Replica, Volume};
-pub use instance::{AdminState, GuestSpec, Instance};
+pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
 pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};
 pub use nic::{Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, parse_mac};
 pub use node::{

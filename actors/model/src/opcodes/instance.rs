@@ -91,7 +91,7 @@ opcode! {
         instance_name: InstanceName,
         /// Where it will run; without it the cluster chooses (S48).
         pnode: Option<NodeName> as Existing,
-        /// Where the other halves of its disks will be, with a template that has them.
+        /// Where the secondary replicas of its disks will be, with a template that has them.
         snode: Option<NodeName> as Existing,
         /// Who chooses the nodes if none is named; `None` is the cluster's default.
         iallocator: Option<String>,
@@ -159,7 +159,6 @@ opcode! {
 opcode! {
     /// Removes an instance with its disks (O34, I10).
     InstanceRemove(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
@@ -171,7 +170,6 @@ opcode! {
 opcode! {
     /// Reinstalls an instance: copies an image to its first disk (O33, I8). It must be stopped.
     InstanceReinstall(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// The OS that it has from then on; `None` keeps the one it has.
         os_type: Option<String>,
@@ -209,7 +207,6 @@ opcode! {
 opcode! {
     /// Stops an instance and starts it on another node (O40, I19).
     InstanceFailover(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
@@ -267,7 +264,6 @@ impl MigrationMode {
 opcode! {
     /// Moves a running instance to another node (O41, I17, I18).
     InstanceMigrate(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// How; `None` is what the hypervisor is set to.
         mode: Option<MigrationMode>,
@@ -319,13 +315,12 @@ impl InstanceMigrate {
 opcode! {
     /// Starts an instance (O36, I5).
     InstanceStartup(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// Do not change the configured state.
         no_remember: bool,
         /// Leave the guest stopped at its first instruction.
         startup_paused: bool,
-        /// Start it also when the other halves of its disks cannot be used.
+        /// Start it also when the secondary replicas of its disks cannot be used.
         force: bool,
         /// When its node is offline, only change the configured state.
         ignore_offline_nodes: bool,
@@ -361,7 +356,6 @@ impl InstanceStartup {
 opcode! {
     /// Stops an instance (O37, I6).
     InstanceShutdown(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// How long its guest may take; then it is killed.
         timeout: Seconds = SHUTDOWN_TIMEOUT,
@@ -408,13 +402,12 @@ impl RebootType {
 opcode! {
     /// Restarts an instance (O38, I7).
     InstanceReboot(instance_name) {
-        /// Which.
         instance_name: InstanceName as Existing,
         /// How.
         reboot_type: RebootType,
         /// How long its guest may take to shut down, where it is asked to.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
-        /// Start it also when the other halves of its disks cannot be used.
+        /// Start it also when the secondary replicas of its disks cannot be used.
         ignore_secondaries: bool,
     }
 }

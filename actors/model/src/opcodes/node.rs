@@ -33,7 +33,6 @@ opcode! {
 opcode! {
     /// Removes a node that runs nothing (O21).
     NodeRemove(node_name) {
-        /// Which.
         node_name: NodeName as Existing,
     }
 }
@@ -96,7 +95,6 @@ pub const PARAMETER_DEFAULT: &str = "default";
 opcode! {
     /// Changes a node (O27). What is not said stays as it is.
     NodeSetParams(node_name) {
-        /// Which.
         node_name: NodeName as Existing,
         /// Let the master have a secondary address where no node has one, or none where all have.
         /// When a node is marked offline: wait for nothing that it still does.

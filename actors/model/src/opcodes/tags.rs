@@ -19,7 +19,6 @@ macro_rules! on_tags {
             /// Whose.
             #[serde(flatten)]
             pub object: TagObject,
-            /// Which.
             pub tags: Vec<String>,
         }
 

@@ -10,7 +10,7 @@ use super::value::{ANY_NUMBER, ParamError, ParamKind, ParamRef, ParamType};
 
 macro_rules! backend_parameters {
     ($($(#[$doc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;)*) => {
-        /// Backend parameters: what a guest gets whatever runs it (surface.md 8.2).
+        /// Backend parameters: what a guest gets whatever runs it.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct BackendParams { $($(#[$doc])* pub $field: $ty,)* }

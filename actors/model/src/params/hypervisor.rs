@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::kvm::{FakeParams, KvmParams};
+use super::fake::FakeParams;
+use super::kvm::KvmParams;
 use super::set::{Overrides, ParamSpec, ParameterSet};
 use super::value::{ParamError, ParamRef};
 

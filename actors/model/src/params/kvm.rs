@@ -1,7 +1,6 @@
 //! Parameters of kvm (H1–H65): the table. What they mean to QEMU is in `gantry-hv`; which go
 //! together, in [`super::kvm_rules`].
 
-use super::hypervisor::HypervisorParams;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
 use super::value::ParamKind::{
     CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token, Word,
@@ -46,11 +45,11 @@ const SPICE_COMPRESSION: &[&str] = &["", "always", "auto", "never"];
 const SPICE: &str = "SPICE";
 
 /// Parameters that no instance may have of its own, under whatever hypervisor: two nodes must agree
-/// on them before either has heard of the instance (surface.md 6.1).
+/// on them before either has heard of the instance.
 pub const CLUSTER_ONLY: [&str; 3] = ["migration_bandwidth", "migration_mode", "migration_port"];
 
 parameter_set! {
-    /// Parameters of the kvm hypervisor (surface.md 6.1).
+    /// Parameters of the kvm hypervisor.
     KvmParams {
         /// The guest sees ACPI; without it a shutdown cannot be requested.
         acpi: bool = Flag(true), Flag;
@@ -110,8 +109,8 @@ parameter_set! {
         migration_bandwidth: u32 = Number(32), ANY_NUMBER;
         /// Abilities of QEMU to be used by a migration, with colons between them.
         migration_caps: String = Text(""), Token, later "migration";
-        /// Milliseconds for which a migration may stop the guest.
-        migration_downtime: u32 = Number(30), ANY_NUMBER;
+        /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
+        migration_downtime: u32 = Number(30), Number(0, 2_000_000);
         /// Whether a guest goes on while it migrates.
         migration_mode: String = Text("live"), Word(&["live", "non-live"]);
         /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
@@ -193,16 +192,6 @@ parameter_set! {
         vnet_hdr: bool = Flag(true), Flag;
     }
 }
-
-parameter_set! {
-    /// Parameters of the fake hypervisor.
-    FakeParams {
-        /// `live` or `non-live`.
-        migration_mode: String = Text("live"), Word(&["live", "non-live"]);
-    }
-}
-
-impl HypervisorParams for FakeParams {}
 
 impl KvmParams {
     /// The parameters that are stored and have no effect yet, with what will give them one.

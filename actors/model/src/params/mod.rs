@@ -1,11 +1,12 @@
 //! Parameter sets: hypervisor and backend parameters with cluster defaults and overrides.
 //!
-//! Each set is one table: type, default, what is accepted. Row numbers: surface.md part 6 and
-//! 8.2. Deliberately absent: what a parameter does (hypervisors know), and how it is
+//! Each set is one table: type, default, what is accepted. Deliberately absent:
+//! what a parameter does (hypervisors know), and how it is
 //! typed (commands know).
 
 mod backend;
 mod cpu_mask;
+mod fake;
 mod given;
 mod hypervisor;
 mod kvm;
@@ -19,12 +20,13 @@ mod value;
 
 pub use backend::{BackendOverrides, BackendParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
+pub use fake::FakeParams;
 pub use given::GivenParams;
 pub use hypervisor::{
     DefaultsChange, HvOverrides, HvParams, HypervisorDefaults, HypervisorKind, HypervisorParams,
     KvmOverrides,
 };
-pub use kvm::{CLUSTER_ONLY, FakeParams, KvmParams};
+pub use kvm::{CLUSTER_ONLY, KvmParams};
 pub use private::{PrivateParams, REDACTED};
 pub use secret::SecretParams;
 pub use set::{Overrides, ParamSpec, ParameterSet};

@@ -7,7 +7,7 @@ use gantry_model::messages::CallNode;
 use gantry_model::node_calls::CallTarget;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 
-use crate::calls::{Answer, CallActor, CallDesk, take_call};
+use crate::calls::{Answer, CallActor, CallCallQueue, take_call};
 use crate::env::NodeEnv;
 
 /// A disk. Owns nothing but the order of its calls; jobs send to it; it uses the storage. When it
@@ -15,12 +15,12 @@ use crate::env::NodeEnv;
 pub(crate) struct DiskActor {
     env: Arc<NodeEnv>,
     target: CallTarget,
-    desk: CallDesk,
+    queue: CallCallQueue,
 }
 
 impl DiskActor {
     pub(crate) fn new(env: Arc<NodeEnv>, instance: InstanceUuid, disk_idx: u32) -> Self {
-        Self { env, target: CallTarget::Disk(instance, disk_idx), desk: CallDesk::new(1) }
+        Self { env, target: CallTarget::Disk(instance, disk_idx), queue: CallCallQueue::new(1) }
     }
 }
 
@@ -33,8 +33,8 @@ impl Actor for DiskActor {
 }
 
 impl CallActor for DiskActor {
-    fn desk(&mut self) -> &mut CallDesk {
-        &mut self.desk
+    fn queue(&mut self) -> &mut CallCallQueue {
+        &mut self.queue
     }
 
     fn env(&self) -> &Arc<NodeEnv> {

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::node::NodeActor;
 use super::stopping::LocalStop;
 use crate::calls::{
-    Answer, CallActor, CallDesk, PastMaster, act_past_master, find_guest, guest_fault, hold_calls,
-    release_calls, take_call,
+    Answer, CallActor, CallCallQueue, PastMaster, act_past_master, find_guest, guest_fault,
+    hold_calls, release_calls, take_call,
 };
 use crate::console::{Console, INPUT_BYTES_MAX};
 use crate::env::NodeEnv;
@@ -42,7 +42,7 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct InstanceActor {
     pub(super) env: Arc<NodeEnv>,
     pub(super) instance: InstanceUuid,
-    pub(super) desk: CallDesk,
+    pub(super) queue: CallCallQueue,
     pub(super) local_stops: Vec<LocalStop>,
     console: Console,
     guest: Option<Followed>,
@@ -64,7 +64,7 @@ impl InstanceActor {
         Self {
             env,
             instance,
-            desk: CallDesk::new(1),
+            queue: CallCallQueue::new(1),
             local_stops: Vec::new(),
             console: Console::new(),
             guest: None,
@@ -193,8 +193,8 @@ impl Actor for InstanceActor {
 }
 
 impl CallActor for InstanceActor {
-    fn desk(&mut self) -> &mut CallDesk {
-        &mut self.desk
+    fn queue(&mut self) -> &mut CallCallQueue {
+        &mut self.queue
     }
 
     fn env(&self) -> &Arc<NodeEnv> {

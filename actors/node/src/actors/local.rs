@@ -1,4 +1,4 @@
-//! `/local`: the break-glass desk of this node.
+//! `/local`: the break-glass actor of this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const MASTER_PATIENCE: Duration = Duration::from_secs(4);
 /// Notes for whoever asked, or why not.
 type Done = Result<Vec<String>, Fault>;
 
-/// The desk. Owns nothing; people on this machine send to it, through the daemon's socket; it asks
+/// The queue. Owns nothing; people on this machine send to it, through the daemon's socket; it asks
 /// the master whether it is there, and hands on to the actors of guests. When it dies it is made
 /// again, and whoever waited asks again.
 pub(crate) struct LocalActor {
@@ -52,13 +52,13 @@ impl LocalActor {
     ) {
         let system = ctx.system().clone();
         let asked = async move { master_seen(&system).await };
-        ctx.spawn_then(asked, move |desk, seen, ctx| {
+        ctx.spawn_then(asked, move |queue, seen, ctx| {
             if let (MasterSeen::Reachable { master }, false) = (&seen, force) {
                 let text = format!("master {master} is reachable, and can do this as a job");
                 return reply.send(Err(Fault::new(FaultCode::WrongState, text)));
             }
             let forced = matches!(seen, MasterSeen::Reachable { .. });
-            let guest = match activate(ctx.system(), &desk.env, instance) {
+            let guest = match activate(ctx.system(), &queue.env, instance) {
                 Ok(guest) => guest,
                 Err(why) => return reply.send(Err(not_reached(instance, &why))),
             };

@@ -1,6 +1,6 @@
 //! The actors of a node: `/node/<uuid>`, `/instance/<uuid>`, `/instance/<uuid>/disk/<n>`,
-//! `/node/<uuid>/master-ip`, the address of the master, and `/local`, the desk of whoever is at the
-//! machine while no master is.
+//! `/node/<uuid>/master-ip`, the address of the master, and `/local`, the endpoint of whoever is at
+//! the machine while no master is.
 //!
 //! They translate: messages into calls, events of hypervisors into reports. What they share is in
 //! `env`; what must survive them is in the journal and in the world.

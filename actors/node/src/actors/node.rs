@@ -21,7 +21,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use super::guests::{AllGuests, GuestLooks, list_all};
-use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallDesk, take_call};
+use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, take_call};
 use crate::env::NodeEnv;
 use crate::facts;
 use crate::feed::{FeedEvent, FeedState};
@@ -53,7 +53,7 @@ pub(crate) enum Readiness {
 /// begins with a full report.
 pub(crate) struct NodeActor {
     pub(super) env: Arc<NodeEnv>,
-    pub(super) desk: CallDesk,
+    pub(super) queue: CallCallQueue,
     /// `None` until the guests are adopted: messages are held back until then.
     pub(super) feed: Option<FeedState>,
     pub(super) looks: GuestLooks,
@@ -70,7 +70,7 @@ impl NodeActor {
     pub(crate) fn new(env: Arc<NodeEnv>, readiness: watch::Sender<Readiness>) -> Self {
         Self {
             env,
-            desk: CallDesk::new(CALLS_WAITING_MAX),
+            queue: CallCallQueue::new(CALLS_WAITING_MAX),
             feed: None,
             looks: GuestLooks::default(),
             measuring: false,
@@ -195,8 +195,8 @@ impl Actor for NodeActor {
 }
 
 impl CallActor for NodeActor {
-    fn desk(&mut self) -> &mut CallDesk {
-        &mut self.desk
+    fn queue(&mut self) -> &mut CallCallQueue {
+        &mut self.queue
     }
 
     fn env(&self) -> &Arc<NodeEnv> {

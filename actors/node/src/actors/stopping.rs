@@ -61,7 +61,7 @@ impl InstanceActor {
         if self.env.journal_memory().may_have_begun(step) {
             return false;
         }
-        let Some(reply) = self.desk.withdraw(step) else { return false };
+        let Some(reply) = self.queue.withdraw(step) else { return false };
         let text =
             "the guest is being stopped locally on its node; this job did not ask it to shut down";
         reply.send(Err(Fault::new(FaultCode::Canceled, text)));
@@ -84,7 +84,7 @@ impl Handler<HastenStop> for InstanceActor {
         let stops = &self.env.stops;
         reply.send(match message.haste {
             Haste::Within(timeout) => stops.hurry(self.instance, timeout.into()),
-            Haste::GiveUp(step) if self.desk.is_at_work(step) => {
+            Haste::GiveUp(step) if self.queue.is_at_work(step) => {
                 stops.give_up(self.instance) || self.env.departures.give_up(self.instance)
             }
             Haste::GiveUp(step) => self.withdraw(step),

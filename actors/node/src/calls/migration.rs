@@ -34,12 +34,12 @@ async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_
     }
 }
 
-/// The guest still executes on the other node. A half that is not shared any more, because its
+/// The guest still executes on the other node. A replica that is not shared any more, because its
 /// machine has started again since, must not be taken for this node alone.
 async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Result<(), Fault> {
-    for half in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
-        if mirror::state(env, half, attempted).await?.role != Some(MirrorRole::Shared) {
-            return Err(disk::fault(&StorageError::NotShared { disk: half.uuid }, attempted));
+    for replica in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
+        if mirror::state(env, replica, attempted).await?.role != Some(MirrorRole::Shared) {
+            return Err(disk::fault(&StorageError::NotShared { disk: replica.uuid }, attempted));
         }
     }
     Ok(())

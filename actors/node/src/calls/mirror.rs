@@ -1,4 +1,4 @@
-//! Calls to halves of disks.
+//! Calls to replicas of disks.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::CallHandler;
 use super::disk::{fault, name_of, storage_of};
 use crate::env::NodeEnv;
 
-/// How often it is looked whether the halves are the same. Lower asks the storage more often than
+/// How often it is looked whether the replicas are the same. Lower asks the storage more often than
 /// it has news; higher holds a migration up for that long after a sync that was quick.
 const SYNC_LOOK: Duration = Duration::from_millis(500);
 
-/// How long a half may get nothing of what it lacks before whoever waits for it is told so. Lower
-/// gives up while the other node's daemon starts again; higher keeps the locks of a job that has
-/// nothing to wait for.
+/// How long a replica may get nothing of what it lacks before whoever waits for it is told so.
+/// Lower gives up while the other node's daemon starts again; higher keeps the locks of a job that
+/// has nothing to wait for.
 const SYNC_STILL_MAX: Duration = Duration::from_secs(60);
 
-/// How a half stands on this node.
+/// How a replica stands on this node.
 pub(crate) async fn state(
     env: &NodeEnv,
     disk: &Volume,

@@ -6,7 +6,6 @@
 //! Deliberately absent: fencing, journalling and the order of things, which are the same for every
 //! call (`flow`), and every decision whether a call should be made at all.
 
-mod desk;
 mod disk;
 mod flow;
 mod grow;
@@ -17,11 +16,9 @@ mod mirror;
 mod node;
 mod oob;
 mod past_master;
+mod queue;
 mod storage;
 
-pub(crate) use desk::{
-    Answer, CALLS_WAITING_MAX, CallActor, CallDesk, hold_calls, release_calls, take_call,
-};
 pub(crate) use disk::fault as disk_fault;
 pub(crate) use grow::room as disk_room;
 pub(crate) use hooks::{hooks_there, run_as_master};
@@ -29,6 +26,9 @@ pub(crate) use instance::{fault as guest_fault, find_guest};
 pub(crate) use migration::cannot_move;
 pub(crate) use mirror::state as mirror_state;
 pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open};
+pub(crate) use queue::{
+    Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
+};
 pub(crate) use storage::{units as storage_units, volumes};
 
 use futures_util::future::BoxFuture;

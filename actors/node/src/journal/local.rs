@@ -1,8 +1,8 @@
 //! What the journal keeps for the time without a master: how each guest was started last, and what
 //! was done here past the master.
 //!
-//! Used by the break-glass desk (`actors/local`). An act is on disk before it is done, as an intent
-//! is; the master hears of it when there is one.
+//! Used by the break-glass actor (`actors/local`). An act is on disk before it is done, as an
+//! intent is; the master hears of it when there is one.
 
 use std::sync::Arc;
 

@@ -465,8 +465,8 @@ pub(crate) fn grown(bench: &Bench) -> Volume {
     Volume { size: MiB(3), ..disk(bench) }
 }
 
-/// A disk of which only one half is on this node.
-pub(crate) fn half() -> Volume {
+/// A disk of which only one replica is on this node.
+pub(crate) fn replica() -> Volume {
     Volume {
         uuid: DiskUuid(Uuid::from_u128(0xd2)),
         instance: WEB1,
@@ -553,8 +553,8 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
         DiskGrow { disk: grown(bench) }.into(),
         rename(bench).into(),
-        DiskSetRole { disk: half(), role: MirrorRole::Primary, force: false }.into(),
-        DiskAwaitSync { disk: half() }.into(),
+        DiskSetRole { disk: replica(), role: MirrorRole::Primary, force: false }.into(),
+        DiskAwaitSync { disk: replica() }.into(),
         start(1).into(),
         stop(1_000).into(),
         reboot().into(),

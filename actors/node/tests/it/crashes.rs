@@ -22,7 +22,7 @@ use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
 use crate::bench::{
-    Bench, NODE, Node, disk, every_call, half, message, migrate, sent_again, spec, start, step,
+    Bench, NODE, Node, disk, every_call, message, migrate, replica, sent_again, spec, start, step,
 };
 
 async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
@@ -53,13 +53,13 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         }
         // Its disk has grown since it was started.
         NodeCall::InstanceResizeDisk(call) => start_and_grow(bench, &node, &call.disk).await,
-        // The half of a disk that has another on another node.
+        // The replica of a disk that has another on another node.
         NodeCall::DiskSetRole(_) | NodeCall::DiskAwaitSync(_) => {
             FakeStorage::mirrored(&bench.store, "node2")
-                .create(&new_disk(&half()))
+                .create(&new_disk(&replica()))
                 .await
                 .expect("made");
-            node.done(&message(0, new_disk(&half()))).await;
+            node.done(&message(0, new_disk(&replica()))).await;
         }
         // With something to wipe.
         NodeCall::DiskWipe(_) => {
@@ -107,8 +107,8 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskWipe(_)
         | NodeCall::DiskRename(_)
         | NodeCall::DiskGrow(_) => assert_disk(bench, call).await,
-        NodeCall::DiskSetRole(call) => assert_half(bench, call.role).await,
-        NodeCall::DiskAwaitSync(_) => assert_half(bench, MirrorRole::Secondary).await,
+        NodeCall::DiskSetRole(call) => assert_replica(bench, call.role).await,
+        NodeCall::DiskAwaitSync(_) => assert_replica(bench, MirrorRole::Secondary).await,
         NodeCall::InstanceStart(_) | NodeCall::InstanceReboot(_) => {
             assert_eq!(bench.running().await, [RunEpoch(1)]);
         }
@@ -152,9 +152,9 @@ async fn executing(bench: &Bench) -> Vec<(&'static str, bool)> {
     named.collect()
 }
 
-async fn assert_half(bench: &Bench, role: MirrorRole) {
+async fn assert_replica(bench: &Bench, role: MirrorRole) {
     let disks = bench.store.disks().await.expect("readable");
-    let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.half);
+    let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.replica);
     assert_eq!(found, Some(FakeReplica { role: Some(role), in_sync: true }));
 }
 

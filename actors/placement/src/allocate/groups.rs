@@ -14,7 +14,7 @@ pub struct AllocateError(pub String);
 /// An instance that is nowhere yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which.
+    /// The instance concerned.
     pub instance: InstanceIdx,
     /// How many nodes it needs.
     pub n_nodes: usize,

@@ -5,7 +5,7 @@
 //! what it was. Every request and reply between holders names the lineage, so that they learn of it
 //! as soon as one of them meets a holder of the new one. A log that is empty takes the lineage of
 //! whoever sends to it first. Deliberately absent: what becomes of an outdated holder
-//! ([`crate::raft::brake`]).
+//! ([`crate::raft::stopper`]).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -23,7 +23,7 @@ impl Store {
     /// The levels that this program knows.
     #[must_use]
     pub fn levels(&self) -> Levels {
-        self.inner.brake.levels
+        self.inner.stopper.levels
     }
 
     /// Asks every holder of the log, voter or not, which levels its program knows; nothing of one
@@ -47,7 +47,7 @@ impl Store {
     async fn fitness_of(&self, node: NodeUuid) -> Option<LevelsAnswer> {
         let this = self.inner.node;
         if node == this {
-            let is_whole = self.inner.brake.may_vote();
+            let is_whole = self.inner.stopper.may_vote();
             return Some(LevelsAnswer { levels: self.levels(), is_whole });
         }
         let call = RaftCall::Levels(LevelsCall {});

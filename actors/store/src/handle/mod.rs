@@ -25,7 +25,6 @@ use crate::error::{OpenError, StoreError};
 use crate::forms::{RaftAnswer, RaftReply, RaftRequest, WIRE_VERSION};
 use crate::history::History;
 use crate::leadership::{Leadership, LogEnd};
-use crate::raft::brake::{Brake, Halt};
 use crate::raft::comparison::Points;
 use crate::raft::context::NodeContext;
 use crate::raft::inbound::{self, Incoming};
@@ -33,6 +32,7 @@ use crate::raft::lineage;
 use crate::raft::log_store::LogShared;
 use crate::raft::machine::Published;
 use crate::raft::node::{self, OwnThread};
+use crate::raft::stopper::{Halt, Stopper};
 use crate::raft::types::Raft;
 
 /// Longest wait at shutdown for the log's writer: it has at most one transaction in hand. Lower
@@ -53,7 +53,7 @@ struct Inner {
     log: Arc<LogShared>,
     published: Arc<Published>,
     context: Arc<NodeContext>,
-    brake: Arc<Brake>,
+    stopper: Arc<Stopper>,
     transport: Arc<dyn RaftTransport>,
     incoming: Incoming,
     points: Arc<Points>,
@@ -87,7 +87,7 @@ impl Store {
             log: node.log,
             published: node.published,
             context: node.context,
-            brake: node.brake,
+            stopper: node.stopper,
             transport: node.transport,
             incoming: Incoming::default(),
             points: node.points,
@@ -169,7 +169,7 @@ impl Store {
                 points: &inner.points,
                 history: &inner.history,
                 node: &inner.context,
-                brake: &inner.brake,
+                stopper: &inner.stopper,
             };
             inner.context.clone().enter(inbound::handle(&at, request.call)).await
         };
@@ -188,12 +188,12 @@ impl Store {
     }
 
     fn reply(&self, version: u32, answer: RaftAnswer) -> RaftReply {
-        RaftReply { version, lineage: self.inner.brake.lineage.lineage(), answer }
+        RaftReply { version, lineage: self.inner.stopper.lineage.lineage(), answer }
     }
 
     async fn admit(&self, request: &RaftRequest) -> Result<(), String> {
         let inner = &self.inner;
-        let admitting = lineage::admit(&inner.brake, request.from, request.lineage);
+        let admitting = lineage::admit(&inner.stopper, request.from, request.lineage);
         inner.context.clone().enter(admitting).await
     }
 

@@ -17,7 +17,7 @@ use super::moments::CommitMoment;
 use super::{Inner, Store};
 use crate::config::{ENTRY_BYTES_MAX, PROPOSE_RETRY};
 use crate::error::{ProposeError, StoreError};
-use crate::raft::brake::Halt;
+use crate::raft::stopper::Halt;
 use crate::raft::types::{Config, Proposal};
 
 /// Longest wait for the first entry of a cluster. It needs this node's disk only.

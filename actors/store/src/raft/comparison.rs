@@ -22,8 +22,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::brake::{Brake, Halt};
 use super::context::NodeContext;
+use super::stopper::{Halt, Stopper};
 use super::types::Raft;
 use crate::config::{
     COMPARE_DEADLINE, COMPARE_RETRY, COMPARE_TIMEOUT, POINTS_KEPT, POINTS_WAITING_MAX,
@@ -133,7 +133,7 @@ pub(crate) struct Comparison {
     pub(crate) raft: Raft,
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) brake: Arc<Brake>,
+    pub(crate) stopper: Arc<Stopper>,
 }
 
 /// A comparison that is not decided yet.
@@ -246,7 +246,7 @@ impl Comparison {
             self.this,
             named.join(", ")
         );
-        self.brake.stop(Halt::Diverged(reason.into())).await;
+        self.stopper.stop(Halt::Diverged(reason.into())).await;
     }
 }
 

@@ -11,11 +11,11 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 
-use super::brake::Brake;
 use super::comparison::Points;
 use super::context::NodeContext;
 use super::convert;
 use super::machine::meta_of;
+use super::stopper::Stopper;
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::disk::DiskError;
@@ -46,7 +46,7 @@ pub(crate) struct Receiver<'a> {
     pub(crate) points: &'a Points,
     pub(crate) history: &'a Arc<History>,
     pub(crate) node: &'a NodeContext,
-    pub(crate) brake: &'a Brake,
+    pub(crate) stopper: &'a Stopper,
 }
 
 /// Handles a request; the reason when it could not be. Boxed for the reason that
@@ -66,7 +66,7 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, String>
         _ => None,
     };
     if let Some(last) = candidate
-        && !(at.brake.log.is_initialised() && at.brake.partial.may_elect(last))
+        && !(at.stopper.log.is_initialised() && at.stopper.partial.may_elect(last))
     {
         return Err("this holder does not have the whole log yet".to_owned());
     }
@@ -82,7 +82,7 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, String>
         RaftCall::Append(call) => append(at, call).await.map(RaftAnswer::Append),
         RaftCall::InstallSnapshot(call) => install(at, call).await.map(RaftAnswer::Snapshot),
         RaftCall::Levels(LevelsCall {}) => {
-            let (levels, is_whole) = (at.brake.levels, at.brake.may_vote());
+            let (levels, is_whole) = (at.stopper.levels, at.stopper.may_vote());
             Ok(RaftAnswer::Levels(LevelsAnswer { levels, is_whole }))
         }
         RaftCall::TransferLeader(call) => transfer(raft, &call).await.map(RaftAnswer::Transfer),
@@ -119,17 +119,17 @@ async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Str
         return Err(format!("{} entries exceed {APPEND_ENTRIES_MAX}", call.entries.len()));
     }
     let sent: Vec<_> = call.prev.into_iter().chain(call.entries.iter().map(|it| it.id)).collect();
-    if let Err(halt) = at.brake.log.check_agrees(call.vote, &sent) {
-        at.brake.stop(halt.clone()).await;
+    if let Err(halt) = at.stopper.log.check_agrees(call.vote, &sent) {
+        at.stopper.stop(halt.clone()).await;
         return Err(halt.to_string());
     }
-    let known = |record| convert::log_entry(record, at.brake.levels);
+    let known = |record| convert::log_entry(record, at.stopper.levels);
     let entries = match call.entries.into_iter().map(known).collect::<Result<Vec<_>, _>>() {
         Ok(entries) => entries,
         Err(error) => return Err(at.refuse(&error).await),
     };
     at.begin_partial().await?;
-    at.brake.partial.hears(call.vote.term, call.commit);
+    at.stopper.partial.hears(call.vote.term, call.commit);
     let request = AppendEntriesRequest {
         vote: convert::vote(call.vote),
         prev_log_id: call.prev.map(convert::log_id),
@@ -177,7 +177,7 @@ async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer
     let Some(bytes) = incoming.add(call)? else {
         return Ok(SnapshotAnswer { vote, next: incoming.next() });
     };
-    let levels = at.brake.levels;
+    let levels = at.stopper.levels;
     let checked = node.blocking(move || check(&id, bytes, levels)).await;
     let snapshot = match checked.map_err(|e| e.to_string())? {
         Ok(snapshot) => snapshot,
@@ -203,10 +203,10 @@ fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, D
 impl Receiver<'_> {
     /// Notes, before anything is kept, that the log here is only a part of the sender's.
     async fn begin_partial(&self) -> Result<(), String> {
-        if self.brake.log.is_initialised() {
+        if self.stopper.log.is_initialised() {
             return Ok(());
         }
-        let (partial, log) = (self.brake.partial.clone(), self.brake.log.clone());
+        let (partial, log) = (self.stopper.partial.clone(), self.stopper.log.clone());
         let noted = self.node.blocking(move || partial.begins(|| !log.is_initialised())).await;
         noted.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())
     }
@@ -214,9 +214,9 @@ impl Receiver<'_> {
     /// Notes that the log is whole, if it has become so: from here on this holder may vote. Done
     /// before the leader gets the answer, because it then makes this holder a voter.
     async fn end_partial(&self) -> Result<(), String> {
-        let last = self.brake.log.last_durable().filter(|_| !self.brake.partial.is_whole());
+        let last = self.stopper.log.last_durable().filter(|_| !self.stopper.partial.is_whole());
         let Some(last) = last else { return Ok(()) };
-        let partial = self.brake.partial.clone();
+        let partial = self.stopper.partial.clone();
         let noted = self.node.blocking(move || partial.reaches(last)).await;
         if noted.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())? {
             tracing::info!(last = last.index, "this node now has the whole log");
@@ -227,7 +227,7 @@ impl Receiver<'_> {
 
     /// Why something that came in is not taken; if this program is not for it, this is its end.
     async fn refuse(&self, error: &DiskError) -> String {
-        match self.brake.stop_if_unknown(error).await {
+        match self.stopper.stop_if_unknown(error).await {
             Some(unknown) => unknown.to_string(),
             None => ErrorChain(error).to_string(),
         }

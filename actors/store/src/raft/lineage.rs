@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::ids::NodeUuid;
 use tokio::sync::watch;
 
-use super::brake::{Brake, Halt};
+use super::stopper::{Halt, Stopper};
 use crate::config::{RaftTransport, TransportError};
 use crate::disk::lineage_file::LineageFile;
 use crate::forms::{RaftReply, RaftRequest};
@@ -47,20 +47,20 @@ impl RaftTransport for Stamped {
 /// Stops this holder when another one has said that the cluster goes on without it.
 pub(crate) async fn stop_when_outdated(
     mut outdated: watch::Receiver<Option<NodeUuid>>,
-    brake: Arc<Brake>,
+    stopper: Arc<Stopper>,
 ) {
     let by = match outdated.wait_for(Option::is_some).await {
         Ok(by) => *by,
         Err(_) => return,
     };
     if let Some(by) = by {
-        brake.stop(Halt::Outdated { by }).await;
+        stopper.stop(Halt::Outdated { by }).await;
     }
 }
 
 /// Whether a request of another holder is of this log's lineage; the reason when it is not.
-pub(crate) async fn admit(brake: &Brake, from: NodeUuid, theirs: u64) -> Result<(), String> {
-    let lineage = &brake.lineage;
+pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), String> {
+    let lineage = &stopper.lineage;
     let ours = lineage.lineage();
     if theirs == ours {
         return Ok(());
@@ -68,11 +68,11 @@ pub(crate) async fn admit(brake: &Brake, from: NodeUuid, theirs: u64) -> Result<
     if theirs < ours {
         return Err("the cluster was recovered without this node".to_owned());
     }
-    if brake.log.is_initialised() {
-        brake.stop(Halt::Outdated { by: from }).await;
+    if stopper.log.is_initialised() {
+        stopper.stop(Halt::Outdated { by: from }).await;
         return Err(Halt::Outdated { by: from }.to_string());
     }
     let file = lineage.clone();
-    let taken = brake.node.blocking(move || file.take(theirs)).await;
+    let taken = stopper.node.blocking(move || file.take(theirs)).await;
     taken.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
 }

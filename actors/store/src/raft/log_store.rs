@@ -16,8 +16,8 @@ use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 use tokio::sync::oneshot;
 
-use super::brake::Halt;
 use super::convert;
+use super::stopper::Halt;
 use super::types::{Config, LogEntry, LogId, Vote};
 use super::writer::{Done, Orders, WriteOrder};
 use crate::config::{APPEND_BYTES_MAX, LOG_CACHE_BYTES};

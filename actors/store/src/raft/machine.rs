@@ -15,11 +15,11 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::brake::Halt;
 use super::comparison::Points;
 use super::context::NodeContext;
 use super::convert;
 use super::log_store::LogShared;
+use super::stopper::Halt;
 use super::types::{Answer, Config, LogId, Snapshot, SnapshotMeta, StoredMembership};
 use crate::disk::DiskError;
 use crate::disk::level_file::LevelFile;

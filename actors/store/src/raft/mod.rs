@@ -3,7 +3,6 @@
 //! It owns the glue: an async runtime whose randomness is ours, the log and state machine over
 //! [`crate::disk`], the network over [`crate::RaftTransport`]. Called by [`crate::handle`] only.
 
-pub(crate) mod brake;
 pub(crate) mod comparison;
 pub(crate) mod context;
 pub(crate) mod convert;
@@ -14,6 +13,7 @@ pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod runtime;
+pub(crate) mod stopper;
 mod ticks;
 pub(crate) mod types;
 mod watch;

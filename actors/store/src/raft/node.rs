@@ -10,13 +10,13 @@ use gantry_model::ids::Revision;
 use openraft::SnapshotPolicy;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::brake::Brake;
 use super::comparison::{Comparison, Point, Points};
 use super::context::NodeContext;
 use super::lineage::{Stamped, stop_when_outdated};
 use super::log_store::{LogShared, LogStore};
 use super::machine::{Machine, MachineParts, Published};
 use super::network::Network;
+use super::stopper::Stopper;
 use super::ticks::tick_when_needed;
 use super::types::Raft;
 use super::writer::{self, WriteOrder};
@@ -46,7 +46,7 @@ pub(crate) struct Node {
     pub(crate) points: Arc<Points>,
     pub(crate) history: Arc<History>,
     pub(crate) context: Arc<NodeContext>,
-    pub(crate) brake: Arc<Brake>,
+    pub(crate) stopper: Arc<Stopper>,
     /// Turns true when the log's writer has ended and the file is closed.
     pub(crate) writer_ended: watch::Receiver<bool>,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
@@ -202,7 +202,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         .map_err(|e| in_raft(e.to_string()))?;
     let leadership = leadership::watch_raft(&raft, &context);
     tick_when_needed(&raft, config.node, config.timing, &context);
-    let brake = Arc::new(Brake {
+    let stopper = Arc::new(Stopper {
         raft: raft.clone(),
         log: log.clone(),
         disk,
@@ -213,7 +213,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         node: context.clone(),
         leadership: leadership.clone(),
     });
-    context.spawn(stop_when_outdated(stopping, brake.clone()));
+    context.spawn(stop_when_outdated(stopping, stopper.clone()));
     let node = Node {
         raft,
         log,
@@ -221,14 +221,14 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
         points,
         history,
         context,
-        brake,
+        stopper,
         writer_ended,
         leadership,
         transport: config.transport.clone(),
         threads,
     };
     watch_others(&config, &node, waiting);
-    if node.brake.may_vote() {
+    if node.stopper.may_vote() {
         node.raft.runtime_config().elect(true);
         elect_sole_voter(&node.raft, &config).await.map_err(in_raft)?;
     }
@@ -266,7 +266,7 @@ fn watch_others(config: &StoreConfig, node: &Node, waiting: mpsc::Receiver<Point
         raft: node.raft.clone(),
         transport: config.transport.clone(),
         node: node.context.clone(),
-        brake: node.brake.clone(),
+        stopper: node.stopper.clone(),
     };
     node.context.spawn(comparison.run(waiting));
     let fetcher = Fetcher {

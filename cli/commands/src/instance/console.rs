@@ -43,8 +43,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
-    let (fields, names) = (["hvparams", "pnode", "network_port"], [name.to_string()]);
+    let (fields, names) = (["hvparams", "pnode", "network_port", "status"], [name.to_string()]);
     let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
+    let is_cut_off = |status: &str| ["ERROR_nodedown", "ERROR_nodeoffline"].contains(&status);
+    if let Some(record) = records(&table).find(|record| is_cut_off(&record.text("status"))) {
+        let text = format!("node {} of instance {name} is down or offline", record.text("pnode"));
+        let fault = Fault::new(FaultCode::WrongState, text);
+        return Err(CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault)));
+    }
     if let Some(display) = records(&table).find_map(|record| super::info::display(&record)) {
         ctx.warn(&format!("This is the serial console. For the screen, use VNC: {display}"))?;
     }

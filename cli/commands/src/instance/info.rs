@@ -217,6 +217,7 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
         let word = |field: &str| event.get(field).and_then(Value::as_str).unwrap_or_default();
         let what = match word("event") {
             "started" => "started",
+            "moved" => "moved, now running",
             "adopted" => "found running",
             "paused" => "paused",
             "resumed" => "resumed",

@@ -27,7 +27,6 @@ const _: () = assert!(NOTICE_AFTER.as_secs() < WAIT_MAX.as_secs());
 /// How a job ended, with its whole log.
 #[derive(Clone, Debug)]
 pub(crate) struct JobEnd {
-    /// Which.
     pub job: JobId,
     /// A final state.
     pub status: JobStatus,

@@ -25,7 +25,7 @@ pub(crate) struct Args {
     /// Time for the guest to shut down before it is killed; 0 kills it at once
     #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
     timeout: Millis,
-    /// Do it even if the master is reachable
+    /// Do it even if the master is reachable; this does not shorten the timeout
     #[arg(short, long)]
     force: bool,
 }

@@ -70,6 +70,10 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
     let console = console::open(&cluster, 1, NAME, "");
     console::wait_says(&console, "TICK");
     assert!(!console.stdout().contains("UP"), "it has not booted: {}", console.stdout());
+    eventually("the move is among the events", || {
+        let info = cluster.gantry(&["instance", "info", NAME]);
+        info.success().contains("moved, now running on node3.t").then_some(())
+    });
     migrate(&cluster, "node2.t").success();
     assert_runs_on(&cluster, 2, 3);
 }

@@ -124,7 +124,7 @@ pub enum IdentityError {
         path.display()
     )]
     OpenToOthers {
-        /// Which.
+        /// The path concerned.
         path: PathBuf,
         /// Its mode.
         mode: u32,

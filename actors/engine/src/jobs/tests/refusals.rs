@@ -192,6 +192,20 @@ fn a_call_without_an_answer_is_given_up_when_somebody_wants_to_do_without_the_no
     assert_eq!(driver.world.effects(Direction::Undo), ["1.0.0u"], "it may have had its effect");
 }
 
+/// The node restarted, and the repeated call found no actor there.
+#[test]
+fn what_a_node_may_have_settled_before_it_was_given_up_stays() {
+    let mut driver = Driver::of([create(0), Step { settles: true, ..create(1) }]);
+    driver.run_until_call();
+    driver.feed(JobEvent::CallEnded(CallEnd::Done(CallOutcome::default())));
+    driver.run_until_call();
+    let fault = Fault::new(FaultCode::NotDelivered, "no such actor");
+    driver.feed(JobEvent::CallEnded(CallEnd::GivenUp(fault)));
+    driver.run();
+    driver.check_ended();
+    assert_eq!(driver.world.effects(Direction::Undo), [""; 0]);
+}
+
 /// The machine went off after the call had been sent once.
 #[test]
 fn what_a_node_may_have_settled_before_it_went_off_stays() {

@@ -42,18 +42,22 @@ fn guest<'a>(
 }
 
 /// Which nodes run the guest though it is not at home there. What a node said before it went away
-/// does not count, nor what is left of a guest that has ended.
+/// does not count, nor what is left of a guest that has ended or moved away.
 fn wrong_nodes(
     state: &ClusterState,
     live: Live<'_>,
     instance: &Instance,
 ) -> impl Iterator<Item = NodeUuid> {
     let is_migrating = |guest: &GuestReport| {
-        (guest.state == GuestState::Moved || Some(guest.epoch) == instance.reserved_epoch)
+        (guest.state == GuestState::Moved
+            || instance.open_migration.is_some_and(|open| open.epoch == guest.epoch))
             && is_busy(state, instance)
     };
-    let is_wrong =
-        move |guest: &GuestReport| guest.state != GuestState::Shutdown && !is_migrating(guest);
+    let is_leftover =
+        |guest: &GuestReport| guest.state == GuestState::Moved && guest.epoch < instance.run_epoch;
+    let is_wrong = move |guest: &GuestReport| {
+        guest.state != GuestState::Shutdown && !is_leftover(guest) && !is_migrating(guest)
+    };
     let runs = move |place: &NodeUuid| {
         live.picture.node(*place).is_some_and(|node| {
             let guest = node.guests.get(&instance.uuid);

@@ -288,7 +288,11 @@ fn an_epoch_that_is_reserved_is_given_to_nobody_else() {
     let mut log = with_instance();
     log.config(vec![change(None, start(1, true))]);
     let serial = first(&log).serial;
-    let reserve = |epoch| change(None, InstanceChange::ReserveEpoch { epoch: RunEpoch(epoch) });
+    let reserve = |epoch| {
+        let open =
+            gantry_model::objects::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
+        change(None, InstanceChange::BeginMigration(open))
+    };
     assert_eq!(refuse(&mut log, reserve(1)).0, FaultCode::WrongState);
     log.config(vec![reserve(2)]);
     assert_eq!(refuse(&mut log, reserve(2)).0, FaultCode::WrongState);
@@ -297,7 +301,7 @@ fn an_epoch_that_is_reserved_is_given_to_nobody_else() {
     assert_eq!(log.state.next_epoch(instance), RunEpoch(3));
 
     log.config(vec![change(None, start(3, true))]);
-    assert_eq!(first(&log).reserved_epoch, None);
+    assert_eq!(first(&log).open_migration, None);
     assert_eq!(log.state.next_epoch(first(&log)), RunEpoch(4));
 }
 

@@ -17,7 +17,7 @@ fn ids(numbers: &[u8]) -> BTreeSet<NodeUuid> {
     numbers.iter().copied().map(node_id).collect()
 }
 
-/// On node 2, should run, with halves of its disks on node 3.
+/// On node 2, should run, with replicas of its disks on node 3.
 fn mirrored(number: u8) -> Instance {
     Instance {
         primary: node_id(2),

@@ -2,8 +2,10 @@
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
+use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Instance;
+use gantry_model::opcodes::{NodeSetParams, OpCommon, OpRequest};
 
 use super::sample::{Log, instance, node_id};
 
@@ -59,4 +61,17 @@ fn objects_are_found_by_their_id() {
     let node = log.state.find_node(&node_id(1).to_string()).expect("a node");
     assert_eq!(node.name.as_str(), "node1");
     assert!(log.state.find_node("not a name").is_err());
+}
+
+#[test]
+fn a_dry_run_gives_no_node_up() {
+    for dry_run in [true, false] {
+        let mut log = Log::new();
+        let name = log.state.nodes[&node_id(1)].name.clone();
+        let op = NodeSetParams { offline: Some(true), force: true, ..NodeSetParams::new(name) };
+        let common = OpCommon { dry_run, ..OpCommon::default() };
+        log.submit(NewJob { ops: vec![OpRequest { op: op.into(), common }] });
+        assert_eq!(log.state.is_given_up(node_id(1)), !dry_run);
+        assert_eq!(log.state.is_forced_off(node_id(1)), !dry_run);
+    }
 }

@@ -9,7 +9,7 @@ use gantry_model::objects::{Node, NodeChange, NodeRole};
 use proptest::prelude::*;
 
 use super::sample::{Log, node, node_id};
-use crate::state::{HolderStep, HolderWishes, Membership, VOTERS_MAX};
+use crate::state::{HolderRequests, HolderStep, Membership, VOTERS_MAX};
 
 const LEADER: u8 = 1;
 
@@ -34,8 +34,8 @@ fn members(voters: &[u8], learners: &[u8]) -> Membership {
     Membership { voters: ids(voters), learners: ids(learners), is_joint: false }
 }
 
-fn leaving(numbers: &[u8]) -> HolderWishes {
-    HolderWishes { leaving: ids(numbers), next: None }
+fn leaving(numbers: &[u8]) -> HolderRequests {
+    HolderRequests { leaving: ids(numbers), next: None }
 }
 
 fn ready() -> LogHeld {
@@ -48,14 +48,14 @@ fn said(numbers: &[u8]) -> BTreeMap<NodeUuid, LogHeld> {
 }
 
 fn next(log: &Log, members: &Membership, said: &BTreeMap<NodeUuid, LogHeld>) -> Option<HolderStep> {
-    log.state.next_holder_step(node_id(LEADER), &HolderWishes::default(), members, said)
+    log.state.next_holder_step(node_id(LEADER), &HolderRequests::default(), members, said)
 }
 
 /// Steps until there is nothing to do, all of which succeed.
-fn settle(log: &Log, wishes: &HolderWishes, mut members: Membership) -> Membership {
+fn settle(log: &Log, requests: &HolderRequests, mut members: Membership) -> Membership {
     let said: BTreeMap<_, _> = log.state.nodes.keys().map(|node| (*node, ready())).collect();
     for _ in 0..100 {
-        let step = log.state.next_holder_step(node_id(LEADER), wishes, &members, &said);
+        let step = log.state.next_holder_step(node_id(LEADER), requests, &members, &said);
         let Some(step) = step else { return members };
         match step {
             HolderStep::Add(node) => {
@@ -112,9 +112,9 @@ fn a_change_that_was_begun_is_ended() {
 #[test]
 fn who_leaves_loses_the_vote_then_the_log() {
     let log = candidates(3);
-    let (all, wishes) = (members(&[1, 2, 3], &[]), leaving(&[3]));
+    let (all, requests) = (members(&[1, 2, 3], &[]), leaving(&[3]));
     let step = |members: &Membership| {
-        log.state.next_holder_step(node_id(LEADER), &wishes, members, &said(&[2, 3]))
+        log.state.next_holder_step(node_id(LEADER), &requests, members, &said(&[2, 3]))
     };
     assert_eq!(step(&all), Some(HolderStep::Vote(ids(&[1]))));
     assert_eq!(step(&members(&[1], &[2, 3])), Some(HolderStep::Remove(node_id(3))));
@@ -123,8 +123,8 @@ fn who_leaves_loses_the_vote_then_the_log() {
 
 /// What is next when this node is to lead.
 fn handing(log: &Log, to: u8, members: &Membership, said: &[u8]) -> Option<HolderStep> {
-    let wishes = HolderWishes { next: Some(node_id(to)), ..HolderWishes::default() };
-    log.state.next_holder_step(node_id(LEADER), &wishes, members, &self::said(said))
+    let requests = HolderRequests { next: Some(node_id(to)), ..HolderRequests::default() };
+    log.state.next_holder_step(node_id(LEADER), &requests, members, &self::said(said))
 }
 
 // covers: C13 P34
@@ -155,8 +155,8 @@ fn a_leader_that_is_no_candidate_hands_over_to_one_that_answers() {
     let change = Box::new(NodeChange::role(NodeRole::Drained));
     log.config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
     let step = |members: &Membership, answer: &[u8]| {
-        let wishes = HolderWishes::default();
-        log.state.next_holder_step(node_id(2), &wishes, members, &said(answer))
+        let requests = HolderRequests::default();
+        log.state.next_holder_step(node_id(2), &requests, members, &said(answer))
     };
     let three = members(&[1, 2, 3], &[4]);
     assert_eq!(step(&three, &[]), None);
@@ -209,11 +209,11 @@ fn a_witness_makes_two_votes_three() {
 fn witnesses_do_not_outvote_candidates() {
     let mut log = candidates(4);
     witnesses(&mut log, &[4]);
-    let settled = settle(&log, &HolderWishes::default(), members(&[1], &[]));
+    let settled = settle(&log, &HolderRequests::default(), members(&[1], &[]));
     assert_eq!(settled, members(&[1, 2, 3], &[4]), "three candidates need none");
     let mut log = candidates(4);
     witnesses(&mut log, &[2, 3, 4]);
-    let settled = settle(&log, &HolderWishes::default(), members(&[1], &[]));
+    let settled = settle(&log, &HolderRequests::default(), members(&[1], &[]));
     assert_eq!(settled, members(&[1], &[2, 3, 4]), "one candidate decides alone");
 }
 
@@ -225,8 +225,8 @@ fn a_witness_never_leads_next() {
     assert_eq!(handing(&log, 3, &all, &[2, 3]), None);
     let change = Box::new(NodeChange::role(NodeRole::Drained));
     log.config(vec![ConfigDelta::NodeChange { node: node_id(2), expected: None, change }]);
-    let wishes = HolderWishes::default();
-    let step = log.state.next_holder_step(node_id(2), &wishes, &all, &said(&[1, 3]));
+    let requests = HolderRequests::default();
+    let step = log.state.next_holder_step(node_id(2), &requests, &all, &said(&[1, 3]));
     assert_eq!(step, Some(HolderStep::HandOver(node_id(1))), "nor where the leader has to go");
 }
 
@@ -241,10 +241,10 @@ proptest! {
         let log = candidates(n_nodes);
         let voters: Vec<u8> = voters.into_iter().chain([LEADER]).collect();
         let learners: Vec<u8> = learners.into_iter().filter(|n| !voters.contains(n)).collect();
-        let wishes = leaving(&leaves.into_iter().collect::<Vec<_>>());
-        let settled = settle(&log, &wishes, members(&voters, &learners));
+        let requests = leaving(&leaves.into_iter().collect::<Vec<_>>());
+        let settled = settle(&log, &requests, members(&voters, &learners));
         let held: BTreeSet<_> = settled.voters.union(&settled.learners).copied().collect();
-        prop_assert_eq!(&held, &log.state.wanted_holders(node_id(LEADER), &wishes));
+        prop_assert_eq!(&held, &log.state.wanted_holders(node_id(LEADER), &requests));
         let most = held.len().min(VOTERS_MAX);
         prop_assert_eq!(settled.voters.len(), if most % 2 == 0 { most - 1 } else { most });
     }

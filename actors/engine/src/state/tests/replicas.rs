@@ -26,7 +26,11 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
     let change = prop_oneof![
         prop_oneof![Just(AdminState::Up), Just(AdminState::Down), Just(AdminState::Offline)]
             .prop_map(InstanceChange::AdminState),
-        epoch.clone().prop_map(|e| InstanceChange::ReserveEpoch { epoch: RunEpoch(e) }),
+        epoch.clone().prop_map(|e| {
+            let open =
+                gantry_model::objects::OpenMigration { epoch: RunEpoch(e), target: node_id(2) };
+            InstanceChange::BeginMigration(open)
+        }),
         (epoch, any::<bool>())
             .prop_map(|(e, remember)| InstanceChange::Start { epoch: RunEpoch(e), remember }),
     ];

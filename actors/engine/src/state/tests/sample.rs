@@ -110,7 +110,7 @@ pub(crate) fn instance(number: u8) -> Instance {
         nics: Vec::new(),
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(0),
-        reserved_epoch: None,
+        open_migration: None,
         unstopped: BTreeSet::new(),
         ctime: Timestamp(1),
         mtime: Timestamp(1),

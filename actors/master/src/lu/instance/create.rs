@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(super) use self::disks::reads_as_zeros;
-use self::mirrored::{check_secondary, create_half, find_secondary, other_half};
+use self::mirrored::{check_secondary, create_replica, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics};
 use self::wipe::wipe_disks;
 pub(super) use self::wipe::wipe_parts;
@@ -251,7 +251,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     }
     let node = find_node(op, state)?;
     check_node(node)?;
-    let secondary = other_half(op, state, node, facts)?;
+    let secondary = other_replica(op, state, node, facts)?;
     let hvparams = choose_hypervisor(op, cluster)?;
     check_template(op, cluster)?;
     let nics = new_nics(op, cluster, state, facts)?;
@@ -436,7 +436,7 @@ fn new_instance(
         nics: Vec::new(),
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(0),
-        reserved_epoch: None,
+        open_migration: None,
         unstopped: std::collections::BTreeSet::new(),
         ctime: facts.now,
         mtime: facts.now,
@@ -466,7 +466,7 @@ fn make_disks(plan: &Plan) -> Vec<Step> {
             Some(from) => disks::adopt_disk(instance, node, disk, from),
             None => disks::create_disk(instance, node, disk),
         });
-        steps.extend(instance.secondary.map(|node| create_half(instance, node, disk)));
+        steps.extend(instance.secondary.map(|node| create_replica(instance, node, disk)));
     }
     steps
 }

@@ -106,7 +106,7 @@ impl LogicalUnit for InstanceMigrate {
             return cleanup::facts(state, instance, target);
         }
         let mut queries = moving::facts(state, instance, target)?;
-        let source = guest::home(state, instance)?;
+        let source = guest::primary_even_if_offline(state, instance)?;
         if !source.offline {
             queries.push((source.uuid, movable(state, instance)?.into()));
             queries.push((source.uuid, FactQuery::Node));
@@ -209,7 +209,7 @@ fn cannot_move(
     instance: &Instance,
     facts: &Facts,
 ) -> Result<Option<String>, Fault> {
-    let (name, source) = (&instance.name, guest::home(state, instance)?);
+    let (name, source) = (&instance.name, guest::primary_even_if_offline(state, instance)?);
     if source.offline {
         return Ok(Some(format!("node {} is marked offline", source.name)));
     }

@@ -75,8 +75,8 @@ fn nothing_to_choose(template: DiskTemplate, words: Words) -> Fault {
     Fault::new(FaultCode::WrongInput, text)
 }
 
-/// The node that takes an instance over: the one with the other halves of its disks, or, where
-/// every node sees the same disks, the one that was asked for.
+/// The node that takes an instance over: the one with the secondary replicas of its disks, or,
+/// where every node sees the same disks, the one that was asked for.
 fn target<'a>(
     state: &'a ClusterState,
     instance: &Instance,
@@ -167,7 +167,7 @@ pub struct Failover {
     forced: bool,
     /// What is left on the new node of an old run.
     left: Option<RunEpoch>,
-    /// Halves of disks on the old node that do not even follow, as after a boot of its machine:
+    /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
     /// Lines for the job's log, said first.
@@ -205,7 +205,7 @@ pub(super) fn facts(
     target: &Node,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     mirror::check_usable(target)?;
-    let source = guest::home(state, instance)?;
+    let source = guest::primary_even_if_offline(state, instance)?;
     let mut queries = vec![(target.uuid, guest::guest_query(instance))];
     if instance.admin_state == AdminState::Up {
         let spec = guest::spec_on(state, instance, target)?;
@@ -230,7 +230,7 @@ pub(super) fn check(
     ignored: Ignored,
 ) -> Result<Failover, Fault> {
     let cluster = guest::cluster(state)?;
-    let source = guest::home(state, instance)?;
+    let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
     guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut notes = Vec::new();
@@ -424,7 +424,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
 }
 
 /// The configuration says from then on that the instance is on `target`, in this run of it; the
-/// halves of its disks change their places. `stopped`: the old node runs nothing of it any more.
+/// replicas of its disks change their places. `stopped`: the old node runs nothing of it any more.
 pub(super) fn give(
     instance: &Instance,
     source: &Node,

@@ -42,7 +42,7 @@ pub struct Plan {
     before: Before,
     /// Names the reset, if there is one.
     mark: Uuid,
-    /// Where the other halves of its disks are to follow, if they are set up anew.
+    /// Where the secondary replicas of its disks are to follow, if they are set up anew.
     secondary: Option<Replicas>,
 }
 
@@ -111,7 +111,8 @@ impl LogicalUnit for InstanceReboot {
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
             mark: guest::derived(facts, "reboot", 0),
-            secondary: guest::helper(state, instance).map(|node| Replicas::of(instance, node.uuid)),
+            secondary: guest::online_secondary(state, instance)
+                .map(|node| Replicas::of(instance, node.uuid)),
         })
     }
 

@@ -51,7 +51,8 @@ impl LogicalUnit for InstanceShutdown {
         if !self.force {
             guest::not_offline(instance)?;
         }
-        let offline = self.ignore_offline_nodes && guest::home(state, instance)?.offline;
+        let offline =
+            self.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline;
         if !offline {
             guest::primary(state, instance)?;
         }

@@ -11,6 +11,7 @@ use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
 use gantry_model::report::GuestState;
 use gantry_model::steps::{Step, StepRecord};
+use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use crate::lu::mirror::Replicas;
@@ -34,8 +35,28 @@ pub struct Plan {
     is_up: bool,
     /// Whether its node is offline, and only the wanted state is to be set.
     offline: bool,
-    /// Where the other halves of its disks are to follow.
+    /// Where the secondary replicas of its disks are to follow.
     secondary: Option<Replicas>,
+    /// Steps that remove what a migration left on other nodes.
+    leftovers: Vec<Step>,
+}
+
+impl Plan {
+    /// Nothing is done on any node.
+    fn only_in_the_log(spec: GuestSpec, instance: &Instance, node: &Node) -> Self {
+        Self {
+            spec,
+            node: node.clone(),
+            serial: instance.serial,
+            runs: false,
+            paused: false,
+            ended: false,
+            is_up: instance.admin_state == AdminState::Up,
+            offline: false,
+            secondary: None,
+            leftovers: Vec::new(),
+        }
+    }
 }
 
 impl LogicalUnit for InstanceStartup {
@@ -75,18 +96,16 @@ impl LogicalUnit for InstanceStartup {
         let cluster = guest::cluster(state)?;
         let for_now = for_this_run(self, instance)?;
         let mut spec = guest::spec(cluster, &for_now, state.next_epoch(instance));
-        let is_up = instance.admin_state == AdminState::Up;
+        let home = guest::primary_even_if_offline(state, instance)?;
         if is_unwanted(self, instance) {
-            let (node, serial) = (guest::home(state, instance)?.as_ref().clone(), instance.serial);
-            let (runs, ended, is_up, offline, secondary) = (true, false, true, false, None);
-            let paused = false;
-            return Ok(Plan { spec, node, serial, runs, paused, ended, is_up, offline, secondary });
+            return Ok(Plan {
+                runs: true,
+                is_up: true,
+                ..Plan::only_in_the_log(spec, instance, home)
+            });
         }
         if only_marks(self, state, instance)? {
-            let (node, serial) = (guest::home(state, instance)?.as_ref().clone(), instance.serial);
-            let (runs, paused, ended, offline) = (false, false, false, true);
-            let secondary = None;
-            return Ok(Plan { spec, node, serial, runs, paused, ended, is_up, offline, secondary });
+            return Ok(Plan { offline: true, ..Plan::only_in_the_log(spec, instance, home) });
         }
         guest::check_parameters(cluster, &for_now)?;
         let node = guest::primary(state, instance)?;
@@ -104,16 +123,16 @@ impl LogicalUnit for InstanceStartup {
         } else {
             guest::can_run(state, facts, node, &spec)?;
         }
+        let strays = guest::strays(state, facts, instance);
+        let leftovers = strays.iter().filter(|stray| stray.is_leftover);
         Ok(Plan {
-            spec,
             paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),
-            node: node.as_ref().clone(),
-            serial: instance.serial,
             runs,
             ended,
-            is_up,
-            offline: false,
-            secondary: guest::helper(state, instance).map(|node| Replicas::of(instance, node.uuid)),
+            secondary: guest::online_secondary(state, instance)
+                .map(|node| Replicas::of(instance, node.uuid)),
+            leftovers: leftovers.map(|it| guest::stop_stray(instance, it, Millis(0))).collect(),
+            ..Plan::only_in_the_log(spec, instance, node)
         })
     }
 
@@ -143,7 +162,7 @@ impl LogicalUnit for InstanceStartup {
             return mark.into_iter().chain(go_on).collect();
         }
         let start = InstanceChange::Start { epoch: plan.spec.epoch, remember };
-        let mut steps = Vec::new();
+        let mut steps = plan.leftovers.clone();
         if plan.ended {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
@@ -171,7 +190,7 @@ fn only_marks(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<bool, Fault> {
-    Ok(op.ignore_offline_nodes && guest::home(state, instance)?.offline)
+    Ok(op.ignore_offline_nodes && guest::primary_even_if_offline(state, instance)?.offline)
 }
 
 /// Values that no guest has, whatever the others are.

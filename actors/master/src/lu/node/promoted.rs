@@ -51,7 +51,7 @@ impl Promoted {
         let now = || state.nodes.values().map(AsRef::as_ref);
         let others = now().filter(|other| other.uuid != node);
         let text = " - WARNING: Only the master votes now: if it fails, no other node takes over \
-                    automatically. With three master candidates, one of them may fail";
+                    automatically. This lasts until three master candidates are online";
         let is_new = !votes_alone(now(), 0) && votes_alone(others.chain(changed), self.0.len());
         is_new.then(|| text.to_owned())
     }

@@ -14,7 +14,7 @@ use gantry_model::units::MiB;
 /// What is on the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::lu) struct Nodes {
-    /// Of a half of a mirrored disk its role.
+    /// Of a replica of a mirrored disk its role.
     pub(in crate::lu) disks: BTreeMap<(NodeUuid, DiskUuid), Option<MirrorRole>>,
     /// How large disks are there.
     pub(in crate::lu) sizes: BTreeMap<(NodeUuid, DiskUuid), MiB>,
@@ -188,7 +188,7 @@ impl Nodes {
         guest.or_else(|| self.shells.get(&(node, instance)))
     }
 
-    /// What runs on a node ends, and no half of a disk there is used.
+    /// What runs on a node ends, and no replica of a disk there is used.
     pub(in crate::lu) fn lose_power(&mut self, node: NodeUuid) {
         self.guests.retain(|id, _| self.places.get(id) != Some(&node));
         self.places.retain(|_, place| *place != node);
@@ -214,7 +214,7 @@ impl Nodes {
         }
     }
 
-    /// Halves of disks get a role with the guest that uses them, or did.
+    /// Replicas of disks get a role with the guest that uses them, or did.
     fn use_disks(&mut self, node: NodeUuid, disks: &[Volume], role: MirrorRole) {
         for disk in disks {
             if let Some(Some(known)) = self.disks.get_mut(&(node, disk.uuid)) {

@@ -1,5 +1,5 @@
-//! The other halves of the disks of a new instance: whether there are some, where, and how they are
-//! made.
+//! The secondary replicas of the disks of a new instance: whether there are some, where, and how
+//! they are made.
 
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ pub(super) fn check_secondary(node: &Node, primary: NodeUuid) -> Result<(), Faul
     mirror::check_usable(node)
 }
 
-/// Where the other halves will be. That node must be there.
-pub(super) fn other_half(
+/// Where the other replicas will be. That node must be there.
+pub(super) fn other_replica(
     op: &InstanceCreate,
     state: &ClusterState,
     primary: &Node,
@@ -65,7 +65,7 @@ pub(super) fn other_half(
     Ok(Some(node.uuid))
 }
 
-pub(super) fn create_half(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
+pub(super) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     let create = Act::call(node, create);
@@ -73,7 +73,7 @@ pub(super) fn create_half(instance: &Instance, node: NodeUuid, disk: &Disk) -> S
         .undone_by(Act::call(node, DiskRemove { disk }))
 }
 
-/// Waits until both halves are the same: before that the instance is as lost as its primary node.
+/// Waits until both replicas are the same: before that the instance is as lost as its primary node.
 pub(super) fn sync(instance: &Instance, secondary: NodeUuid) -> Vec<Step> {
     let mut steps = Replicas::of(instance, secondary).await_sync();
     if let Some(first) = steps.first_mut() {
@@ -98,7 +98,7 @@ mod tests {
 
     // covers: C205 I1 O31
     #[test]
-    fn both_halves_are_made_and_the_same_before_the_instance_is_there() {
+    fn both_replicas_are_made_and_the_same_before_the_instance_is_there() {
         let mut rig = Rig::new();
         assert_eq!(
             rig.step_names(create_mirrored()),

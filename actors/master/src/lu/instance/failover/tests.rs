@@ -16,7 +16,7 @@ fn said(rig: &Rig, op: InstanceFailover) -> String {
     lines.join("\n")
 }
 
-/// Where `web1` is, where its other halves are, and whether it runs there.
+/// Where `web1` is, where its other replicas are, and whether it runs there.
 fn places(rig: &Rig) -> (NodeUuid, Option<NodeUuid>, Option<NodeUuid>) {
     let instance = rig.instance();
     (instance.primary, instance.secondary, rig.nodes.places.get(&instance.uuid).copied())
@@ -145,7 +145,7 @@ fn both_nodes_are_locked() {
 
 // covers: I19 D88
 #[test]
-fn halves_that_sleep_since_a_boot_of_the_old_node_wake_first() {
+fn replicas_that_sleep_since_a_boot_of_the_old_node_wake_first() {
     let mut rig = with_mirrored();
     let n_awake = rig.step_names(failover()).len();
     rig.nodes.lose_power(node_id(2));

@@ -9,7 +9,7 @@ use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
     self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits,
 };
-use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, Volume};
+use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
@@ -65,7 +65,7 @@ pub(super) fn check(
     target: &Node,
 ) -> Result<Migration, Fault> {
     let cluster = guest::cluster(state)?;
-    let source = guest::home(state, instance)?;
+    let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(cluster, (source, target), instance, op.ignore_ipolicy)?);
@@ -211,7 +211,7 @@ pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
     InstanceResume { instance: instance.uuid, hypervisor: instance.hypervisor(), epoch }
 }
 
-/// Both halves of each disk are the same, and may be used at the same time.
+/// Both replicas of each disk are the same, and may be used at the same time.
 fn open_both(plan: &Migration, script: &mut Script) {
     let Migration { instance, source, target, .. } = plan;
     script.say("* checking disk consistency between source and target");
@@ -233,12 +233,13 @@ fn open_both(plan: &Migration, script: &mut Script) {
 /// The guest may come to the new node without anybody hearing of it, and end there. Whatever is
 /// started then must not be taken for it. It shares an entry with the call that it stands before.
 fn reserve_epoch(plan: &Migration) -> Step {
-    let change = InstanceChange::ReserveEpoch { epoch: plan.spec.epoch };
+    let open = OpenMigration { epoch: plan.spec.epoch, target: plan.target.uuid };
+    let change = InstanceChange::BeginMigration(open);
     let act = guest::change(plan.instance.uuid, plan.instance.serial, change);
     Step::new("reserve an epoch for the migrated guest", act)
 }
 
-/// Ends the guest that waits for its memory. Halves of disks are given up by their own undo.
+/// Ends the guest that waits for its memory. Replicas of disks are given up by their own undo.
 fn take_back(plan: &Migration) -> InstanceStop {
     let whole = |disk: &Volume| disk.replica.is_none();
     InstanceStop {

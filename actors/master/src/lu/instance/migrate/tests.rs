@@ -251,3 +251,26 @@ fn old_memory_is_not_resumed_beside_a_guest_that_has_run_on_the_new_node() {
         }
     }
 }
+
+#[test]
+fn nothing_is_started_while_the_target_of_an_unfinished_migration_is_silent() {
+    let mut rig = with_half_a_migration();
+    rig.silent.insert(node_id(3));
+    let text = rig.refusal(startup()).1;
+    assert!(text.contains("may be running on node node3, which does not answer"), "{text}");
+    rig.change_node(3, |node| node.offline = true);
+    rig.check(&startup().into()).expect("somebody has said that it runs nothing");
+}
+
+#[test]
+fn a_start_removes_what_a_finished_migration_left_on_the_old_node() {
+    let mut rig = with_mirrored();
+    let old = rig.nodes.guests.values().next().expect("it runs").clone();
+    rig.run(migrate());
+    rig.nodes.lose_power(node_id(3));
+    let left = GuestReport { state: GuestState::Moved, ..old };
+    rig.nodes.shells.insert((node_id(2), left.instance), left);
+    rig.run(startup());
+    assert!(rig.nodes.shells.is_empty());
+    assert_eq!(rig.nodes.guests.len(), 1);
+}

@@ -99,7 +99,7 @@ fn check_copy(
     if instance.admin_state != AdminState::Up {
         return Ok(());
     }
-    let home = guest::home(state, instance)?;
+    let home = guest::primary_even_if_offline(state, instance)?;
     let runs = guest::running(facts, instance, home)?;
     if runs.is_some_and(|report| report.state != GuestState::Shutdown) {
         return Ok(());
@@ -107,9 +107,8 @@ fn check_copy(
     let (name, node, home) = (&instance.name, &node.name, &home.name);
     let text = format!(
         "Instance {name} should run on node {home}, but runs only on node {node}. Bringing {node} \
-         online would kill it, and the data it has written there would be lost. To stop it \
-         yourself, run `gantry local stop --force {name}` on node {node}, then `gnt-instance \
-         startup {name}`"
+         online would kill it. Shut it down cleanly first with `gnt-instance shutdown {name}`, \
+         then start it with `gnt-instance startup {name}`"
     );
     Err(Fault::new(FaultCode::WrongState, text))
 }
@@ -194,7 +193,7 @@ mod tests {
         let (code, text) = rig.refusal(bring_back());
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.contains("should run on node node3, but runs only on node node2"), "{text}");
-        assert!(text.contains("`gantry local stop --force web1` on node node2"), "{text}");
+        assert!(text.contains("`gnt-instance shutdown web1`"), "{text}");
     }
 
     #[test]

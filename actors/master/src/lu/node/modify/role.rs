@@ -30,7 +30,10 @@ impl Case<'_> {
         let name = &node.name;
         let refuse = |code, text: String| Err(Fault::new(code, text));
         let is_master = state.master == Some(node.uuid);
-        let sets_role = op.master_candidate.or(op.drained).or(op.offline).is_some();
+        // Unlike Ganeti, a flag that the master already has is accepted: a script that brings
+        // nodes back need not know which of them has become the master.
+        let sets_role =
+            op.master_candidate == Some(false) || [op.drained, op.offline].contains(&Some(true));
         if sets_role && is_master {
             let text = "The master role can be changed only via master-failover";
             return refuse(FaultCode::WrongInput, text.into());

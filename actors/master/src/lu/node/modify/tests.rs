@@ -84,6 +84,7 @@ fn the_master_keeps_its_role() {
     }
     let demoted = NodeSetParams { master_candidate: Some(false), ..modify_node(1) };
     assert_eq!(refused(demoted), (FaultCode::WrongInput, text.into()));
+    Rig::new().run(NodeSetParams { offline: Some(false), ..modify_node(1) });
     let unable =
         NodeSetParams { master_capable: Some(false), auto_promote: true, ..modify_node(1) };
     let text = "Master must remain master capable";

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use gantry_engine::state::{ClusterState, HolderWishes};
+use gantry_engine::state::{ClusterState, HolderRequests, n_voters};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::FAILOVER_WAIT;
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::MasterContext;
-use crate::duties::holders::holds;
+use crate::duties::holders::{holds, membership};
 use crate::job_actor::connected;
 
 /// How often it is looked whether a wish has come true. A look reads a few words in memory; higher
@@ -30,15 +30,15 @@ const RELEASE: Duration = Duration::from_secs(60);
 /// starts its actors anew and gets a snapshot; one that is off would be waited for in vain.
 const FOLLOW: Duration = Duration::from_secs(30);
 
-/// The wishes of one reign.
+/// The requests of one reign.
 #[derive(Clone, Default)]
-pub(crate) struct Wishes {
-    now: Arc<Mutex<HolderWishes>>,
+pub(crate) struct Requests {
+    now: Arc<Mutex<HolderRequests>>,
     changed: Arc<Notify>,
 }
 
-impl Wishes {
-    pub(crate) fn all(&self) -> HolderWishes {
+impl Requests {
+    pub(crate) fn all(&self) -> HolderRequests {
         self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -47,7 +47,7 @@ impl Wishes {
         self.changed.notified().await;
     }
 
-    fn change(&self, change: impl FnOnce(&mut HolderWishes)) {
+    fn change(&self, change: impl FnOnce(&mut HolderRequests)) {
         change(&mut self.now.lock().unwrap_or_else(PoisonError::into_inner));
         self.changed.notify_waiters();
     }
@@ -69,30 +69,46 @@ pub(crate) async fn becomes(is_so: impl Fn() -> bool, within: Duration) -> bool 
 /// nothing.
 pub(crate) async fn release(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let is_out = || holds(context, node) == Some(false);
-    context.wishes.change(|wishes| {
-        wishes.leaving.insert(node);
+    context.requests.change(|requests| {
+        requests.leaving.insert(node);
     });
     if becomes(is_out, RELEASE).await {
         return Ok(());
     }
-    context.wishes.change(|wishes| {
-        wishes.leaving.remove(&node);
+    context.requests.change(|requests| {
+        requests.leaving.remove(&node);
     });
     let name = context.state().name_of_node(node);
     let text = format!("node {name} still holds the log: no majority has confirmed its removal");
     Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
 }
 
-/// Waits until a node holds the log, or does not, as the flags say.
+/// Whether a holder of the log votes, or no further voter is to be expected.
+fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
+    let (state, members) = (context.state(), membership(&context.store.committed_members()));
+    let reachable = members.learners.iter().filter(|node| connected(context, (**node).into()));
+    let able = members.voters.iter().chain(reachable);
+    let (witnesses, candidates): (Vec<&NodeUuid>, Vec<&NodeUuid>) =
+        able.partition(|node| state.is_witness(node));
+    let n_wanted = n_voters(candidates.len() + witnesses.len().min(1));
+    !members.is_joint && (members.voters.contains(&node) || members.voters.len() >= n_wanted)
+}
+
+/// Waits until a node holds the log, or does not, as the flags say. A node that is to vote does so
+/// by then, so that the next one can be switched off.
 pub(crate) async fn await_holder(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
-    let wanted = || context.state().is_to_hold(node, &context.wishes.all());
-    let is_so = || holds(context, node) == Some(wanted());
+    let wanted = || context.state().is_to_hold(node, &context.requests.all());
+    let is_so =
+        || holds(context, node) == Some(wanted()) && (!wanted() || has_its_vote(context, node));
     let is_down = || !connected(context, node.into()) && context.absences.is_down(node.into());
-    context.wishes.changed.notify_waiters();
+    context.requests.changed.notify_waiters();
     if becomes(|| is_so() || (wanted() && is_down()), FOLLOW).await && is_so() {
         return Ok(());
     }
     let text = match wanted() {
+        true if holds(context, node) == Some(true) => {
+            "it does not vote yet: check `gnt-cluster info` before you switch another node off"
+        }
         true => "the node will receive the log as soon as it responds",
         false => "it still holds the log: do not switch it off yet",
     };
@@ -105,14 +121,14 @@ pub(crate) async fn await_holder(context: &MasterContext, node: NodeUuid) -> Res
 /// When the node is no candidate, or does not take over in time. Nothing has changed then.
 pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(), Fault> {
     may_lead(&context.state(), to)?;
-    context.wishes.change(|wishes| wishes.next = Some(to));
+    context.requests.change(|requests| requests.next = Some(to));
     let leadership = context.store.leadership();
     let is_over = || *leadership.borrow() != Leadership::Leader;
     if becomes(is_over, FAILOVER_WAIT).await {
         return Ok(());
     }
     // Somebody may want another one meanwhile.
-    context.wishes.change(|wishes| wishes.next = wishes.next.filter(|next| *next != to));
+    context.requests.change(|requests| requests.next = requests.next.filter(|next| *next != to));
     let name = context.state().name_of_node(to);
     let why = match context.store.check_fit_to_lead(to) {
         Err(StoreError::NotFit { reason, .. }) => reason,
@@ -125,14 +141,14 @@ pub(crate) async fn hand_over(context: &MasterContext, to: NodeUuid) -> Result<(
 
 /// In Ganeti's words (P81).
 fn may_lead(state: &ClusterState, node: NodeUuid) -> Result<(), Fault> {
-    if state.may_lead(node, &HolderWishes::default()) {
+    if state.may_lead(node, &HolderRequests::default()) {
         return Ok(());
     }
     if !state.nodes.contains_key(&node) {
         return Err(Fault::new(FaultCode::UnknownEntity, format!("node {node} does not exist")));
     }
     let candidates = state.node_names.iter().filter(|(_, node)| {
-        Some(**node) != state.master && state.may_lead(**node, &HolderWishes::default())
+        Some(**node) != state.master && state.may_lead(**node, &HolderRequests::default())
     });
     let names: Vec<&str> = candidates.map(|(name, _)| name.as_str()).collect();
     let text = format!(

@@ -61,7 +61,7 @@ impl std::fmt::Display for Halt {
 }
 
 /// What it takes to stop a replica.
-pub(crate) struct Brake {
+pub(crate) struct Stopper {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<LogShared>,
     pub(crate) disk: Arc<dyn Disk>,
@@ -73,7 +73,7 @@ pub(crate) struct Brake {
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
 }
 
-impl Brake {
+impl Stopper {
     /// Whether this node knows enough to take part in an election.
     pub(crate) fn may_vote(&self) -> bool {
         self.log.is_initialised() && self.partial.is_whole()

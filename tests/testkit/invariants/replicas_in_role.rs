@@ -1,4 +1,4 @@
-//! Of a mirrored disk the primary node has the half that is used, if one is, and that has
+//! Of a mirrored disk the primary node has the replica that is used, if one is, and that has
 //! everything. That no two are used at once is noticed by the world itself, at any time; this holds
 //! once no job is left to do.
 
@@ -13,18 +13,18 @@ use super::name_in_worlds;
 pub fn check(state: &ClusterState, disks: &[FakeDisk]) -> Vec<String> {
     let mut wrong = Vec::new();
     for found in disks {
-        let Some(half) = found.half else { continue };
+        let Some(replica) = found.replica else { continue };
         let owner = state.instances.values().find(|i| i.disks.iter().any(|d| d.uuid == found.disk));
         // What belongs to nobody is another invariant's business.
         let Some(instance) = owner else { continue };
         let is_home = name_in_worlds(state, instance.primary) == found.node;
-        let fits = match half.role {
-            Some(MirrorRole::Primary) => is_home && half.in_sync,
+        let fits = match replica.role {
+            Some(MirrorRole::Primary) => is_home && replica.in_sync,
             Some(MirrorRole::Shared) => false,
             Some(MirrorRole::Secondary) | None => true,
         };
         if !fits {
-            wrong.push(format!("a half of a disk of {} stands wrong: {found:?}", instance.name));
+            wrong.push(format!("a replica of a disk of {} stands wrong: {found:?}", instance.name));
         }
     }
     wrong

@@ -32,7 +32,7 @@ struct Waiting {
 }
 
 /// The calls of one actor.
-pub(crate) struct CallDesk {
+pub(crate) struct CallCallQueue {
     at_once_max: usize,
     at_work: BTreeSet<StepId>,
     waiting: VecDeque<Waiting>,
@@ -40,8 +40,8 @@ pub(crate) struct CallDesk {
     held: bool,
 }
 
-impl CallDesk {
-    /// A desk for so many calls at once.
+impl CallCallQueue {
+    /// A queue for so many calls at once.
     pub(crate) fn new(at_once_max: usize) -> Self {
         Self { at_once_max, at_work: BTreeSet::new(), waiting: VecDeque::new(), held: false }
     }
@@ -71,7 +71,7 @@ impl CallDesk {
         self.waiting.remove(idx).map(|waiting| waiting.reply)
     }
 
-    /// A call is no more at work. An idle desk holds no memory: every instance has one.
+    /// A call is no more at work. An idle queue holds no memory: every instance has one.
     fn leaves(&mut self, step: &StepId) {
         self.at_work.remove(step);
         if self.at_work.is_empty() {
@@ -82,8 +82,8 @@ impl CallDesk {
 
 /// An actor that node calls are sent to.
 pub(crate) trait CallActor: Actor {
-    /// Its desk.
-    fn desk(&mut self) -> &mut CallDesk;
+    /// Its queue.
+    fn queue(&mut self) -> &mut CallCallQueue;
 
     /// What it shares with the node.
     fn env(&self) -> &Arc<NodeEnv>;
@@ -125,36 +125,36 @@ pub(crate) fn take_call<A: CallActor>(
     if actor.env().is_closing() {
         return tracing::info!(step = %message.step, "call not started: the node is shutting down");
     }
-    let desk = actor.desk();
+    let queue = actor.queue();
     // The master repeats a long call after each timeout.
-    desk.waiting.retain(|waiting| waiting.deadline > Instant::now());
-    if desk.waiting.len() >= CALLS_WAITING_MAX {
+    queue.waiting.retain(|waiting| waiting.deadline > Instant::now());
+    if queue.waiting.len() >= CALLS_WAITING_MAX {
         return tracing::warn!(step = %message.step, "call not started: too many calls are waiting");
     }
     let deadline = ctx.delivery().deadline;
     let trace = ctx.delivery().trace.map(|context| context.trace);
-    desk.waiting.push_back(Waiting { message, reply, deadline, trace });
+    queue.waiting.push_back(Waiting { message, reply, deadline, trace });
     start_calls(actor, ctx);
 }
 
 /// Begins no call from now on; `false` when one is at work, or they are held already.
 pub(crate) fn hold_calls<A: CallActor>(actor: &mut A) -> bool {
     let is_free = !actor.env().is_closing();
-    let desk = actor.desk();
-    let is_free = is_free && desk.at_work.is_empty() && !desk.held;
-    desk.held |= is_free;
+    let queue = actor.queue();
+    let is_free = is_free && queue.at_work.is_empty() && !queue.held;
+    queue.held |= is_free;
     is_free
 }
 
 /// Begins them again, with those that have waited.
 pub(crate) fn release_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
-    actor.desk().held = false;
+    actor.queue().held = false;
     actor.is_free(ctx);
     start_calls(actor, ctx);
 }
 
 fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
-    while let Some(waiting) = actor.desk().next() {
+    while let Some(waiting) = actor.queue().next() {
         let Waiting { message, reply, deadline, trace } = waiting;
         if Instant::now() >= deadline || actor.env().is_closing() {
             tracing::info!(
@@ -163,7 +163,7 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
             );
             continue;
         }
-        actor.desk().at_work.insert(message.step);
+        actor.queue().at_work.insert(message.step);
         actor.call_begins(&message);
         let env = Arc::clone(actor.env());
         let (step, call) = (message.step, message.call.wire_name());
@@ -176,10 +176,10 @@ fn start_calls<A: CallActor>(actor: &mut A, ctx: &mut Context<A>) {
             (message, ended, at_work)
         };
         ctx.spawn_then(work.instrument(span), move |actor, (message, ended, at_work), ctx| {
-            actor.desk().leaves(&message.step);
+            actor.queue().leaves(&message.step);
             told_in.in_scope(|| answer(actor, &message, ended, reply, ctx));
             drop(at_work);
-            if actor.desk().at_work.is_empty() {
+            if actor.queue().at_work.is_empty() {
                 actor.is_free(ctx);
             }
             start_calls(actor, ctx);

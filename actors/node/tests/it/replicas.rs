@@ -1,4 +1,4 @@
-//! Disks with a half here and another one on another node, when the other one does not help.
+//! Disks with a replica here and another one on another node, when the other one does not help.
 
 use gantry_model::errors::FaultCode;
 use gantry_model::node_calls::{DiskAwaitSync, DiskSetRole, InstanceAccept};
@@ -8,35 +8,35 @@ use gantry_storage::conformance::new_disk;
 use gantry_storage::fake::FakeStorage;
 use gantry_storage::{Mirror, Storage};
 
-use crate::bench::{Bench, NODE, Node, half, message, spec};
+use crate::bench::{Bench, NODE, Node, message, replica, spec};
 
-/// A node with a half of a disk, and the other half.
-async fn with_halves(bench: &Bench) -> (Node, FakeStorage) {
+/// A node with a replica of a disk, and the other replica.
+async fn with_replicas(bench: &Bench) -> (Node, FakeStorage) {
     let other = FakeStorage::mirrored(&bench.store, "node2");
-    other.create(&new_disk(&half())).await.expect("made");
+    other.create(&new_disk(&replica())).await.expect("made");
     let node = bench.boot().await;
-    let here = Volume { replica: Some(Replica::Secondary), ..half() };
+    let here = Volume { replica: Some(Replica::Secondary), ..replica() };
     node.done(&message(1, new_disk(&here))).await;
     (node, other)
 }
 
 // covers: D87 I19
 #[test]
-fn who_waits_for_a_half_that_nobody_fills_is_told_so() {
+fn who_waits_for_a_replica_that_nobody_fills_is_told_so() {
     simulate(async {
         let bench = Bench::new();
-        let (node, other) = with_halves(&bench).await;
-        other.set_role(&half(), MirrorRole::Primary, false).await.expect("used");
+        let (node, other) = with_replicas(&bench).await;
+        other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
         bench.store.power_cut("node1").await.expect("a world in memory");
         bench.store.power_cut("node2").await.expect("a world in memory");
-        let fault = node.failed(&message(2, DiskAwaitSync { disk: half() })).await;
+        let fault = node.failed(&message(2, DiskAwaitSync { disk: replica() })).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         assert!(fault.one_line().contains("has received nothing for 60 s"), "{}", fault.one_line());
 
-        other.set_role(&half(), MirrorRole::Secondary, false).await.expect("follows");
-        let follow = DiskSetRole { disk: half(), role: MirrorRole::Secondary, force: false };
+        other.set_role(&replica(), MirrorRole::Secondary, false).await.expect("follows");
+        let follow = DiskSetRole { disk: replica(), role: MirrorRole::Secondary, force: false };
         node.done(&message(3, follow)).await;
-        node.done(&message(4, DiskAwaitSync { disk: half() })).await;
+        node.done(&message(4, DiskAwaitSync { disk: replica() })).await;
     });
 }
 
@@ -45,16 +45,16 @@ fn who_waits_for_a_half_that_nobody_fills_is_told_so() {
 fn a_guest_that_still_runs_elsewhere_comes_only_to_shared_disks() {
     simulate(async {
         let bench = Bench::new();
-        let (node, other) = with_halves(&bench).await;
-        other.set_role(&half(), MirrorRole::Shared, false).await.expect("shared");
+        let (node, other) = with_replicas(&bench).await;
+        other.set_role(&replica(), MirrorRole::Shared, false).await.expect("shared");
         let accept =
-            InstanceAccept { spec: GuestSpec { disks: vec![half()], ..spec(2) }, from: NODE };
+            InstanceAccept { spec: GuestSpec { disks: vec![replica()], ..spec(2) }, from: NODE };
         // Its machine has started again since it was shared here too.
         let fault = node.failed(&message(2, accept.clone())).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         bench.assert_no_violation().await;
 
-        let share = DiskSetRole { disk: half(), role: MirrorRole::Shared, force: false };
+        let share = DiskSetRole { disk: replica(), role: MirrorRole::Shared, force: false };
         node.done(&message(3, share)).await;
         node.done(&message(4, accept)).await;
         bench.assert_no_violation().await;
