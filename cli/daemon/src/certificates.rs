@@ -57,6 +57,8 @@ pub(crate) struct Certificates {
     own_ends_unix_s: AtomicU64,
     /// Whether that says that the node is a master candidate.
     own_is_candidate: AtomicBool,
+    /// The entry of the log at which that was issued.
+    own_revision: AtomicU64,
     ends: OnceLock<Ends>,
     /// Asks for a look at the certificates before its time.
     pub(crate) nudge: Notify,
@@ -100,6 +102,7 @@ impl Certificates {
             platform,
             own_ends_unix_s: AtomicU64::new(0),
             own_is_candidate: AtomicBool::new(false),
+            own_revision: AtomicU64::new(0),
             ends: OnceLock::new(),
             nudge: Notify::new(),
             changing: tokio::sync::Mutex::default(),
@@ -123,6 +126,7 @@ impl Certificates {
             IdentityError::Certificate { reason: format!("there is no {} certificate", self.role) }
         })?;
         self.own_ends_unix_s.store(credentials.lifetime().not_after_unix_s, Ordering::Relaxed);
+        self.own_revision.store(credentials.revision(), Ordering::Relaxed);
         let is_candidate = credentials.name().role == Role::Candidate;
         self.own_is_candidate.store(is_candidate, Ordering::Relaxed);
         let trust = match self.dir.load_trust(self.cluster)? {
@@ -143,11 +147,20 @@ impl Certificates {
     }
 
     /// Follows the log: the authorities that it says, of whom an old one is still believed, and
-    /// whose certificates are revoked.
-    pub(crate) async fn follow(self: &Arc<Self>, trust: &ClusterTrust) -> Result<(), Fault> {
+    /// whose certificates are revoked. Returns false and does nothing if `revision` is older than
+    /// this node's certificate: it got newer authorities with that, and would lock itself out by
+    /// going back to those of an old entry while it copies the log.
+    pub(crate) async fn follow(
+        self: &Arc<Self>,
+        trust: &ClusterTrust,
+        revision: Revision,
+    ) -> Result<bool, Fault> {
+        if revision.0 < self.own_revision.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
         let followed = self.follow_authorities(trust).await;
         self.refuse(&trust.revoked);
-        followed
+        followed.map(|()| true)
     }
 
     /// Operators with these certificates are not connected any more.
@@ -288,6 +301,11 @@ impl Certificates {
             let text = format!("the cluster sent a certificate for {name}");
             return Err(Fault::new(FaultCode::InternalError, text));
         }
+        if credentials.lifetime().not_after_unix_s <= self.platform.clock().wall().as_secs() {
+            let text = "the master sent a certificate that has already expired; its clock or that \
+                        of this node is wrong";
+            return Err(Fault::new(FaultCode::EnvironmentError, text));
+        }
         let _changing = self.changing.lock().await;
         self.store_trust(issued.trust.bundle).await?;
         let dir = self.dir.clone();
@@ -417,5 +435,36 @@ impl Renewer for NodeRenewer {
         let now = certificates.platform.clock().wall().as_secs();
         let own_ends = certificates.own_ends_unix_s.load(Ordering::Relaxed);
         Duration::from_secs(own_ends.saturating_sub(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_link::identity::CertificateAuthority;
+    use gantry_model::trust::AuthorityRecord;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn entries_from_before_the_own_certificate_do_not_change_the_authorities() {
+        let (temporary, cluster) = (tempfile::tempdir().expect("made"), LinkCluster(Uuid::nil()));
+        let dir = crate::StateDir::new(temporary.path().to_owned()).identity().expect("made");
+        let [old, new] = [(); 2].map(|()| CertificateAuthority::create(cluster, 0).expect("made"));
+        let new = new.at_revision(10);
+        let credentials = new.issue_new(Role::Candidate, Uuid::nil(), 0).expect("issued");
+        dir.save_credentials(&credentials)
+            .and_then(|()| dir.save_trust(&new.trust()))
+            .expect("saved");
+        let platform = Platform::real(gantry_runtime::RealConfig::default()).expect("threads");
+        let own = Certificates::new(dir.clone(), cluster, Uuid::nil(), Role::Candidate, platform);
+        own.load_identity().expect("read");
+        let (fingerprint, cross_certificate) = Default::default();
+        let record =
+            AuthorityRecord { fingerprint, certificate: old.trust().to_pem(), cross_certificate };
+        let of_log = ClusterTrust { signing: Some(record), ..ClusterTrust::default() };
+        for (revision, trusted) in [(9, &new), (10, &old)] {
+            own.follow(&of_log, Revision(revision)).await.expect("followed");
+            assert_eq!(dir.load_trust(cluster).expect("read"), Some(trusted.trust()), "{revision}");
+        }
     }
 }

@@ -407,8 +407,8 @@ async fn follow_trust(
         logging::know(state.clone());
         let trust = state.trust.clone();
         if followed.as_ref() != Some(&trust) {
-            match certificates.follow(&trust).await {
-                Ok(()) => followed = Some(trust),
+            match certificates.follow(&trust, state.revision).await {
+                Ok(is_followed) => followed = is_followed.then_some(trust),
                 Err(fault) => {
                     tracing::error!(
                         fault = fault.one_line(),

@@ -63,7 +63,8 @@ pub(super) fn certificates(subject: &Subject) -> Finding {
     let Some(node) = &subject.node else { return ok(CHECK, "none needed yet") };
     let own = if node.holds_log { Role::Candidate } else { Role::Node };
     let renew = "start the daemon, which renews them, or run `gantry cluster renew-crypto \
-                 --new-node-certificates`";
+                 --new-node-certificates`; if one has expired, check the clocks of this node and \
+                 the master, and let the node join again with `gantry node add --readd`";
     let dir = match subject.state_dir.identity() {
         Ok(dir) => dir,
         Err(error) => {
