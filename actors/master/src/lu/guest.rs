@@ -284,7 +284,8 @@ pub(super) fn not_elsewhere(
         ),
         false => format!(
             "instance {name} still runs on its former node {place}; `gnt-instance shutdown {name}` \
-             stops it there"
+             stops it there. After a recovery of the cluster, `gnt-instance migrate --cleanup \
+             {name}` may be able to keep it running"
         ),
     };
     Err(Fault::new(FaultCode::WrongState, text))

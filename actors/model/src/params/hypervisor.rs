@@ -216,6 +216,17 @@ macro_rules! hypervisors {
                 self
             }
 
+            /// The same with the accelerator that a guest reports, so that another node does not
+            /// choose its own: an emulated guest hangs if it continues under KVM.
+            #[must_use]
+            pub fn on_accelerator(mut self, accelerator: &str) -> Self {
+                let flag = ParamRef::Text(if accelerator == "kvm" { "enabled" } else { "disabled" });
+                let _has_one = match &mut self {
+                    $(Self::$Kind(params) => params.put("kvm_flag", flag),)*
+                };
+                self
+            }
+
             /// The values.
             #[must_use]
             pub fn values(&self) -> Vec<(&'static str, ParamRef<'_>)> {

@@ -163,6 +163,11 @@ impl LogicalUnit for NodeSetParams {
         change.make(&mut changed);
         if self.address.is_some() {
             check_not_taken(state, &changed)?;
+            lines.push(format!(
+                " - WARNING: The address is not checked. Restart the daemon of node {}, and make \
+                 sure that `gnt-node list` shows it",
+                node.name
+            ));
         }
         lines.extend(promoted.warning(state, node.uuid, Some(&changed)));
         let awaits = node.is_to_hold_log() != changed.is_to_hold_log();

@@ -83,6 +83,7 @@ pub(super) fn check(
         Some(machine) => spec.hvparams.clone().on_machine(machine),
         None => spec.hvparams.clone(),
     };
+    let hvparams = hvparams.on_accelerator(&movable.report.accelerator);
     Ok(Migration {
         instance: instance.clone(),
         source: source.as_ref().clone(),
