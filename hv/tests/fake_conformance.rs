@@ -61,6 +61,7 @@ impl Bench for FakeBench {
             network_port: None,
             tags: Vec::new(),
             uid_pool: Vec::new(),
+            networks: Default::default(),
         };
         (spec, vec![Device::Record])
     }

@@ -32,6 +32,7 @@ fn spec(epoch: u64) -> GuestSpec {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     }
 }
 

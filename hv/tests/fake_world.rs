@@ -28,6 +28,7 @@ fn guest(epoch: u64) -> GuestSpec {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     }
 }
 

@@ -171,6 +171,7 @@ async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
 }
 
 /// Stops the QEMU process of a guest, as a dead file server would.
+#[expect(clippy::disallowed_methods, reason = "it only sends a signal")]
 async fn hang(hv: &dyn Hypervisor, spec: &GuestSpec) {
     let found = hv.query(spec.instance).await.expect("asks").expect("it is there");
     let pid = found.pid.expect("a process").to_string();

@@ -60,6 +60,7 @@ async fn ip(words: &[&str]) {
 
 fn nic(number: u32, mode: NicMode, link: &str) -> Nic {
     Nic {
+        network: None,
         uuid: NicUuid(Uuid::from_u128(u128::from(number) << 96)),
         mac: format!("aa:00:00:00:00:0{number}"),
         ip: "192.0.2.7".parse().ok(),

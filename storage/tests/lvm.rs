@@ -107,7 +107,16 @@ async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
     let disk = bench.disk(MiB(1));
     bench.storage().create(&new_disk(&disk)).await.expect("has room");
     let name = disk.location.id().iter().map(|(_, part)| *part).collect::<Vec<_>>().join("/");
-    let command = Command::new("/sbin/lvm").args(["lvs", "--noheadings", "-o", "lv_tags", &name]);
-    let tags = RealRunner.run(command).await.expect("lists").text();
-    assert_eq!(tags.trim(), format!("originstname+{}", owner()));
+    let tags = async || {
+        let list = Command::new("/sbin/lvm").args(["lvs", "--noheadings", "-o", "lv_tags", &name]);
+        RealRunner.run(list).await.expect("lists").text().trim().to_owned()
+    };
+    assert_eq!(tags().await, format!("originstname+{}", owner()));
+    let (from, owner) = (disk.location.clone(), "renamed".parse().ok());
+    let rename = gantry_model::node_calls::DiskRename { disk: disk.clone(), from, owner };
+    let storage = bench.storage();
+    for _ in 0..2 {
+        storage.capabilities().rename.expect("can").rename(&rename).await.expect("retagged");
+        assert_eq!(tags().await, "originstname+renamed");
+    }
 }

@@ -55,6 +55,7 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
         tags: Vec::new(),
         nics: Vec::new(),
         conflicts_check: true,
+        group_name: None,
         file_storage_dir: None,
         ignore_ipolicy: false,
     }

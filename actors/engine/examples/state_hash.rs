@@ -77,8 +77,7 @@ fn init() -> Result<InitCluster, Box<dyn std::error::Error>> {
         master_candidate: true,
         ..Node::new(THIS, NodeName::new("node1")?, "192.0.2.1:1811".into(), group, AT)
     };
-    let (name, serial, tags) = (GroupName::new("default")?, Serial(1), Vec::new());
-    let group = NodeGroup { uuid: group, name, ctime: AT, mtime: AT, serial, tags };
+    let group = NodeGroup::new(group, GroupName::new("default")?, AT);
     Ok(InitCluster { cluster, group, node, level: STATE_LEVEL })
 }
 

@@ -7,13 +7,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{DiskUuid, GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
-use crate::names::GroupName;
-use crate::objects::{
-    AdminState, Instance, InstancePolicy, JobPlacement, JoinTokenRecord, MasterIpSettings,
-    NicParams, Node, NodeChange, OpenMigration,
+use crate::ids::{
+    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial,
 };
-use crate::params::{BackendParams, HypervisorDefaults, PrivateParams};
+use crate::job_filters::JobFilter;
+use crate::messages::NewJob;
+use crate::names::{GroupName, InstanceName};
+use crate::objects::{
+    Address, AdminState, Cluster, Disk, GroupSettings, Instance, JoinTokenRecord, MasterIpSettings,
+    Network, Nic, NicParams, Node, NodeChange, NodeGroup, OpenMigration,
+};
+use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
 use crate::trust::TrustChange;
 use crate::units::{MiB, Millis};
@@ -36,9 +40,45 @@ pub enum ConfigDelta {
         expected: Option<Serial>,
         change: Box<NodeChange>,
     },
+    /// A node moves to another group.
+    NodeAssign { node: NodeUuid, group: GroupUuid },
+    /// A node group is added. Refused if its name or id exists.
+    GroupAdd(Box<NodeGroup>),
     /// A node group gets another name. Refused if a group has that name.
     GroupRename { group: GroupUuid, name: GroupName },
-    /// The cluster's own fields change.
+    /// A node group gets other settings.
+    GroupSet { group: GroupUuid, settings: Box<GroupSettings> },
+    /// A node group is removed. Refused while it has nodes.
+    GroupRemove { group: GroupUuid },
+    /// A network is added or replaced. Refused if another one has its name.
+    NetworkSet {
+        /// The serial that the decision read; `None` for a new network.
+        expected: Option<Serial>,
+        network: Box<Network>,
+    },
+    /// A group is connected to a network, or disconnected from it if there are no parameters.
+    NetworkConnect { network: NetworkUuid, group: GroupUuid, params: Option<NicParams> },
+    /// A network is removed. Refused while it is connected, or an address of it is in use.
+    NetworkRemove { network: NetworkUuid },
+    /// Addresses are set aside for an instance that is being created (P72). Refused if one is in
+    /// use.
+    AddressesReserve { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
+    /// They are free again, because the instance was not created.
+    AddressesRelease { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
+    /// A job filter is added or replaced. Its watermark becomes the number of the last job.
+    FilterSet(Box<JobFilter>),
+    /// A job filter is removed. Refused if it does not exist.
+    FilterRemove { filter: FilterUuid },
+    /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
+    /// gets their numbers in the key `jobs`.
+    JobsSubmit(Vec<NewJob>),
+    /// The cluster gets other settings. Its id, tags and authority stay.
+    ClusterSet {
+        /// The serial that the decision read.
+        expected: Serial,
+        cluster: Box<Cluster>,
+    },
+    /// Switches of the cluster change, which also happens outside of jobs.
     ClusterChange {
         /// The serial that the decision read.
         expected: Option<Serial>,
@@ -89,6 +129,11 @@ impl ConfigDelta {
                 expected: *expected,
                 change: change.redacted(),
             },
+            Self::JobsSubmit(jobs) => {
+                let mut jobs = jobs.clone();
+                jobs.iter_mut().flat_map(|job| &mut job.ops).for_each(|op| op.op.redact());
+                Self::JobsSubmit(jobs)
+            }
             other => other.clone(),
         }
     }
@@ -98,32 +143,12 @@ impl ConfigDelta {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterChange {
-    /// How many nodes should hold the log.
-    pub candidate_pool_size: Option<u32>,
-    /// How many jobs may run at the same time.
-    pub max_running_jobs: Option<u32>,
-    /// How many jobs are followed; without effect.
-    pub max_tracked_jobs: Option<u32>,
-    /// Whether instances leave dead machines by themselves.
-    pub auto_failover: Option<bool>,
     /// What is set of the address of the master.
     pub master_ip: Option<MasterIpSettings>,
-    /// Who carries jobs out.
-    pub job_placement: Option<JobPlacement>,
-    /// Who chooses nodes where nobody is named for it.
-    pub default_iallocator: Option<String>,
-    /// All parameters of allocators.
-    pub default_iallocator_params: Option<BTreeMap<String, String>>,
     /// For how long from now on instances that are down stay so; 0 ends the pause.
     pub watcher_pause: Option<Millis>,
-    /// All defaults of hypervisor parameters.
-    pub hvparams: Option<Box<HypervisorDefaults>>,
-    /// All defaults of backend parameters.
-    pub beparams: Option<BackendParams>,
-    /// All defaults of interfaces.
-    pub nicparams: Option<NicParams>,
-    /// The whole policy of instances.
-    pub policy: Option<InstancePolicy>,
+    /// Whether the queue refuses new jobs.
+    pub queue_drained: Option<bool>,
 }
 
 /// What changes of an instance.
@@ -163,6 +188,24 @@ pub enum InstanceChange {
     },
     /// One of its disks has another size. Refused if it has no such disk.
     DiskSize { disk: DiskUuid, size: MiB },
+    /// It has other parameters or devices. Refused if a MAC or IP address is in use.
+    Hardware(Box<Hardware>),
+    /// It has another name. Refused if an instance has that name.
+    Rename {
+        name: InstanceName,
+        /// Its disks, whose locations may contain the name.
+        disks: Vec<Disk>,
+    },
+}
+
+/// The parameters and devices of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Hardware {
+    pub hvparams: HvOverrides,
+    pub beparams: BackendOverrides,
+    pub disks: Vec<Disk>,
+    pub nics: Vec<Nic>,
 }
 
 impl InstanceChange {
@@ -177,7 +220,9 @@ impl InstanceChange {
             | Self::Start { .. }
             | Self::Move { .. }
             | Self::BeginMigration(_)
-            | Self::DiskSize { .. }) => other.clone(),
+            | Self::DiskSize { .. }
+            | Self::Hardware(_)
+            | Self::Rename { .. }) => other.clone(),
         }
     }
 }

@@ -49,6 +49,10 @@ uuid_ids! {
     NodeUuid
     /// A node group.
     GroupUuid
+    /// A network.
+    NetworkUuid
+    /// A job filter.
+    FilterUuid
     /// An instance.
     InstanceUuid
     /// A disk.

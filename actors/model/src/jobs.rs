@@ -203,6 +203,16 @@ pub struct JobRecord {
     pub cancel: bool,
 }
 
+/// The key in the result of an opcode that lists the jobs which it has submitted, as pairs of
+/// `true` and a number (Q9).
+pub const FOLLOW_UPS: &str = "jobs";
+
+/// The jobs that an opcode with this result has submitted.
+pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
+    let listed = result.get(FOLLOW_UPS).and_then(serde_json::Value::as_array);
+    listed.into_iter().flatten().filter_map(|pair| pair.get(1)?.as_u64().map(JobId))
+}
+
 impl JobRecord {
     /// Whether nobody was told of it, and it has not begun.
     #[must_use]

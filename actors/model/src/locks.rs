@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{GroupUuid, NodeUuid};
+use crate::ids::{GroupUuid, NetworkUuid, NodeUuid};
 use crate::names::InstanceName;
 
 /// Levels in the order in which they are acquired (L1–L6).
@@ -71,6 +71,18 @@ impl LockName {
     #[must_use]
     pub fn bgl() -> Self {
         Self { level: LockLevel::Cluster, member: LockMember::One("BGL".into()) }
+    }
+
+    /// The settings of the cluster, `cluster/settings`.
+    #[must_use]
+    pub fn settings() -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One("settings".into()) }
+    }
+
+    /// A network and its addresses.
+    #[must_use]
+    pub fn network(network: NetworkUuid) -> Self {
+        Self { level: LockLevel::Network, member: LockMember::One(network.to_string()) }
     }
 
     /// All locks of a level.

@@ -128,6 +128,8 @@ names! {
     InstanceName = "instance name"
     /// Name of a node group.
     GroupName = "group name"
+    /// Name of a network.
+    NetworkName = "network name"
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{GroupUuid, InstanceUuid, NodeUuid};
-use crate::names::{GroupName, InstanceName, NodeName};
+use crate::ids::{GroupUuid, InstanceUuid, NetworkUuid, NodeUuid};
+use crate::names::{GroupName, InstanceName, NetworkName, NodeName};
 
 /// Longest tag (S198). Lower refuses what clusters that come from Ganeti have; higher makes lists
 /// that nobody can read.
@@ -64,8 +64,7 @@ pub fn check_tags(tags: &[String]) -> Result<(), TagError> {
     Ok(())
 }
 
-/// Whose tags are meant, as an opcode says it: `kind` and `name` (O111). Networks come with
-/// networks.
+/// Whose tags are meant, as an opcode says it: `kind` and `name` (O111).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "kind", content = "name", rename_all = "lowercase")]
@@ -78,6 +77,8 @@ pub enum TagObject {
     Nodegroup(GroupName),
     /// Those of an instance.
     Instance(InstanceName),
+    /// Those of a network.
+    Network(NetworkName),
 }
 
 impl std::fmt::Display for TagObject {
@@ -87,6 +88,7 @@ impl std::fmt::Display for TagObject {
             Self::Node(name) => write!(f, "node {name}"),
             Self::Nodegroup(name) => write!(f, "node group {name}"),
             Self::Instance(name) => write!(f, "instance {name}"),
+            Self::Network(name) => write!(f, "network {name}"),
         }
     }
 }
@@ -104,6 +106,8 @@ pub enum Tagged {
     Nodegroup(GroupUuid),
     /// Those of an instance.
     Instance(InstanceUuid),
+    /// Those of a network.
+    Network(NetworkUuid),
 }
 
 /// Tags in the order in which objects have them, each once.

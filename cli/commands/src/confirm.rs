@@ -3,7 +3,7 @@
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
-use crate::error::CommandError;
+use crate::error::{CommandError, CommandErrorKind, Failure};
 
 /// Longest answer. A terminal gives a line; more is no answer.
 const ANSWER_BYTES_MAX: usize = 256;
@@ -23,6 +23,21 @@ pub(crate) async fn confirm(
 ) -> Result<bool, CommandError> {
     let choices = [('y', yes), ('n', "Do nothing")];
     Ok(choose(ctx, question, &choices).await? == Some('y'))
+}
+
+/// Asks, and ends the command unless the answer is yes.
+pub(crate) async fn ask(
+    ctx: &mut Context<'_>,
+    question: &str,
+    yes: &str,
+) -> Result<(), CommandError> {
+    match confirm(ctx, question, yes).await? {
+        true => Ok(()),
+        false => {
+            let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
+            Err(declined.hint("use --force to skip the question"))
+        }
+    }
 }
 
 /// Asks to type a name, for what cannot be taken back: a habit of typing `y` must not be enough.

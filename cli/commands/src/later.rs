@@ -1,54 +1,22 @@
 //! Commands of Ganeti that Gantry does not have yet. The refusal says so, and suggests nothing.
 
 /// Nouns that come later as a whole.
-const NOUNS: [&str; 5] = ["backup", "filter", "network", "os", "storage"];
+const NOUNS: [&str; 3] = ["backup", "os", "storage"];
 
 /// Verbs that come later, by noun.
-const VERBS: [(&str, &[&str]); 5] = [
+const VERBS: [(&str, &[&str]); 4] = [
     (
         "cluster",
-        &[
-            "command",
-            "copyfile",
-            "epo",
-            "queue",
-            "redist-conf",
-            "rename",
-            "repair-disk-sizes",
-            "upgrade",
-            "verify",
-            "verify-disks",
-        ],
+        &["command", "copyfile", "epo", "repair-disk-sizes", "upgrade", "verify", "verify-disks"],
     ),
-    ("node", &["evacuate", "failover", "list-drbd", "migrate", "restricted-command"]),
-    (
-        "group",
-        &[
-            "add",
-            "add-tags",
-            "assign-nodes",
-            "evacuate",
-            "info",
-            "list",
-            "list-fields",
-            "list-tags",
-            "modify",
-            "remove",
-            "remove-tags",
-            "show-ispecs-cmd",
-        ],
-    ),
+    ("node", &["list-drbd", "powercycle", "restricted-command"]),
     (
         "instance",
         &[
             "activate-disks",
-            "batch-create",
-            "change-group",
             "deactivate-disks",
-            "modify",
             "move",
             "recreate-disks",
-            "rename",
             "replace-disks",
             "snapshot",
         ],
@@ -73,9 +41,12 @@ mod tests {
 
     #[test]
     fn only_commands_that_are_missing_come_later() {
-        assert_eq!(comes_later(&["node", "evacuate", "-p"]).as_deref(), Some("gnt-node evacuate"));
-        assert_eq!(comes_later(&["network", "add"]).as_deref(), Some("gnt-network"));
-        assert_eq!(comes_later(&["node", "evacuat"]), None);
+        assert_eq!(
+            comes_later(&["node", "list-drbd", "n1"]).as_deref(),
+            Some("gnt-node list-drbd")
+        );
+        assert_eq!(comes_later(&["backup", "list"]).as_deref(), Some("gnt-backup"));
+        assert_eq!(comes_later(&["node", "list-drb"]), None);
         let gantry = crate::app::command_of(crate::program::Program::Gantry);
         for (noun, verbs) in VERBS {
             let noun = gantry.find_subcommand(noun).expect("a noun that is there");

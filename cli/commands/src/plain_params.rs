@@ -15,8 +15,8 @@ use gantry_model::objects::{
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::parse::arguments::KeyValuesArgument;
-use crate::parse::keyval::{KeyValue, KeyValues};
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
+use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::params::hypervisor;
 
 /// Values by name.
@@ -82,17 +82,78 @@ pub(crate) fn own_node_parameters(
 /// # Errors
 /// As there.
 pub(crate) fn changed_node_parameters(given: &KeyValuesArgument) -> Result<Plain, CommandError> {
+    of_one_node(read_changes("node parameter", NODE_PARAMETERS, &given.0)?)
+}
+
+/// Changes of what the nodes and disks of the cluster or of a group inherit.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct InheritedArgs {
+    /// Node parameters, for example oob_program=/usr/local/bin/oob; `default` removes a value
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    node_parameters: Option<KeyValuesArgument>,
+    /// Parameters for new disks of a template, for example plain:stripes=2
+    #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",
+        value_parser = parse_named_key_values)]
+    disk_parameters: Vec<(String, KeyValues)>,
+    /// Resources that the hypervisor itself uses (not implemented yet)
+    #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values)]
+    hypervisor_state: Vec<(String, KeyValues)>,
+    /// Resources that the storage itself uses (not implemented yet)
+    #[arg(long, value_name = "TYPE/NAME:KEY=VALUE,...", value_parser = parse_named_key_values)]
+    disk_state: Vec<(String, KeyValues)>,
+}
+
+impl InheritedArgs {
+    pub(crate) fn ndparams(&self) -> Result<Option<Plain>, CommandError> {
+        let given = self.node_parameters.as_ref();
+        given.map(|given| read_changes("node parameter", NODE_PARAMETERS, &given.0)).transpose()
+    }
+
+    pub(crate) fn diskparams(&self) -> Result<Option<BTreeMap<String, Plain>>, CommandError> {
+        let mut all: BTreeMap<String, Plain> = BTreeMap::new();
+        for (template, pairs) in &self.disk_parameters {
+            let what = format!("parameter of disk template {template}");
+            let read = read_changes(&what, parameters_of(template)?, pairs)?;
+            all.entry(template.clone()).or_default().extend(read);
+        }
+        Ok(Some(all).filter(|all| !all.is_empty()))
+    }
+
+    pub(crate) fn hv_state(&self) -> Result<Option<States>, CommandError> {
+        Ok(Some(hypervisor_states(&self.hypervisor_state)?).filter(|all| !all.is_empty()))
+    }
+
+    pub(crate) fn disk_state(&self) -> Result<Option<States>, CommandError> {
+        Ok(Some(disk_states(&self.disk_state)?).filter(|all| !all.is_empty()))
+    }
+}
+
+fn parameters_of(template: &str) -> Result<&'static [PlainParam], CommandError> {
+    disk_parameters_of(template).ok_or_else(|| {
+        let names: Vec<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).collect();
+        let names = names.join(", ");
+        CommandError::argument(format!(
+            "Disk templates unknown: {template}; known templates: {names}"
+        ))
+    })
+}
+
+fn read_changes(
+    what: &str,
+    known: &[PlainParam],
+    pairs: &KeyValues,
+) -> Result<Plain, CommandError> {
     let mut read = Plain::new();
-    for (name, value) in &given.0 {
+    for (name, value) in pairs {
         let value = match value {
             KeyValue::Removed => KeyValue::Text(PARAMETER_DEFAULT.to_owned()),
             other => other.clone(),
         };
-        let one = read_all("node parameter", NODE_PARAMETERS, &vec![(name.clone(), value)])?;
+        let one = read_all(what, known, &vec![(name.clone(), value)])?;
         let value = one.get(name).map_or(PARAMETER_DEFAULT, String::as_str);
         read.insert(name.clone(), value.to_owned());
     }
-    of_one_node(read)
+    Ok(read)
 }
 
 fn of_one_node(read: Plain) -> Result<Plain, CommandError> {
@@ -119,14 +180,7 @@ pub(crate) fn disk_parameters(
 ) -> Result<BTreeMap<String, Plain>, CommandError> {
     let mut all: BTreeMap<String, Plain> = BTreeMap::new();
     for (template, pairs) in given {
-        let Some(known) = disk_parameters_of(template) else {
-            let names: Vec<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).collect();
-            let text = format!(
-                "Disk templates unknown: {template}; known templates: {}",
-                names.join(", ")
-            );
-            return Err(CommandError::argument(text));
-        };
+        let known = parameters_of(template)?;
         let read = read_all(&format!("parameter of disk template {template}"), known, pairs)?;
         all.entry(template.clone()).or_default().extend(read);
     }

@@ -17,6 +17,10 @@ pub enum Program {
     Node,
     /// `gnt-group`.
     Group,
+    /// `gnt-network`.
+    Network,
+    /// `gnt-filter`.
+    Filter,
     /// `gnt-instance`.
     Instance,
     /// `gnt-job`.
@@ -45,11 +49,13 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 18] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
         Self::Group,
+        Self::Network,
+        Self::Filter,
         Self::Instance,
         Self::Job,
         Self::Debug,
@@ -72,6 +78,8 @@ impl Program {
             Self::Cluster => "gnt-cluster",
             Self::Node => "gnt-node",
             Self::Group => "gnt-group",
+            Self::Network => "gnt-network",
+            Self::Filter => "gnt-filter",
             Self::Instance => "gnt-instance",
             Self::Job => "gnt-job",
             Self::Debug => "gnt-debug",

@@ -31,7 +31,7 @@ pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     let ((mut other, mut attached), id) = (bench.guest(), Uuid::from_u128(0x407));
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
     let (mac, nicparams) = ("aa:00:00:00:04:07".to_owned(), NicOverrides::default());
-    let nic = Nic { uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
+    let nic = Nic { network: None, uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
     let hv = bench.hypervisor();
     let hotplug = hv.capabilities().hotplug.expect("has hotplug");
     let before = hotplug.devices(instance).await.expect("asks");

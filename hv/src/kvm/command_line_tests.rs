@@ -27,6 +27,7 @@ fn disk(index: u32) -> Volume {
 
 fn nic(mac: &str) -> Nic {
     Nic {
+        network: None,
         uuid: NicUuid(Uuid::from_u128(0x41c0_0000 << 96)),
         mac: mac.to_owned(),
         ip: None,
@@ -48,6 +49,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     }
 }
 

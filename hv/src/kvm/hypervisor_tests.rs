@@ -22,6 +22,7 @@ fn record(n: u128) -> GuestRecord {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     };
     let (disks, notes) = (Vec::new(), Vec::new());
     GuestRecord {

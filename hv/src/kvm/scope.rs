@@ -103,6 +103,7 @@ mod tests {
             network_port: None,
             tags: Vec::new(),
             uid_pool: Vec::new(),
+            networks: Default::default(),
         };
         scopes.wrap(qemu(), &spec)
     }

@@ -219,6 +219,10 @@ impl Taps<'_> {
         for (name, value) in script_environment(spec.name.as_str(), &spec.tags, nic_idx, nic) {
             command = command.env(name, value);
         }
+        let network = nic.network.and_then(|network| spec.networks.get(&network));
+        for (name, value) in network.into_iter().flatten() {
+            command = command.env(name, value);
+        }
         let ran = self.runner.run(command).await;
         ran.map(|_| ()).map_err(failed("connect", nic))
     }

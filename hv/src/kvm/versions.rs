@@ -56,6 +56,7 @@ mod tests {
             network_port: None,
             tags: Vec::new(),
             uid_pool: Vec::new(),
+            networks: Default::default(),
         };
         fitting(version, &spec, &params) == FittingVersions::All
     }

@@ -92,6 +92,7 @@ impl Bench for KvmBench {
             network_port: None,
             tags: Vec::new(),
             uid_pool: Vec::new(),
+            networks: Default::default(),
         };
         (spec, vec![Device::Path(path)])
     }

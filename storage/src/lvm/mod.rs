@@ -139,6 +139,9 @@ impl LvmStorage {
         let tags = found.lv_tags.iter().map(String::as_str);
         let old_tags = tags.filter(|old| old.starts_with(OWNER_TAG) && tag.as_deref() != Some(old));
         self.tools.tag(old, old_tags, tag.as_deref()).await?;
+        if old.volume == new.volume {
+            return Ok(());
+        }
         self.tools.rename(old, new.volume).await
     }
 
@@ -147,6 +150,11 @@ impl LvmStorage {
         let before = Volume { location: rename.from.clone(), ..rename.disk.clone() };
         let (old, new) = (name_of(&before)?, name_of(&rename.disk)?);
         let Some(found) = self.tools.find(new).await? else { return Ok(false) };
+        if rename.from == rename.disk.location {
+            // Only the owner changes.
+            let owners = found.lv_tags.iter().filter_map(|tag| tag.strip_prefix(OWNER_TAG));
+            return Ok(owners.eq(rename.owner.iter().map(|owner| owner.as_str())));
+        }
         match self.tools.find(old).await? {
             Some(_) => Err(conflict(&rename.disk, new, &found)),
             None => Ok(true),

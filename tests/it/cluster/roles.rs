@@ -13,14 +13,14 @@ use gantry_master::hosting::{
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
-    CertificateRenew, CertificateRevoke, ChangeJobPriority, ClusterKeyFetch, ConfirmMaster, Depart,
-    ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp, InstallReign, JobTouched,
-    Join, MasterFailover, MasterHasChanged, PauseWatcher, PlanJob, QueryActors, QueryCertificates,
-    QueryCluster, QueryDistrust, QueryFields, QueryFlight, QueryJobs, QueryLinks, QueryLocalGuests,
-    QueryLocks, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks,
-    ReleaseMasterIp, Report, ReportLocal, SearchTags, StartLocally, StopLocally, SubmitJobs,
-    TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path, job_path, local_path,
-    locks_path, master_ip_path,
+    CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
+    ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp,
+    InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, PauseWatcher, PlanJob,
+    QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight,
+    QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryTable, QueryTrust, ReadConsole,
+    ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, SearchTags, StartLocally,
+    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path,
+    job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -77,6 +77,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryActors>(&to),
         entry::<MasterFailover>(&to),
         entry::<PauseWatcher>(&to),
+        entry::<ChangeQueue>(&to),
         entry::<TokenIssue>(&to),
         entry::<ExportState>(&to),
         entry::<Join>(&to),

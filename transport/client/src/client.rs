@@ -11,8 +11,8 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{
     ActorRow, ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
-    ChangeJobPriority, ClusterInfo, ConsoleChunk, ExportState, FAILOVER_WAIT, Fields, FlightRow,
-    FoundTag, LinkTable, MasterFailover, NewJob, PauseWatcher, PlanJob, PriorityChanged,
+    ChangeJobPriority, ChangeQueue, ClusterInfo, ConsoleChunk, ExportState, FAILOVER_WAIT, Fields,
+    FlightRow, FoundTag, LinkTable, MasterFailover, NewJob, PauseWatcher, PlanJob, PriorityChanged,
     QueryActors, QueryCluster, QueryFields, QueryFlight, QueryJobs, QueryLinks, QueryLocks,
     QueryTable, ReadConsole, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
     WHOLE_JOBS_MAX, WriteConsole, cluster_path, locks_path,
@@ -429,6 +429,14 @@ impl Client {
         pause: Option<Millis>,
     ) -> Result<Option<Timestamp>, ClientError> {
         self.ask(&cluster_path(), &PauseWatcher { pause }, READ_PATIENCE).await.and_then(flat)
+    }
+
+    /// Drains or opens the queue, or changes a job filter.
+    ///
+    /// # Errors
+    /// When the change is refused, or there is no answer.
+    pub async fn change_queue(&self, change: &ChangeQueue) -> Result<(), ClientError> {
+        self.ask(&cluster_path(), change, READ_PATIENCE).await.and_then(flat)
     }
 
     /// Asks for the lock table.

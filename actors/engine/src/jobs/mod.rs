@@ -22,6 +22,7 @@
 //! what a plan contains, how a call travels.
 
 mod acting;
+mod filters;
 mod join;
 mod machine;
 mod narrow;

@@ -1,6 +1,7 @@
 //! Which job runs next (rows Q28–Q30, Q33).
 //!
-//! Owns the order of the queue: by urgency, then by age, those first whose dependencies have ended.
+//! Owns the order of the queue: by urgency, then by age, those first whose dependencies have ended
+//! and that no filter holds back.
 //! Deliberately absent: locks. A job that has begun may wait for them; that is the lock table's
 //! affair.
 
@@ -11,6 +12,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::opcodes::OpCode;
 
+use super::filters::{Bucket, Verdict, verdict};
 use crate::state::ClusterState;
 
 /// Whether a queued job may begin.
@@ -32,6 +34,8 @@ pub struct Scheduler {
     queued: BTreeSet<(i8, JobId)>,
     priorities: BTreeMap<JobId, i8>,
     running: BTreeSet<JobId>,
+    /// What the filters say about queued and running jobs, so that each job is matched once.
+    verdicts: BTreeMap<JobId, Verdict>,
 }
 
 impl Scheduler {
@@ -45,6 +49,7 @@ impl Scheduler {
     /// A job has ended, or was canceled before it began.
     pub fn ended(&mut self, job: JobId) {
         self.running.remove(&job);
+        self.verdicts.remove(&job);
         if let Some(priority) = self.priorities.remove(&job) {
             self.new.remove(&(priority, job));
             self.queued.remove(&(priority, job));
@@ -62,6 +67,49 @@ impl Scheduler {
         }
     }
 
+    /// The filters have changed: all jobs are matched again.
+    pub fn filters_changed(&mut self, state: &ClusterState) {
+        for (job, known) in &mut self.verdicts {
+            if let Some(record) = state.jobs.get(job) {
+                *known = verdict(state, record);
+            }
+        }
+        // Those that are rejected now must not wait for a free place to end.
+        let is_rejected =
+            |(_, job): &(i8, JobId)| matches!(self.verdicts.get(job), Some(Verdict::Rejected(_)));
+        self.new.extend(self.queued.extract_if(.., is_rejected));
+    }
+
+    /// Why a filter keeps a job in the queue, for people.
+    #[must_use]
+    pub fn held_back(&self, job: JobId) -> Option<String> {
+        match self.verdicts.get(&job).filter(|_| !self.is_running(job))? {
+            Verdict::Paused(filter) => Some(format!("the removal of job filter {filter}")),
+            Verdict::Runs(_) if !self.has_room(job, &[]) => Some("a rate limit".to_owned()),
+            Verdict::Runs(_) | Verdict::Rejected(_) => None,
+        }
+    }
+
+    fn buckets(&self, job: JobId) -> &[Bucket] {
+        match self.verdicts.get(&job) {
+            Some(Verdict::Runs(buckets)) => buckets,
+            _ => &[],
+        }
+    }
+
+    /// Whether filters and rate limits let a job run beside those that do and those in `begun`.
+    fn has_room(&self, job: JobId, begun: &[(i8, JobId)]) -> bool {
+        let n_running = |bucket: &Bucket| {
+            let running = self.running.iter().chain(begun.iter().map(|(_, job)| job));
+            running.filter(|other| self.buckets(**other).contains(bucket)).count()
+        };
+        !matches!(self.verdicts.get(&job), Some(Verdict::Paused(_)))
+            && self
+                .buckets(job)
+                .iter()
+                .all(|bucket| n_running(bucket) < bucket.running_max as usize)
+    }
+
     /// Whether a job has begun and not ended.
     #[must_use]
     pub fn is_running(&self, job: JobId) -> bool {
@@ -75,19 +123,30 @@ impl Scheduler {
     /// hold locks that all others would wait for. So does a job that only changes the limit, or
     /// nobody could raise it while it is reached.
     pub fn next(&mut self, state: &ClusterState, running_max: usize) -> Vec<JobId> {
-        let (mut begun, new): (Vec<_>, Vec<_>) = std::mem::take(&mut self.new)
-            .into_iter()
-            .partition(|(_, job)| state.jobs.get(job).is_some_and(|job| is_unlimited(state, job)));
-        self.queued.extend(new);
+        let mut begun = Vec::new();
+        for (priority, job) in std::mem::take(&mut self.new) {
+            let is_due = state.jobs.get(&job).is_some_and(|record| {
+                let verdict = self.verdicts.entry(job).insert_entry(verdict(state, record));
+                match verdict.get() {
+                    Verdict::Rejected(_) => true,
+                    Verdict::Paused(_) => record.start.is_some(),
+                    Verdict::Runs(_) => is_unlimited(state, record),
+                }
+            });
+            if is_due {
+                begun.push((priority, job));
+            } else {
+                self.queued.insert((priority, job));
+            }
+        }
         let mut room = running_max.saturating_sub(self.running.len() + begun.len());
         for (priority, job) in &self.queued {
             if room == 0 {
                 break;
             }
-            let record = state.jobs.get(job);
-            let waits = record
-                .is_some_and(|record| matches!(readiness(state, record), Readiness::Waits(_)));
-            if !waits {
+            let waits =
+                |record: &JobRecord| matches!(dependencies(state, record), Readiness::Waits(_));
+            if self.has_room(*job, &begun) && !state.jobs.get(job).is_some_and(|job| waits(job)) {
                 begun.push((*priority, *job));
                 room -= 1;
             }
@@ -115,13 +174,23 @@ fn is_unlimited(state: &ClusterState, record: &JobRecord) -> bool {
     };
     record.start.is_some()
         || record.ops.iter().all(|op| changes_limit(&op.input.op))
-            && !matches!(readiness(state, record), Readiness::Waits(_))
+            && !matches!(dependencies(state, record), Readiness::Waits(_))
 }
 
-/// Whether the dependencies of a job's opcodes allow it to begin. A job that has begun once is
-/// always ready.
+/// Whether its dependencies allow a job to begin, and no filter rejects it. A job that has begun
+/// once is always ready.
 #[must_use]
 pub fn readiness(state: &ClusterState, record: &JobRecord) -> Readiness {
+    if record.start.is_none()
+        && let Verdict::Rejected(filter) = verdict(state, record)
+    {
+        let text = format!("job {} was rejected by job filter {filter}", record.id);
+        return Readiness::Fails(Fault::new(FaultCode::Canceled, text));
+    }
+    dependencies(state, record)
+}
+
+fn dependencies(state: &ClusterState, record: &JobRecord) -> Readiness {
     if record.start.is_some() {
         return Readiness::Ready;
     }

@@ -35,16 +35,18 @@ const TABLE: &[Column<ClusterInfo>] = &[
     column!("volume_group_name", "VgName", Text, "LVM volume group name", |_, _, i| {
         Cell::Value(json!(i.cluster.settings.vg_name))
     }),
-    // Nobody can drain the queue, and there is no watcher to pause.
-    column!("drain_flag", "QueueDrained", Bool, "Flag whether job queue is drained", |_, _, _| {
-        flag(false)
+    column!("drain_flag", "QueueDrained", Bool, "Flag whether job queue is drained", |_, _, i| {
+        flag(i.cluster.settings.queue_drained)
     }),
     column!(
         "watcher_pause",
         "WatcherPause",
         Timestamp,
         "Until when watcher is paused",
-        |_, _, _| Cell::Unavailable
+        |_, _, i| {
+            let pause = i.cluster.settings.watcher_pause;
+            pause.map_or(Cell::Unavailable, |pause| number(pause.until().0))
+        }
     ),
     column!("architecture", "ArchInfo", Other, "Architecture information", |_, _, i| {
         let (bits, machine) = i.architecture_words();

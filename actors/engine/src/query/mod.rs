@@ -6,10 +6,13 @@
 
 mod cluster;
 mod filter;
+mod group;
 mod homes;
 mod instance;
 mod job;
+mod job_filter;
 mod lock;
+mod network;
 mod nice_sort;
 mod node;
 mod page;

@@ -6,17 +6,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{ClusterSettings, Instance, Node, custom_node_parameters};
+use gantry_model::objects::{Instance, NODE_PARAMETERS, Node, custom_parameters};
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use gantry_model::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 
 use super::homes::AtHome;
-use super::nice_sort::{nice_key, nice_rank};
+use super::nice_sort::nice_rank;
 use super::page::{Row, Rows, last_of};
 use super::picture::NodePicture;
-use super::table::{Column, Columns, Live, Names, column, count, flag, list, number, text};
+use super::table::{
+    Column, Columns, Live, Names, column, count, flag, list, number, sorted_names, text,
+};
 use crate::memory;
 use crate::state::{ClusterState, not_found};
 
@@ -75,9 +77,7 @@ fn at_home<'a>(
 }
 
 fn names(instances: &[Arc<Instance>]) -> Cell {
-    let mut names: Vec<&str> = instances.iter().map(|instance| instance.name.as_str()).collect();
-    names.sort_by_cached_key(|name| nice_key(name));
-    list(names)
+    sorted_names(instances.iter().map(|instance| instance.name.as_str()))
 }
 
 /// Ganeti's letters: master, candidate, regular, drained, offline; and one of ours, witness.
@@ -102,12 +102,10 @@ fn said(value: u32) -> Cell {
     if value == 0 { Cell::NoData } else { number(value) }
 }
 
-/// What the node has, and the cluster where it has nothing of its own.
+/// Its own parameters and those that it inherits.
 fn parameters(state: &ClusterState, node: &Node) -> Value {
-    match &state.cluster {
-        Some(cluster) => cluster.settings.node_parameters(&node.ndparams),
-        None => ClusterSettings::default().node_parameters(&node.ndparams),
-    }
+    let defaults = state.defaults_in(node.group);
+    defaults.map_or(Value::Null, |defaults| defaults.node_parameters(&node.ndparams))
 }
 
 fn parameter(state: &ClusterState, node: &Node, name: &str) -> Cell {
@@ -119,7 +117,7 @@ fn state_of(states: &BTreeMap<String, BTreeMap<String, u64>>) -> Cell {
 }
 
 pub(super) const COLUMNS: Columns<Node> =
-    Columns { tables: &[CONFIGURED, LIVE, PARAMETERS, COMMON], aliases: &[] };
+    Columns { tables: &[CONFIGURED, LIVE, ALL_PARAMETERS, PARAMETERS, COMMON], aliases: &[] };
 
 /// What is configured.
 const CONFIGURED: &[Column<Node>] = &[
@@ -287,30 +285,43 @@ const LIVE: &[Column<Node>] = &[
     ),
 ];
 
-/// `ndp!("name", "Title", Kind; …)`: a column for each parameter.
+/// `ndp!(|state, object, name| cell)`: a column for each node parameter.
 macro_rules! ndp {
-    ($($name:literal, $title:literal, $kind:ident;)*) => {
-        &[
-            column!("ndparams", "NodeParameters", Other, "Merged node parameters",
-                |s, _, n| Cell::Value(parameters(s, n))),
-            column!("custom_ndparams", "CustomNodeParameters", Other, "Custom node parameters",
-                |_, _, n| Cell::Value(custom_node_parameters(&n.ndparams))),
-            $(column!(concat!("ndp/", $name), $title, $kind,
-                concat!("The \"", $name, "\" node parameter"), |s, _, n| parameter(s, n, $name)),)*
-        ]
+    (|$s:ident, $object:ident, $name:ident| $cell:expr) => {
+        $crate::query::node::ndp!(|$s, $object, $name| $cell;
+            "cpu_speed", "ndp/cpu_speed", Float;
+            "exclusive_storage", "ExclusiveStorage", Bool;
+            "oob_program", "OutOfBandProgram", Other;
+            "ovs", "OpenvSwitch", Bool;
+            "ovs_link", "OpenvSwitchLink", Other;
+            "ovs_name", "OpenvSwitchName", Other;
+            "spindle_count", "SpindleCount", Number;
+            "ssh_port", "ndp/ssh_port", Number;
+        )
+    };
+    (|$s:ident, $object:ident, $name:ident| $cell:expr;
+     $($word:literal, $title:literal, $kind:ident;)*) => {
+        &[$(column!(concat!("ndp/", $word), $title, $kind,
+            concat!("The \"", $word, "\" node parameter"),
+            |$s, _, $object| { let $name = $word; $cell }),)*]
     };
 }
+pub(super) use ndp;
 
-const PARAMETERS: &[Column<Node>] = ndp!(
-    "cpu_speed", "ndp/cpu_speed", Float;
-    "exclusive_storage", "ExclusiveStorage", Bool;
-    "oob_program", "OutOfBandProgram", Other;
-    "ovs", "OpenvSwitch", Bool;
-    "ovs_link", "OpenvSwitchLink", Other;
-    "ovs_name", "OpenvSwitchName", Other;
-    "spindle_count", "SpindleCount", Number;
-    "ssh_port", "ndp/ssh_port", Number;
-);
+const ALL_PARAMETERS: &[Column<Node>] = &[
+    column!("ndparams", "NodeParameters", Other, "Merged node parameters", |s, _, n| {
+        Cell::Value(parameters(s, n))
+    }),
+    column!(
+        "custom_ndparams",
+        "CustomNodeParameters",
+        Other,
+        "Custom node parameters",
+        |_, _, n| { Cell::Value(custom_parameters(NODE_PARAMETERS, &n.ndparams)) }
+    ),
+];
+
+const PARAMETERS: &[Column<Node>] = ndp!(|s, n, name| parameter(s, n, name));
 
 /// What all objects have.
 const COMMON: &[Column<Node>] = &[

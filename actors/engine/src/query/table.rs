@@ -18,7 +18,7 @@ use super::homes::Homes;
 use super::nice_sort::nice_key;
 use super::page::{Page, Row, Rows};
 use super::picture::Picture;
-use super::{cluster, instance, job, lock, node};
+use super::{cluster, group, instance, job, job_filter, lock, network, node};
 use crate::state::ClusterState;
 
 /// What is known besides the state.
@@ -141,6 +141,9 @@ pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
     Ok(match resource {
         Resource::Instance => instance::COLUMNS.defs(names),
         Resource::Node => node::COLUMNS.defs(names),
+        Resource::Group => group::COLUMNS.defs(names),
+        Resource::Network => network::COLUMNS.defs(names),
+        Resource::Filter => job_filter::COLUMNS.defs(names),
         Resource::Job => job::COLUMNS.defs(names),
         Resource::Lock => lock::COLUMNS.defs(names),
         Resource::Cluster => cluster::COLUMNS.defs(names),
@@ -174,6 +177,16 @@ pub fn table(state: &ClusterState, live: Live<'_>, asked: Asked<'_>) -> Result<T
         Resource::Node => {
             fill(state, live, &node::COLUMNS, asked, node::rows(state, names, asked.from))
         }
+        Resource::Group => {
+            fill(state, live, &group::COLUMNS, asked, group::rows(state, names, asked.from))
+        }
+        Resource::Network => {
+            fill(state, live, &network::COLUMNS, asked, network::rows(state, names, asked.from))
+        }
+        Resource::Filter => {
+            let rows = job_filter::rows(state, names, asked.from);
+            fill(state, live, &job_filter::COLUMNS, asked, rows)
+        }
         Resource::Job => {
             let rows = job::rows(state, live.archived, names, asked.from);
             fill(state, live, &job::COLUMNS, asked, rows)
@@ -195,7 +208,13 @@ pub fn table(state: &ClusterState, live: Live<'_>, asked: Asked<'_>) -> Result<T
 /// The column by which rows are named.
 fn key(resource: Resource) -> &'static str {
     match resource {
-        Resource::Instance | Resource::Node | Resource::Lock | Resource::Cluster => "name",
+        Resource::Instance
+        | Resource::Node
+        | Resource::Group
+        | Resource::Network
+        | Resource::Lock
+        | Resource::Cluster => "name",
+        Resource::Filter => "uuid",
         Resource::Job => "id",
     }
 }
@@ -212,6 +231,13 @@ impl Asked<'_> {
             Resource::Instance => (n_instances, instance::COLUMNS.iter().count(), 0),
             // Which node has which is found out once.
             Resource::Node => (state.nodes.len(), node::COLUMNS.iter().count(), n_instances),
+            Resource::Group => (state.groups.len(), group::COLUMNS.iter().count(), n_instances),
+            Resource::Network => {
+                // Each may have a map of thousands of addresses, and looks at all instances.
+                let beside = state.networks.len() * (network::VALUES_OF_MAP + n_instances);
+                (state.networks.len(), network::COLUMNS.iter().count(), beside)
+            }
+            Resource::Filter => (state.filters.len(), job_filter::COLUMNS.iter().count(), 0),
             Resource::Job => (state.jobs.len(), job::COLUMNS.iter().count(), 0),
             Resource::Lock => (state.nodes.len() + n_instances, lock::COLUMNS.iter().count(), 0),
             Resource::Cluster => (1, cluster::COLUMNS.iter().count(), 0),
@@ -307,6 +333,13 @@ pub(super) fn number(value: impl Into<u64>) -> Cell {
 
 pub(super) fn count(value: usize) -> Cell {
     Cell::Value(serde_json::Value::from(value))
+}
+
+/// Names in the order in which people expect them.
+pub(super) fn sorted_names<'a>(names: impl Iterator<Item = &'a str>) -> Cell {
+    let mut names: Vec<&str> = names.collect();
+    names.sort_by_cached_key(|name| nice_key(name));
+    list(names)
 }
 
 pub(super) fn flag(value: bool) -> Cell {

@@ -25,6 +25,9 @@ pub fn search_tags(state: &ClusterState, pattern: &Pattern) -> Vec<FoundTag> {
     for group in state.groups.values() {
         look(format!("/nodegroup/{}", group.name), &group.tags);
     }
+    for network in state.networks.values() {
+        look(format!("/network/{}", network.name), &network.tags);
+    }
     found.sort();
     found
 }

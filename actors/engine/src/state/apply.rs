@@ -142,6 +142,32 @@ impl ClusterState {
         if let Some(ids) = self.requests.get(&request) {
             return Ok(Applied::Jobs(ids.as_ref().clone()));
         }
+        self.check_jobs(jobs)?;
+        let mut sealed = jobs.iter().flat_map(|job| &job.ops).filter_map(|op| op.op.secret());
+        if let Some(name) = sealed.find(|name| !secrets.contains_key(*name)) {
+            let text = format!("the submission refers to secret {name} but does not contain it");
+            return Err(Fault::new(FaultCode::WrongInput, text));
+        }
+        self.add_secrets(secrets)?;
+        let ids: Vec<JobId> = jobs.iter().map(|job| self.add_job(job, at)).collect();
+        self.remember_request(request, &ids);
+        self.archive_excess(at, out);
+        Ok(Applied::Jobs(ids))
+    }
+
+    /// Jobs that an opcode submits. They are acknowledged at once: its own job was.
+    pub(super) fn submit_follow_ups(
+        &mut self,
+        jobs: &[NewJob],
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        self.check_jobs(jobs)?;
+        let ids: Vec<JobId> = jobs.iter().map(|job| self.add_job(job, at)).collect();
+        self.acknowledge(&ids);
+        Ok(())
+    }
+
+    fn check_jobs(&self, jobs: &[NewJob]) -> Result<(), Fault> {
         self.check_lives()?;
         if jobs.len() > BATCH_MAX || jobs.iter().any(|job| job.ops.len() > BATCH_MAX) {
             let text = format!("more than {BATCH_MAX} jobs or opcodes in one submission");
@@ -162,16 +188,7 @@ impl ClusterState {
             let text = format!("job {id} would depend on a job before the first one");
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
-        let mut sealed = jobs.iter().flat_map(|job| &job.ops).filter_map(|op| op.op.secret());
-        if let Some(name) = sealed.find(|name| !secrets.contains_key(*name)) {
-            let text = format!("the submission refers to secret {name} but does not contain it");
-            return Err(Fault::new(FaultCode::WrongInput, text));
-        }
-        self.add_secrets(secrets)?;
-        let ids: Vec<JobId> = jobs.iter().map(|job| self.add_job(job, at)).collect();
-        self.remember_request(request, &ids);
-        self.archive_excess(at, out);
-        Ok(Applied::Jobs(ids))
+        Ok(())
     }
 
     fn add_job(&mut self, job: &NewJob, at: Timestamp) -> JobId {

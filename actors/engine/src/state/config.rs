@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use gantry_model::deltas::{ClusterChange, ConfigDelta, InstanceChange};
+use gantry_model::deltas::{ClusterChange, ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
-use gantry_model::names::GroupName;
+use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
+use gantry_model::job_filters::{FILTERS_MAX, JobFilter};
 use gantry_model::objects::{
-    AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration, WatcherPause,
+    AdminState, Cluster, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration,
+    WatcherPause,
 };
 use gantry_model::units::Timestamp;
 
-use super::ClusterState;
+use super::{ClusterState, not_known};
 
 impl ClusterState {
     /// Makes all changes, or none.
@@ -38,8 +39,35 @@ impl ClusterState {
                 self.change_node(*node, *expected, change, at)
             }
             ConfigDelta::GroupRename { group, name } => self.rename_group(*group, name, at),
+            ConfigDelta::NodeAssign { node, group } => self.assign_node(*node, *group, at),
+            ConfigDelta::GroupAdd(group) => self.add_group(group),
+            ConfigDelta::GroupSet { group, settings } => {
+                self.change_group(*group, at, |group| group.settings.clone_from(settings))
+            }
+            ConfigDelta::GroupRemove { group } => self.remove_group(*group),
+            ConfigDelta::NetworkSet { expected, network } => {
+                self.set_network(*expected, network, at)
+            }
+            ConfigDelta::NetworkConnect { network, group, params } => {
+                self.connect_network((*network, *group), params.as_ref(), at)
+            }
+            ConfigDelta::NetworkRemove { network } => self.remove_network(*network),
+            ConfigDelta::AddressesReserve { instance, addresses } => {
+                self.take_addresses(*instance, addresses.iter().copied())
+            }
+            ConfigDelta::AddressesRelease { instance, addresses } => {
+                self.free_addresses(*instance, addresses.iter().copied());
+                Ok(())
+            }
+            ConfigDelta::FilterSet(filter) => self.set_filter(filter),
+            ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
+                .ok_or_else(|| not_known("Filter", &filter.to_string())),
+            ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
+            ConfigDelta::ClusterSet { expected, cluster } => {
+                self.change_cluster(Some(*expected), at, |present| replace(present, cluster))
+            }
             ConfigDelta::ClusterChange { expected, change } => {
-                self.change_cluster(*expected, change, at)
+                self.change_cluster(*expected, at, |cluster| switch(cluster, change, at))
             }
             ConfigDelta::TokenIssue(token) => self.issue_token(token, at),
             ConfigDelta::TokenRedeem { secret_hash, key_hash } => {
@@ -130,31 +158,21 @@ impl ClusterState {
         Ok(())
     }
 
-    fn rename_group(
-        &mut self,
-        uuid: GroupUuid,
-        name: &GroupName,
-        at: Timestamp,
-    ) -> Result<(), Fault> {
-        if self.groups.values().any(|group| group.name == *name) {
-            let text = format!("node group {name} is already in the cluster");
-            return refuse(FaultCode::AlreadyExists, text);
+    fn set_filter(&mut self, filter: &JobFilter) -> Result<(), Fault> {
+        let stored = JobFilter { watermark: self.last_job, ..filter.clone() };
+        self.filters.insert(filter.uuid, Arc::new(stored));
+        if self.filters.len() > FILTERS_MAX {
+            let text = format!("a cluster can have at most {FILTERS_MAX} filters");
+            return refuse(FaultCode::InsufficientResources, text);
         }
-        let Some(group) = self.groups.get_mut(&uuid) else {
-            return refuse(FaultCode::UnknownEntity, format!("node group {uuid} does not exist"));
-        };
-        let group = Arc::make_mut(group);
-        group.name = name.clone();
-        group.serial = group.serial.next();
-        group.mtime = at;
         Ok(())
     }
 
     fn change_cluster(
         &mut self,
         expected: Option<Serial>,
-        change: &ClusterChange,
         at: Timestamp,
+        change: impl FnOnce(&mut Cluster),
     ) -> Result<(), Fault> {
         let Some(cluster) = &mut self.cluster else {
             return refuse(FaultCode::WrongState, "there is no cluster");
@@ -164,46 +182,7 @@ impl ClusterState {
             return Err(Fault::new(FaultCode::WrongState, text).retry_later());
         }
         let cluster = Arc::make_mut(cluster);
-        if let Some(size) = change.candidate_pool_size {
-            cluster.candidate_pool_size = size;
-        }
-        if let Some(jobs) = change.max_running_jobs {
-            cluster.max_running_jobs = jobs;
-        }
-        if let Some(jobs) = change.max_tracked_jobs {
-            cluster.max_tracked_jobs = jobs;
-        }
-        if let Some(auto_failover) = change.auto_failover {
-            cluster.settings.auto_failover = auto_failover;
-        }
-        if let Some(job_placement) = change.job_placement {
-            cluster.settings.job_placement = job_placement;
-        }
-        if let Some(allocator) = &change.default_iallocator {
-            cluster.settings.default_iallocator.clone_from(allocator);
-        }
-        if let Some(params) = &change.default_iallocator_params {
-            cluster.settings.default_iallocator_params.clone_from(params);
-        }
-        if let Some(time) = change.watcher_pause {
-            let pause = WatcherPause { since: at, time };
-            cluster.settings.watcher_pause = Some(pause).filter(|pause| pause.time.0 > 0);
-        }
-        if let Some(master_ip) = &change.master_ip {
-            cluster.settings.set_master_ip(master_ip);
-        }
-        if let Some(params) = &change.hvparams {
-            cluster.hvparams.clone_from(params);
-        }
-        if let Some(params) = &change.beparams {
-            cluster.beparams.clone_from(params);
-        }
-        if let Some(params) = &change.nicparams {
-            cluster.nicparams.clone_from(params);
-        }
-        if let Some(policy) = &change.policy {
-            cluster.policy.clone_from(policy);
-        }
+        change(cluster);
         cluster.serial = cluster.serial.next();
         cluster.mtime = at;
         Ok(())
@@ -309,7 +288,17 @@ impl ClusterState {
             let text = format!("network port {port} has just been given to another instance");
             return Err(Fault::new(FaultCode::ResourceNotUnique, text).retry_later());
         }
-        Ok(())
+        self.take_addresses(instance.uuid, instance.addresses())
+    }
+
+    fn release(&mut self, instance: &Instance) {
+        for nic in &instance.nics {
+            self.macs.remove(&nic.mac);
+        }
+        if let Some(port) = instance.network_port {
+            self.network_ports.remove(&port);
+        }
+        self.free_addresses(instance.uuid, instance.addresses());
     }
 
     /// Removing what is not there is fine: it is also how an addition is taken back.
@@ -317,12 +306,7 @@ impl ClusterState {
         if let Some(instance) = self.instances.remove(&uuid) {
             self.instance_names.remove(&instance.name);
             self.guests.remove(&uuid);
-            for nic in &instance.nics {
-                self.macs.remove(&nic.mac);
-            }
-            if let Some(port) = instance.network_port {
-                self.network_ports.remove(&port);
-            }
+            self.release(&instance);
         }
         Ok(())
     }
@@ -337,6 +321,7 @@ impl ClusterState {
         if let InstanceChange::Move { primary, secondary, .. } = change {
             self.check_places(*primary, *secondary)?;
         }
+        self.update_indexes(uuid, change)?;
         let Some(instance) = self.instances.get_mut(&uuid) else {
             return refuse(FaultCode::UnknownEntity, format!("instance {uuid} does not exist"));
         };
@@ -367,6 +352,14 @@ impl ClusterState {
                 };
                 found.size = *size;
             }
+            InstanceChange::Hardware(hardware) => {
+                let Hardware { hvparams, beparams, disks, nics } = hardware.as_ref().clone();
+                (instance.hvparams, instance.beparams) = (hvparams, beparams);
+                (instance.disks, instance.nics) = (disks, nics);
+            }
+            InstanceChange::Rename { name, disks } => {
+                (instance.name, instance.disks) = (name.clone(), disks.clone());
+            }
             InstanceChange::Start { epoch, remember } => {
                 raise_epoch(instance, *epoch)?;
                 // All others were asked before the start, and run nothing of it.
@@ -387,6 +380,47 @@ impl ClusterState {
         instance.serial = instance.serial.next();
         instance.mtime = at;
         Ok(())
+    }
+
+    /// Moves the names and addresses that an instance gives up or takes with a change.
+    fn update_indexes(&mut self, uuid: InstanceUuid, change: &InstanceChange) -> Result<(), Fault> {
+        let present = |state: &Self| state.instances.get(&uuid).cloned();
+        match change {
+            InstanceChange::Hardware(hardware) => {
+                let Some(present) = present(self) else { return Ok(()) };
+                self.release(&present);
+                self.reserve(&Instance { nics: hardware.nics.clone(), ..Instance::clone(&present) })
+            }
+            InstanceChange::Rename { name, .. } => {
+                let Some(present) = present(self) else { return Ok(()) };
+                if self.instance_names.insert(name.clone(), uuid).is_some() {
+                    let text = format!("instance {name} is already in the cluster");
+                    return refuse(FaultCode::AlreadyExists, text);
+                }
+                self.instance_names.remove(&present.name);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Keeps what is not a setting.
+fn replace(present: &mut Cluster, new: &Cluster) {
+    let Cluster { uuid, ctime, serial, tags, ca_certificate, .. } = present.clone();
+    *present = Cluster { uuid, ctime, serial, tags, ca_certificate, ..new.clone() };
+}
+
+fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {
+    if let Some(time) = change.watcher_pause {
+        let pause = WatcherPause { since: at, time };
+        cluster.settings.watcher_pause = Some(pause).filter(|pause| pause.time.0 > 0);
+    }
+    if let Some(master_ip) = &change.master_ip {
+        cluster.settings.set_master_ip(master_ip);
+    }
+    if let Some(drained) = change.queue_drained {
+        cluster.settings.queue_drained = drained;
     }
 }
 

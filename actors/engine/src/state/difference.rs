@@ -35,6 +35,8 @@ impl ClusterState {
         compare(self.cluster.as_ref(), later.cluster.as_ref(), cluster, &mut changes)?;
         let group = |group: &gantry_model::objects::NodeGroup| format!("node group {}", group.name);
         compare_all(&self.groups, &later.groups, group, &mut changes)?;
+        let network = |net: &gantry_model::objects::Network| format!("network {}", net.name);
+        compare_all(&self.networks, &later.networks, network, &mut changes)?;
         let node = |node: &gantry_model::objects::Node| format!("node {}", node.name);
         compare_all(&self.nodes, &later.nodes, node, &mut changes)?;
         let instance =

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{GroupUuid, InstanceUuid, JobAttempt, JobId, NodeUuid};
+use gantry_model::ids::{GroupUuid, InstanceUuid, JobAttempt, JobId, NetworkUuid, NodeUuid};
 use gantry_model::locks::{LockMember, LockName};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::objects::{Instance, Node, NodeGroup};
@@ -76,12 +76,14 @@ impl ClusterState {
         self.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
     }
 
-    /// What the node or instance with this id is called.
+    /// What the node, instance, group or network with this id is called.
     #[must_use]
     pub fn name_of(&self, id: Uuid) -> Option<String> {
         let node = self.nodes.get(&NodeUuid(id)).map(|node| node.name.to_string());
         let instance = || self.instances.get(&InstanceUuid(id));
         node.or_else(|| instance().map(|instance| instance.name.to_string()))
+            .or_else(|| self.groups.get(&GroupUuid(id)).map(|group| group.name.to_string()))
+            .or_else(|| self.networks.get(&NetworkUuid(id)).map(|net| net.name.to_string()))
     }
 
     /// The name of a lock for people: it has the name of the node instead of its id.
@@ -100,7 +102,7 @@ impl ClusterState {
     /// The program that reaches the machine of a node from outside, if it has one.
     #[must_use]
     pub fn oob_program<'a>(&'a self, node: &'a Node) -> Option<&'a str> {
-        self.cluster.as_ref()?.settings.oob_program(&node.ndparams)
+        self.defaults_in(node.group)?.oob_program(&node.ndparams)
     }
 
     /// The node that is meant by this text.

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::jobs::{JobRecord, JobStatus, LogLine, OpRecord};
+use gantry_model::ids::JobId;
+use gantry_model::jobs::{FOLLOW_UPS, JobRecord, JobStatus, LogLine, OpRecord};
 use gantry_model::node_calls::CallOutcome;
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
+use serde_json::{Value, json};
 
 use super::apply::end_unfinished_ops;
 use super::touch::canceled;
@@ -88,8 +90,7 @@ impl ClusterState {
                 job.start = job.start.or(Some(at));
                 let op = op_of(job, *op_idx)?;
                 op.status = *status;
-                // A null is lost in the encoding of the log and of snapshots.
-                op.result = result.clone().filter(|result| !result.is_null());
+                op.result = with_follow_ups(op.result.take(), result.clone());
                 op.fault.clone_from(fault);
                 op.end = Some(at);
                 if let (JobStatus::Error | JobStatus::Canceled, Some(fault)) = (status, fault) {
@@ -110,7 +111,11 @@ impl ClusterState {
     ) -> Result<(), Fault> {
         let mut result = None;
         if let Act::Config(deltas) = &step.act {
+            let last_job = self.last_job;
             self.change_config(deltas, at)?;
+            if self.last_job != last_job {
+                self.adopt(entry, op_idx, last_job.next())?;
+            }
             result = Some(StepResult::Done(CallOutcome::default()));
         }
         self.with_job(entry, |job| {
@@ -122,6 +127,30 @@ impl ClusterState {
             op.steps.push(StepRecord { step: step.clone(), result, undone: None });
             Ok(())
         })
+    }
+
+    /// Makes the jobs from `first` on the follow-ups of an opcode (Q9).
+    fn adopt(&mut self, entry: &JobEntry, op_idx: u32, first: JobId) -> Result<(), Fault> {
+        let ids = (first.0..=self.last_job.0).map(JobId);
+        let mut parent = None;
+        self.with_job(entry, |job| {
+            let op = op_of(job, op_idx)?;
+            let listed: Vec<Value> = ids.clone().map(|id| json!([true, id])).collect();
+            op.result = Some(json!({ FOLLOW_UPS: listed }));
+            parent = Some(op.input.common.clone());
+            Ok(())
+        })?;
+        let parent = parent.unwrap_or_default();
+        for id in ids {
+            self.change_job(id, |job| {
+                for common in job.ops.iter_mut().map(|op| &mut op.input.common) {
+                    (common.priority, common.debug_level) = (parent.priority, parent.debug_level);
+                    common.comment.clone_from(&parent.comment);
+                    common.reason.clone_from(&parent.reason);
+                }
+            });
+        }
+        Ok(())
     }
 
     fn end_undo(
@@ -159,6 +188,18 @@ impl ClusterState {
             Some(job) => change(Arc::make_mut(job)),
             None => Err(Fault::new(FaultCode::UnknownEntity, format!("no job {}", entry.job))),
         }
+    }
+}
+
+/// The result of an opcode, with the numbers of the jobs that it has submitted. A null is left
+/// out, because it is lost in the encoding of the log and of snapshots.
+fn with_follow_ups(submitted: Option<Value>, result: Option<Value>) -> Option<Value> {
+    match (submitted, result.filter(|result| !result.is_null())) {
+        (Some(Value::Object(submitted)), Some(Value::Object(mut result))) => {
+            result.extend(submitted);
+            Some(Value::Object(result))
+        }
+        (submitted, result) => submitted.or(result),
     }
 }
 

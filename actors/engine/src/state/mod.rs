@@ -15,10 +15,12 @@ mod config;
 mod difference;
 mod fencing;
 mod find;
+mod groups;
 mod history;
 mod holders;
 mod journal;
 pub mod level;
+mod networks;
 mod pool;
 mod recovery;
 mod tags;
@@ -49,11 +51,16 @@ use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
-use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NodeUuid, ReignId, Revision};
+use gantry_model::ids::{
+    FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
+};
+use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{Cluster, Instance, JoinTokenRecord, Node, NodeGroup};
+use gantry_model::objects::{
+    Address, Cluster, Instance, JoinTokenRecord, Network, Node, NodeGroup,
+};
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_model::trust::{ClusterTrust, SealedSecret, SecretName};
 use gantry_wire::{CodecError, RequestId};
@@ -107,6 +114,14 @@ pub struct ClusterState {
     /// Instances by the MAC addresses of their interfaces: no two interfaces have the same.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub macs: OrdMap<String, InstanceUuid>,
+    #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Network>"))]
+    pub networks: OrdMap<NetworkUuid, Arc<Network>>,
+    /// Who uses which address of a network. The instance may still be being created.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Map<String, InstanceUuid>>"))]
+    pub addresses: OrdMap<NetworkUuid, OrdMap<Address, InstanceUuid>>,
+    /// Rules for the queue.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
+    pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,
     /// Instances by the ports of their displays.
     #[cfg_attr(feature = "schema", schemars(with = "Map<u16, InstanceUuid>"))]
     pub network_ports: OrdMap<u16, InstanceUuid>,

@@ -81,6 +81,7 @@ impl ClusterState {
         }
         let hosts: Vec<NodeUuid> =
             self.nodes.values().filter(|node| node.vm_capable).map(|node| node.uuid).collect();
+        self.free_reserved_addresses();
         for instance in self.instances.clone().keys() {
             if let Some(instance) = self.instances.get_mut(instance) {
                 let instance = Arc::make_mut(instance);
@@ -116,6 +117,17 @@ impl ClusterState {
             }
         }
         Ok(self)
+    }
+
+    /// Frees the addresses that jobs reserved for new instances: those jobs will not continue.
+    fn free_reserved_addresses(&mut self) {
+        for (network, used) in self.addresses.clone() {
+            for (address, instance) in used {
+                if !self.instances.contains_key(&instance) {
+                    self.free_addresses(instance, std::iter::once((network, address)));
+                }
+            }
+        }
     }
 
     /// The epoch of the next start of an instance. After a recovery it is above all that may have

@@ -48,6 +48,13 @@ impl ClusterState {
                 }
                 None => gone("node group", uuid),
             },
+            Tagged::Network(uuid) => match self.networks.get_mut(&uuid) {
+                Some(network) => {
+                    let network = Arc::make_mut(network);
+                    change(&mut network.tags, &mut network.serial, &mut network.mtime)
+                }
+                None => gone("network", uuid),
+            },
             Tagged::Instance(uuid) => match self.instances.get_mut(&uuid) {
                 Some(instance) => {
                     let instance = Arc::make_mut(instance);

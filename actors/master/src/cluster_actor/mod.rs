@@ -14,6 +14,7 @@ mod level;
 mod plan;
 mod queries;
 mod questions;
+mod queue;
 mod reports;
 mod sealing;
 mod submit;
@@ -29,14 +30,14 @@ use gantry_engine::jobs::Scheduler;
 use gantry_engine::query::{Picture, Sightings};
 use gantry_engine::state::{ClusterState, Watcher};
 use gantry_model::ids::{JobId, NodeUuid};
-use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::jobs::{JobRecord, JobStatus, follow_ups};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
-    ChangeJobPriority, ClusterKeyFetch, ConfirmMaster, ExportState, Join, MasterFailover,
-    PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster, QueryDistrust,
-    QueryFields, QueryJobs, QueryTable, QueryTrust, Report, ReportLocal, SearchTags, SubmitJobs,
-    TokenIssue, WaitJob, job_path,
+    ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, Join,
+    MasterFailover, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
+    QueryDistrust, QueryFields, QueryJobs, QueryTable, QueryTrust, Report, ReportLocal, SearchTags,
+    SubmitJobs, TokenIssue, WaitJob, job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -144,6 +145,9 @@ impl ClusterActor {
             if record.ops.iter().any(|op| changes_nodes(&op.input.op)) {
                 self.learn_addresses(ctx);
             }
+            self.enqueue(
+                record.ops.iter().filter_map(|op| op.result.as_ref()).flat_map(follow_ups),
+            );
             for on_end in self.on_end.remove(&job).unwrap_or_default() {
                 on_end(self, record, ctx);
             }
@@ -230,6 +234,7 @@ impl Actor for ClusterActor {
             .on::<WaitJob>()
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
+            .on::<ChangeQueue>()
             .on::<MasterFailover>()
             .on::<PauseWatcher>()
             .on::<ExportState>()

@@ -86,6 +86,7 @@ impl ClusterActor {
             Resource::Lock => true,
             Resource::Job => wants_history(&message, &state),
             Resource::Instance | Resource::Node | Resource::Cluster => false,
+            Resource::Group | Resource::Network | Resource::Filter => false,
         };
         let is_quick = !looks_elsewhere && asked(&message).n_values(&state) <= QUICK_VALUES_MAX;
         let jobs = match message.resource {
@@ -137,6 +138,7 @@ impl View {
                     asked.map_err(|error| Fault::from_ask(&error).within("ask for the locks"))?;
             }
             Resource::Instance | Resource::Node | Resource::Cluster => {}
+            Resource::Group | Resource::Network | Resource::Filter => {}
         }
         Ok(self)
     }

@@ -35,6 +35,9 @@ impl Handler<SubmitJobs> for ClusterActor {
     fn handle(&mut self, message: SubmitJobs, reply: Answer, ctx: &mut Context<Self>) {
         let SubmitJobs { request, mut jobs } = message;
         let state = self.context.state();
+        if let Err(fault) = super::queue::check_open(&state, request) {
+            return reply.send(Err(fault));
+        }
         let mut checks: Vec<Result<(), Fault>> = jobs
             .iter_mut()
             .map(|job| complete_names(job, &state).and_then(|()| check(job, state.level)))
@@ -136,7 +139,7 @@ impl ClusterActor {
         .detach();
     }
 
-    fn enqueue(&mut self, ids: impl IntoIterator<Item = JobId>) {
+    pub(super) fn enqueue(&mut self, ids: impl IntoIterator<Item = JobId>) {
         let state = self.context.state();
         for id in ids {
             let queued = state.jobs.get(&id).filter(|job| job.status() == JobStatus::Queued);

@@ -179,7 +179,10 @@ impl ClusterActor {
             log,
             fault: record.ops.iter().find_map(fault_of),
             results: record.ops.iter().map(|op| op.result.clone().unwrap_or_default()).collect(),
-            waits_for: self.silent_node(record).or_else(|| self.waits.get(&record.id).cloned()),
+            waits_for: self
+                .silent_node(record)
+                .or_else(|| self.waits.get(&record.id).cloned())
+                .or_else(|| self.scheduler.held_back(record.id)),
         }
     }
 

@@ -224,21 +224,16 @@ fn what_is_done_to_an_instance_is_done_under_its_lock() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let touches = match &step.act {
                 Act::Call { call, .. } => call.target() != CallTarget::Node,
-                Act::Config(deltas) => deltas.iter().any(|delta| match delta {
-                    ConfigDelta::InstanceAdd(_)
-                    | ConfigDelta::InstanceRemove { .. }
-                    | ConfigDelta::InstanceChange { .. }
-                    | ConfigDelta::Tags { object: Tagged::Instance(_), .. } => true,
-                    ConfigDelta::ClusterDestroy
-                    | ConfigDelta::NodeAdd(_)
-                    | ConfigDelta::NodeRemove { .. }
-                    | ConfigDelta::NodeChange { .. }
-                    | ConfigDelta::GroupRename { .. }
-                    | ConfigDelta::ClusterChange { .. }
-                    | ConfigDelta::Trust(_)
-                    | ConfigDelta::Tags { .. }
-                    | ConfigDelta::TokenIssue(_)
-                    | ConfigDelta::TokenRedeem { .. } => false,
+                Act::Config(deltas) => deltas.iter().any(|delta| {
+                    matches!(
+                        delta,
+                        ConfigDelta::InstanceAdd(_)
+                            | ConfigDelta::InstanceRemove { .. }
+                            | ConfigDelta::InstanceChange { .. }
+                            | ConfigDelta::AddressesReserve { .. }
+                            | ConfigDelta::AddressesRelease { .. }
+                            | ConfigDelta::Tags { object: Tagged::Instance(_), .. }
+                    )
                 }),
                 Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => false,
             };
@@ -457,7 +452,11 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
         let other = lu::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
         let same = other == plan_of(&sample);
         // These make ids; they come from the seed in the facts.
-        let makes = matches!(sample.op, OpCode::InstanceCreate(_) | OpCode::InstanceReboot(_));
+        let makes = match &sample.op {
+            OpCode::InstanceSetParams(op) => !op.disks.is_empty() || !op.nics.is_empty(),
+            OpCode::InstanceCreate(_) | OpCode::InstanceReboot(_) => true,
+            op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),
+        };
         assert_eq!(same, !makes, "{}", sample.name);
     }
 }

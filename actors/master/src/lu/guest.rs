@@ -14,7 +14,9 @@ use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{InstanceStart, InstanceStop};
-use gantry_model::objects::{AdminState, Cluster, Disk, GuestSpec, Instance, Node, Volume};
+use gantry_model::objects::{
+    AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
+};
 use gantry_model::params::{HvParams, ParamError};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
@@ -29,6 +31,30 @@ use crate::lu::mirror::Replicas;
 /// The cluster; every unit but none before its first entry needs it.
 pub(super) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
     state.cluster.as_ref().ok_or_else(|| Fault::new(FaultCode::WrongState, "there is no cluster"))
+}
+
+/// What instances on a node inherit from its group and from the cluster.
+pub(super) fn defaults(state: &ClusterState, node: NodeUuid) -> Result<Defaults<'_>, Fault> {
+    let cluster = cluster(state)?;
+    Ok(state.defaults_on(node).unwrap_or(Defaults::of(cluster)))
+}
+
+/// The instance is marked down, and its node says that it does not run.
+pub(super) fn check_stopped(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    purpose: &str,
+) -> Result<(), Fault> {
+    let name = &instance.name;
+    let text = if instance.admin_state == AdminState::Up {
+        format!("Instance '{name}' is marked to be up, cannot {purpose}; shut it down first")
+    } else if running(facts, instance, primary(state, instance)?)?.is_some() {
+        format!("Instance {name} is running, cannot {purpose}; shut it down first")
+    } else {
+        return not_elsewhere(state, facts, instance, None);
+    };
+    Err(Fault::new(FaultCode::WrongState, text))
 }
 
 /// An instance by name.
@@ -121,23 +147,40 @@ pub(super) fn node_locks(
 }
 
 /// What the node is told of a guest that is to be started.
-pub(super) fn spec(cluster: &Cluster, instance: &Instance, epoch: RunEpoch) -> GuestSpec {
+pub(super) fn spec(
+    state: &ClusterState,
+    instance: &Instance,
+    epoch: RunEpoch,
+) -> Result<GuestSpec, Fault> {
+    spec_at(state, instance, instance.primary, epoch)
+}
+
+fn spec_at(
+    state: &ClusterState,
+    instance: &Instance,
+    node: NodeUuid,
+    epoch: RunEpoch,
+) -> Result<GuestSpec, Fault> {
+    let defaults = defaults(state, node)?;
+    let cluster = defaults.cluster;
+    let networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = instance.hvparams.over(&cluster.hvparams);
     let from_pool = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == "pool");
-    GuestSpec {
+    Ok(GuestSpec {
         instance: instance.uuid,
         name: instance.name.clone(),
         uid_pool: if from_pool { cluster.settings.uid_pool.clone() } else { Vec::new() },
         hvparams,
         memory: MiB(u64::from(beparams.maxmem)),
         vcpus: beparams.vcpus,
-        disks: instance.volumes(instance.primary),
-        nics: instance.nics.iter().map(|nic| nic.filled(&cluster.nicparams)).collect(),
+        disks: instance.volumes(node),
+        nics: instance.nics.iter().map(|nic| defaults.filled(nic)).collect(),
+        networks: networks.map(|network| (network.uuid, network.variables())).collect(),
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),
-    }
+    })
 }
 
 /// The same for a node that the instance moves to.
@@ -146,8 +189,7 @@ pub(super) fn spec_on(
     instance: &Instance,
     node: &Node,
 ) -> Result<GuestSpec, Fault> {
-    let spec = spec(cluster(state)?, instance, state.next_epoch(instance));
-    Ok(GuestSpec { disks: instance.volumes(node.uuid), ..spec })
+    spec_at(state, instance, node.uuid, state.next_epoch(instance))
 }
 
 /// Asks whether the guest runs.

@@ -41,6 +41,8 @@ pub enum HookObject {
     Instance,
     /// A node group.
     Group,
+    /// A network.
+    Network,
 }
 
 impl HookObject {
@@ -50,6 +52,7 @@ impl HookObject {
             Self::Node => "NODE",
             Self::Instance => "INSTANCE",
             Self::Group => "GROUP",
+            Self::Network => "NETWORK",
         }
     }
 }
@@ -73,6 +76,11 @@ impl Hook {
     /// One that runs on the same nodes before and after.
     pub(super) fn on(name: &'static str, object: HookObject, nodes: Vec<NodeUuid>) -> Self {
         Self { name, object, pre: nodes.clone(), post: nodes, leaving: None }
+    }
+
+    /// One that runs on the master alone.
+    pub(super) fn on_master(name: &'static str, object: HookObject, state: &ClusterState) -> Self {
+        Self::on(name, object, state.master.into_iter().collect())
     }
 
     /// One of an instance that exists: on the master and on the nodes of the instance.

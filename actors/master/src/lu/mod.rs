@@ -8,6 +8,8 @@
 
 mod allocator;
 mod cluster;
+mod evacuation;
+mod follow_ups;
 pub(crate) mod foresight;
 #[cfg(test)]
 mod generic_tests;
@@ -16,7 +18,9 @@ mod guest;
 mod hooks;
 mod instance;
 mod mirror;
+mod network;
 mod node;
+mod parameters;
 #[cfg(test)]
 mod rig;
 #[cfg(test)]
@@ -174,6 +178,7 @@ pub fn more_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Vec<(Node
 ///
 /// # Errors
 /// As there.
+#[expect(clippy::let_unit_value, reason = "the plan of some units is empty")]
 pub fn check(op: &OpCode, state: &ClusterState, facts: &Facts) -> Result<PlanRecord, Fault> {
     let decide = || {
         on_opcode!(op, unit => {
@@ -351,6 +356,33 @@ pub(crate) fn last_stage(locks: impl IntoIterator<Item = (LockName, LockMode)>) 
 pub(crate) fn big_lock() -> LockStage {
     let changes = vec![(LockName::bgl(), LockChange::Hold(LockMode::Exclusive))];
     LockStage { changes, last: true }
+}
+
+/// A refusal of the input.
+fn wrong_input(why: impl ToString) -> Fault {
+    Fault::new(FaultCode::WrongInput, why.to_string())
+}
+
+/// A refusal because of how things are.
+fn wrong_state(why: impl ToString) -> Fault {
+    Fault::new(FaultCode::WrongState, why.to_string())
+}
+
+/// Most objects that a message names. More would bury what to do.
+const NAMED_MAX: usize = 20;
+
+/// Names for a message; `None` if there are none.
+fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+    let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    names.sort_unstable();
+    let n_more = names.len().saturating_sub(NAMED_MAX);
+    let more = if n_more > 0 { format!(" and {n_more} more") } else { String::new() };
+    (!names.is_empty()).then(|| names[..names.len() - n_more].join(", ") + &more)
+}
+
+/// The lines as one entry of the job's log; `None` if there are none.
+fn log_entry(lines: &[String]) -> Option<String> {
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// What a node has answered, or why it has not.

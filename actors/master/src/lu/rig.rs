@@ -308,8 +308,7 @@ impl Rig {
 
     /// The hypervisor of node 2 holds a guest of `web1`.
     pub(super) fn hold(&mut self, state: GuestState, epoch: RunEpoch) {
-        let cluster = self.state.cluster.as_deref().expect("there is one");
-        let spec = lu::guest::spec(cluster, &instance(), epoch);
+        let spec = lu::guest::spec(&self.state, &instance(), epoch).expect("there is a cluster");
         self.nodes.guests.insert(instance_id(), guest_of(&spec, state));
         self.nodes.places.insert(instance_id(), node_id(2));
     }

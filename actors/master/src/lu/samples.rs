@@ -1,5 +1,7 @@
 //! At least one case of every opcode, each with a cluster in which it is not refused.
 
+pub(super) mod model;
+
 use std::collections::BTreeMap;
 
 use gantry_model::deltas::ConfigDelta;
@@ -42,6 +44,7 @@ pub(super) fn create() -> InstanceCreate {
         pnode: Some(node_name(2)),
         snode: None,
         iallocator: None,
+        group_name: None,
         disk_template: DiskTemplate::File,
         disks: vec![disk(1024), disk(512)],
         hypervisor: None,
@@ -149,7 +152,7 @@ pub(super) fn with_former_node() -> Rig {
     rig
 }
 
-fn diskless() -> InstanceCreate {
+pub(super) fn diskless() -> InstanceCreate {
     InstanceCreate {
         disk_template: DiskTemplate::Diskless,
         disks: Vec::new(),
@@ -446,7 +449,9 @@ fn on_two_nodes() -> Vec<Sample> {
 
 /// Each as it is, and with scripts on all nodes.
 pub(super) fn all() -> Vec<Sample> {
-    let samples = || on_no_instance().into_iter().chain(on_one_node()).chain(on_two_nodes());
+    let samples = || {
+        on_no_instance().into_iter().chain(on_one_node()).chain(on_two_nodes()).chain(model::all())
+    };
     let with_scripts = samples().map(|mut sample| {
         sample.rig.scripts = scripts();
         sample

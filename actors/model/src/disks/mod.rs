@@ -16,7 +16,7 @@ pub use self::plain::{check_group_name, check_volume_name};
 
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
-use crate::objects::Cluster;
+use crate::objects::{Cluster, Defaults};
 
 /// What a disk template means to the master.
 #[derive(Clone, Copy, Debug)]
@@ -76,8 +76,8 @@ pub struct NewDisk<'a> {
     pub pool: &'a str,
     /// The directory below that of the cluster, where disks are files.
     pub directory: Option<&'a str>,
-    /// The cluster, for its parameters.
-    pub cluster: &'a Cluster,
+    /// The parameters of the cluster and of the instance's node group.
+    pub defaults: Defaults<'a>,
 }
 
 /// The table of templates: `Name "word" = file { fields of its location }`.
@@ -203,6 +203,18 @@ impl std::fmt::Display for DiskTemplate {
 }
 
 impl DiskLocation {
+    /// Where the disk belongs once its instance is called `name`; `None` if its storage does not
+    /// record that name.
+    #[must_use]
+    pub fn for_owner(&self, name: &InstanceName) -> Option<Self> {
+        let mut moved = self.clone();
+        if let Self::File { path } | Self::SharedFile { path } = &mut moved {
+            let (directory, file) = path.rsplit_once('/')?;
+            *path = format!("{}/{name}/{file}", directory.rsplit_once('/')?.0);
+        }
+        (self.template().rules().kind != DiskKind::Record).then_some(moved)
+    }
+
     /// The pool that it takes its space from: a directory, a volume group.
     #[must_use]
     pub fn pool(&self) -> &str {
@@ -256,7 +268,7 @@ mod tests {
                 instance: &instance,
                 pool,
                 directory: None,
-                cluster: &cluster,
+                defaults: Defaults::of(&cluster),
             };
             let location = (rules.locate)(&new);
             assert_eq!(location.template(), template);

@@ -15,7 +15,7 @@ pub(super) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let stripes = new.cluster.settings.disk_parameters("plain");
+    let stripes = new.defaults.disk_parameters("plain");
     let stripes = stripes.get("stripes").and_then(serde_json::Value::as_u64);
     DiskLocation::Plain {
         group: new.pool.to_owned(),

@@ -6,7 +6,8 @@ use gantry_wire::{BootId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use crate::errors::Fault;
-use crate::ids::{ClusterUuid, JobId, NodeUuid, ReignId, Revision};
+use crate::ids::{ClusterUuid, FilterUuid, JobId, NodeUuid, ReignId, Revision};
+use crate::job_filters::JobFilter;
 use crate::jobs::{JobRecord, JobStatus, LogLine};
 use crate::levels::{LevelStanding, Levels};
 use crate::messages::node::ActorRow;
@@ -117,6 +118,19 @@ pub struct AutoArchived {
 pub struct PauseWatcher {
     /// For how long from now on; nothing ends the pause.
     pub pause: Option<Millis>,
+}
+
+/// Changes which jobs the queue accepts and starts. It is not a job, so that it works while the
+/// queue holds everything back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeQueue {
+    /// Refuses new jobs, or accepts them again (C24).
+    Drain(bool),
+    /// Adds a filter, or replaces the one with its id (C41, C45).
+    SetFilter(Box<JobFilter>),
+    /// Removes a filter (C46).
+    RemoveFilter(FilterUuid),
 }
 
 /// Waits until a job differs from what is known of it, at most `wait` (Q37).
@@ -519,6 +533,7 @@ super::messages! {
     SearchTags = "cluster.search-tags", Read, Result<Vec<FoundTag>, Fault>;
     QueryActors = "node.query-actors", Read, Result<Vec<ActorRow>, Fault>;
     PauseWatcher = "cluster.pause-watcher", Operate, Result<Option<Timestamp>, Fault>;
+    ChangeQueue = "cluster.change-queue", Operate, Result<(), Fault>;
     MasterFailover = "cluster.master-failover", Operate, Result<(), Fault>;
     TokenIssue = "cluster.token-issue", Operate, Result<TokenIssued, Fault>;
     ExportState = "cluster.export-state", Operate, Result<StatePiece, Fault>;

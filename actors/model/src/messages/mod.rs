@@ -10,11 +10,11 @@ mod trust;
 
 pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
-    ChangeJobPriority, ClusterInfo, ExportState, FAILOVER_WAIT, Fields, FoundTag, JobChange,
-    JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding, NewJob, PauseWatcher,
-    PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryJobs, QueryTable,
-    Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued, Versions,
-    WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
+    ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, FAILOVER_WAIT, Fields, FoundTag,
+    JobChange, JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding, NewJob,
+    PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryJobs,
+    QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
+    Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
 };
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
+use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
-use crate::objects::{Disk, DiskTemplate, Nic, Replica, Volume};
+use crate::objects::{Address, Disk, DiskTemplate, Nic, Replica, Volume};
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
 
@@ -122,6 +122,11 @@ impl Instance {
         self.disks.iter().map(|disk| self.volume(disk, node)).collect()
     }
 
+    /// The addresses that it has in networks.
+    pub fn addresses(&self) -> impl Iterator<Item = (NetworkUuid, Address)> {
+        self.nics.iter().filter_map(|nic| Some((nic.network?, Address(nic.ip?))))
+    }
+
     /// The highest epoch that was ever given to a run of it.
     #[must_use]
     pub fn last_epoch(&self) -> RunEpoch {
@@ -158,4 +163,6 @@ pub struct GuestSpec {
     pub tags: Vec<String>,
     /// The cluster's pool of user ids, where it runs as one of them: ranges with both ends (H45).
     pub uid_pool: Vec<(u32, u32)>,
+    /// The variables of the networks that its interfaces belong to, for network scripts.
+    pub networks: BTreeMap<NetworkUuid, BTreeMap<String, String>>,
 }

@@ -1,9 +1,13 @@
 //! The objects of the configuration.
 
+mod addresses;
 mod cluster;
+mod defaults;
 mod disk;
+mod group;
 mod instance;
 mod master_ip;
+mod network;
 mod nic;
 mod node;
 mod node_change;
@@ -11,13 +15,17 @@ mod policy;
 mod settings;
 
 pub use crate::disks::{DiskLocation, DiskTemplate};
+pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 pub use cluster::{Cluster, JoinTokenRecord, TOKEN_VALID_MAX};
+pub use defaults::Defaults;
 pub use disk::{DISKS_MAX, Disk, DiskMode, MirrorRole, MirrorState, Replica, Volume};
+pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
 pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};
+pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
 pub use nic::{Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, parse_mac};
 pub use node::{
-    Node, NodeGroup, NodeTerms, NodeTermsError, States, check_own_parameter, check_states, host_of,
+    Node, NodeTerms, NodeTermsError, States, check_own_parameter, check_states, host_of,
 };
 pub use node_change::{NodeChange, NodeRole};
 pub use policy::{
@@ -27,5 +35,5 @@ pub use policy::{
 pub use settings::{
     CLUSTER_NODE_PARAMETERS, COMPRESSION_TOOLS, ClusterSettings, DISK_PARAMETERS, DISK_STATE_KEYS,
     HV_STATE_KEYS, JobPlacement, NODE_PARAMETERS, PlainKind, PlainParam, WatcherPause,
-    custom_node_parameters, disk_parameters_of,
+    custom_parameters, disk_parameters_of,
 };

@@ -1,14 +1,11 @@
 //! Network interfaces of guests, and the parameters that a cluster gives those without their own
 //! (P11, P17).
-//!
-//! Deliberately absent: networks with pools of addresses. They come later, and with them another
-//! way to say where an interface belongs.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::NicUuid;
+use crate::ids::{NetworkUuid, NicUuid};
 use crate::params::is_interface;
 
 /// Highest VLAN (IEEE 802.1Q; 0 and 4095 are reserved).
@@ -174,19 +171,12 @@ pub struct Nic {
     pub ip: Option<IpAddr>,
     /// A name given by the user.
     pub name: Option<String>,
-    /// How it differs. In a [`GuestSpec`](super::GuestSpec) all of it is set; one without a mode is
-    /// of a program that knew no networks, and is connected to nothing.
+    /// The network that it belongs to. Its parameters then come from the group's connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkUuid>,
+    /// Its own parameters. In a [`GuestSpec`](super::GuestSpec) all are set; an interface without a
+    /// mode there is connected to nothing.
     pub nicparams: NicOverrides,
-}
-
-impl Nic {
-    /// The same with nothing left open, as a node is told of it.
-    #[must_use]
-    pub fn filled(&self, defaults: &NicParams) -> Self {
-        let NicParams { mode, link, vlan } = self.nicparams.over(defaults);
-        let nicparams = NicOverrides { mode: Some(mode), link: Some(link), vlan: Some(vlan) };
-        Self { nicparams, ..self.clone() }
-    }
 }
 
 /// A MAC address as it is kept: lower case, of one interface.

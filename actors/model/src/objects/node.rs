@@ -1,4 +1,4 @@
-//! Nodes and node groups.
+//! Nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupUuid, NodeUuid, Serial};
-use crate::names::{GroupName, NodeName};
+use crate::names::NodeName;
 use crate::objects::{CLUSTER_NODE_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NODE_PARAMETERS};
 use crate::units::Timestamp;
 
@@ -221,30 +221,6 @@ pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTe
 
 /// Numbers by name, by what has them: a hypervisor, or a type and name of storage.
 pub type States = BTreeMap<String, BTreeMap<String, u64>>;
-
-/// A node group as configured.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct NodeGroup {
-    /// Never changes.
-    pub uuid: GroupUuid,
-    pub name: GroupName,
-    /// When it was made.
-    pub ctime: Timestamp,
-    /// When it changed last.
-    pub mtime: Timestamp,
-    pub serial: Serial,
-    /// Tags, sorted.
-    pub tags: Vec<String>,
-}
-
-impl NodeGroup {
-    /// A new group.
-    #[must_use]
-    pub fn new(uuid: GroupUuid, name: GroupName, at: Timestamp) -> Self {
-        Self { uuid, name, ctime: at, mtime: at, serial: Serial(1), tags: Vec::new() }
-    }
-}
 
 #[cfg(test)]
 mod tests {

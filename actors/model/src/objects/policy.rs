@@ -2,8 +2,7 @@
 //!
 //! Owns the values, what makes them sensible together, and what of an instance they do not allow.
 //! Used by whoever makes a policy (`cluster init`) and by logical units that make instances.
-//! Deliberately absent: policies of groups, which come with groups, and what the ratios mean:
-//! `gantry-placement` keeps to them.
+//! Deliberately absent: what the ratios mean; `gantry-placement` keeps to them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -214,20 +213,26 @@ impl PolicyChange {
     /// # Errors
     /// When it can be none, or a name is not that of anything a policy counts.
     pub fn over(&self, present: &InstancePolicy) -> Result<InstancePolicy, PolicyError> {
-        let mut policy = InstancePolicy {
-            bounds: self.minmax.clone().unwrap_or_else(|| present.bounds.clone()),
-            std: present.std,
-            disk_templates: (self.disk_templates.clone())
-                .unwrap_or_else(|| present.disk_templates.clone()),
-            vcpu_ratio: self.vcpu_ratio.unwrap_or(present.vcpu_ratio),
-            spindle_ratio: self.spindle_ratio.unwrap_or(present.spindle_ratio),
-        };
+        let mut policy = self.limits_over(present);
         for (name, value) in &self.std {
             if !policy.std.set(name, *value) {
                 return Err(PolicyError::Unknown(name.clone()));
             }
         }
         policy.check().map(|()| policy)
+    }
+
+    /// The policy with these limits, and with the standard instance that it has.
+    #[must_use]
+    pub fn limits_over(&self, present: &InstancePolicy) -> InstancePolicy {
+        InstancePolicy {
+            bounds: self.minmax.clone().unwrap_or_else(|| present.bounds.clone()),
+            std: present.std,
+            disk_templates: (self.disk_templates.clone())
+                .unwrap_or_else(|| present.disk_templates.clone()),
+            vcpu_ratio: self.vcpu_ratio.unwrap_or(present.vcpu_ratio),
+            spindle_ratio: self.spindle_ratio.unwrap_or(present.spindle_ratio),
+        }
     }
 }
 

@@ -70,6 +70,8 @@ pub struct ClusterSettings {
     pub job_placement: JobPlacement,
     /// For how long instances that are down stay so.
     pub watcher_pause: Option<WatcherPause>,
+    /// Whether the queue refuses new jobs from clients (Q27).
+    pub queue_drained: bool,
 }
 
 /// A time in which no instance is started again.
@@ -106,30 +108,6 @@ pub enum JobPlacement {
     /// The master candidates that vote, in turns. What changes nodes or the cluster stays with the
     /// master.
     Spread,
-}
-
-impl ClusterSettings {
-    /// Parameters of a node that differs from the cluster so.
-    #[must_use]
-    pub fn node_parameters(&self, own: &BTreeMap<String, String>) -> Value {
-        let mut set = self.ndparams.clone();
-        set.extend(own.clone());
-        filled(NODE_PARAMETERS, Some(&set))
-    }
-
-    /// The program that reaches the machine of a node from outside, if it has one: its own, or the
-    /// cluster's. `!` says of a node that the cluster's cannot reach it (X201).
-    #[must_use]
-    pub fn oob_program<'a>(&'a self, own: &'a BTreeMap<String, String>) -> Option<&'a str> {
-        let set = own.get(OOB_PROGRAM).or_else(|| self.ndparams.get(OOB_PROGRAM))?;
-        Some(set.as_str()).filter(|program| !["", "!"].contains(program))
-    }
-
-    /// Parameters of a template by name, with those that nobody has set.
-    #[must_use]
-    pub fn disk_parameters(&self, template: &str) -> Value {
-        filled(disk_parameters_of(template).unwrap_or_default(), self.diskparams.get(template))
-    }
 }
 
 /// What a plain parameter accepts.
@@ -218,9 +196,9 @@ impl PlainParam {
 /// configuration holds it for ever. Lower refuses long options, higher fills every snapshot.
 const TEXT_BYTES_MAX: usize = 1024;
 
-fn filled(params: &[PlainParam], set: Option<&BTreeMap<String, String>>) -> Value {
+pub(super) fn filled<'a>(params: &[PlainParam], set: impl Fn(&str) -> Option<&'a str>) -> Value {
     let value = |param: &PlainParam| {
-        let stored = set.and_then(|set| set.get(param.name)).map_or(param.default, String::as_str);
+        let stored = set(param.name).unwrap_or(param.default);
         (param.name.to_owned(), param.json(stored))
     };
     Value::Object(params.iter().map(value).collect())
@@ -244,9 +222,6 @@ pub const NODE_PARAMETERS: &[PlainParam] = table!(
     "spindle_count" = "1", Number;
     "ssh_port" = "22", Port;
 );
-
-/// The parameter of [`ClusterSettings::oob_program`].
-const OOB_PROGRAM: &str = "oob_program";
 
 /// Those that all nodes of a group have alike.
 pub const CLUSTER_NODE_PARAMETERS: [&str; 1] = ["exclusive_storage"];
@@ -276,11 +251,11 @@ const GLUSTER: &[PlainParam] = table!(
     "volume" = "gv0", Text;
 );
 
-/// The same values of parameters of nodes as JSON has them, of those that are set only.
+/// The parameters that are set, as a JSON object with typed values.
 #[must_use]
-pub fn custom_node_parameters(set: &BTreeMap<String, String>) -> Value {
+pub fn custom_parameters(params: &[PlainParam], set: &BTreeMap<String, String>) -> Value {
     let of = |param: &&PlainParam| Some((param.name.to_owned(), param.json(set.get(param.name)?)));
-    Value::Object(NODE_PARAMETERS.iter().filter_map(|param| of(&param)).collect())
+    Value::Object(params.iter().filter_map(|param| of(&param)).collect())
 }
 
 /// Parameters of Ganeti's templates (P15), sorted by template; some are of templates that come
@@ -327,9 +302,7 @@ mod tests {
 
     // covers: P12
     #[test]
-    fn what_is_set_stands_in_place_of_the_default() {
-        let mut settings = ClusterSettings::default();
-        assert_eq!(settings.node_parameters(&BTreeMap::new())["ssh_port"], json!(22));
+    fn values_are_read_and_shown_with_their_types() {
         let param = |name| NODE_PARAMETERS.iter().find(|p| p.name == name).expect("known");
         for (name, text, value) in [
             ("ssh_port", "2222", json!(2222)),
@@ -338,8 +311,7 @@ mod tests {
             ("oob_program", "/bin/oob", json!("/bin/oob")),
         ] {
             let stored = param(name).read(text).expect(name);
-            settings.ndparams.insert(name.to_owned(), stored);
-            assert_eq!(settings.node_parameters(&BTreeMap::new())[name], value);
+            assert_eq!(param(name).json(&stored), value);
         }
         for (name, bad) in [
             ("ssh_port", "x"),
@@ -350,18 +322,5 @@ mod tests {
         ] {
             assert_eq!(param(name).read(bad), None, "{name}");
         }
-    }
-
-    // covers: P12 X201
-    #[test]
-    fn the_helper_of_a_node_is_its_own_or_the_clusters_or_none() {
-        let own = |program: &str| BTreeMap::from([(OOB_PROGRAM.to_owned(), program.to_owned())]);
-        let mut settings = ClusterSettings::default();
-        assert_eq!(settings.oob_program(&BTreeMap::new()), None);
-        settings.ndparams = own("/bin/all");
-        assert_eq!(settings.oob_program(&BTreeMap::new()), Some("/bin/all"));
-        assert_eq!(settings.oob_program(&own("/bin/one")), Some("/bin/one"));
-        assert_eq!(settings.oob_program(&own("!")), None);
-        assert_eq!(settings.oob_program(&own("")), None);
     }
 }

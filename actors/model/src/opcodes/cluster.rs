@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::declare::opcode;
-use crate::objects::{JobPlacement, MasterIpChoice, NicOverrides, PolicyChange};
-use crate::params::{BackendOverrides, DefaultsChange};
+use crate::names::ClusterName;
+use crate::objects::{
+    DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice, NicOverrides, PolicyChange, States,
+};
+use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
 
 opcode! {
     /// Ends the cluster: refused while it has instances or other nodes than the master (O2, C7).
@@ -72,7 +75,51 @@ opcode! {
         nicparams: Option<NicOverrides>,
         /// What else instances may be like.
         ipolicy: Option<PolicyChange>,
+        /// The first is the default. One that an instance uses cannot be left out.
+        enabled_hypervisors: Option<Vec<HypervisorKind>>,
+        /// In the same way.
+        enabled_disk_templates: Option<Vec<DiskTemplate>>,
+        /// The volume group of new disks; empty is none.
+        vg_name: Option<String>,
+        mac_prefix: Option<MacPrefix>,
+        /// The value `default` restores Ganeti's.
+        ndparams: Option<BTreeMap<String, String>> as Typed,
+        /// By disk template, in the same way.
+        diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
+        hv_state: Option<States>,
+        disk_state: Option<States>,
+        /// Replaces the user ids for guests: ranges that include both ends.
+        uid_pool: Option<Vec<(u32, u32)>>,
+        add_uids: Option<Vec<(u32, u32)>>,
+        remove_uids: Option<Vec<(u32, u32)>>,
+        maintain_node_health: Option<bool>,
+        prealloc_wipe_disks: Option<bool>,
+        enabled_user_shutdown: Option<bool>,
+        modify_etc_hosts: Option<bool>,
+        /// Empty is none.
+        drbd_helper: Option<String>,
+        gluster_storage_dir: Option<String>,
+        install_image: Option<String>,
+        zeroing_image: Option<String>,
+        compression_tools: Option<Vec<String>>,
     }
+    either {
+        force: false,
+    }
+}
+
+opcode! {
+    /// Gives the cluster another name (O11).
+    ClusterRename(name) {
+        name: ClusterName,
+    }
+}
+
+opcode! {
+    /// Runs the `config-update` hooks (O13). The log already keeps all copies of the
+    /// configuration up to date.
+    #[derive(Default)]
+    ClusterRedistConf {}
 }
 
 impl ClusterSetParams {

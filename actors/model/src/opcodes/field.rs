@@ -12,11 +12,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::ganeti_json::{GanetiFields, OpJsonError};
-use super::instance::{DiskRequest, MigrationMode, NicRequest, RebootType};
+use super::{
+    DeviceChange, DiskRequest, DiskValues, EvacuationMode, InstanceCreate, MigrationMode,
+    NicRequest, RebootType,
+};
 use crate::ids::{GroupUuid, NodeUuid};
-use crate::names::{GroupName, InstanceName, NodeName};
+use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::objects::{
-    DiskTemplate, JobPlacement, MasterIpChoice, NicOverrides, NodeChange, NodeTerms, PolicyChange,
+    Address, AddressRange, AllocPolicy, DiskTemplate, GroupPolicyChange, JobPlacement, MacPrefix,
+    MasterIpChoice, NicMode, NicOverrides, NodeChange, NodeTerms, OrNone, PolicyChange, Subnet,
 };
 use crate::oob::OobAction;
 use crate::params::{
@@ -68,11 +72,29 @@ fields! {
     InstanceName: "the name of an instance", such as "web1";
     NodeName: "the name of a node", such as "node2";
     GroupName: "the name of a node group", such as "default";
+    ClusterName: "the name of a cluster", such as "cluster.example";
+    NetworkName: "the name of a network", such as "net1";
+    Address: "an IP address", such as "192.0.2.1";
+    AddressRange: "an IP address, or a range FIRST-LAST", such as "192.0.2.1";
+    Subnet: "a subnet such as 192.0.2.0/24", such as "192.0.2.0/24";
+    MacPrefix: "a MAC prefix such as aa:00:00", such as "aa:00:00";
+    OrNone<Address>: "an IP address, or none", such as "none";
+    OrNone<Subnet>: "a subnet such as 2001:db8::/64, or none", such as "none";
+    OrNone<MacPrefix>: "a MAC prefix such as aa:00:00, or none", such as "none";
+    NicMode: "bridged, routed or openvswitch", such as "bridged";
+    AllocPolicy: "preferred, last_resort or unallocable", such as "preferred";
+    GroupPolicyChange: "an object as in the policy of a node group", such as {};
+    EvacuationMode: "primary-only, secondary-only or all", such as "all";
+    (u32, u32): "a pair of user ids", such as [1, 2];
+    DeviceChange<NicRequest>: "[action, interface, values]", such as ["add", {}];
+    DeviceChange<DiskValues>: "[action, disk, values]", such as ["remove", {}];
+    InstanceCreate: "the fields of OP_INSTANCE_CREATE",
+        such as { "instance_name": "web1", "disk_template": "diskless" };
     NodeUuid: "the id of a node", such as "00000000-0000-4000-8000-000000000001";
     GroupUuid: "the id of a node group", such as "00000000-0000-4000-8000-000000000001";
     DiskTemplate: "the name of a disk template", such as "diskless";
     DiskRequest: "a disk with size, mode and name", such as { "size": 1 };
-    NicRequest: "an interface with mac, ip, name, mode, link and vlan", such as {};
+    NicRequest: "an interface with mac, ip, name, network, mode, link and vlan", such as {};
     RebootType: "soft, hard or full", such as "hard";
     MigrationMode: "live or non-live", such as "live";
     OobAction: "health, power-cycle, power-off, power-on or power-status", such as "power-on";
@@ -179,6 +201,8 @@ pub(super) struct Typed;
 pub(super) struct Private;
 /// Values that are not kept either.
 pub(super) struct Secret;
+/// Opcodes that this one submits.
+pub(super) struct Nested;
 
 impl<T: Field> Role<T> for Plain {}
 
@@ -264,6 +288,32 @@ impl Role<Option<BTreeMap<String, String>>> for Typed {
         name: &'static str,
     ) -> Result<Option<Option<BTreeMap<String, String>>>, OpJsonError> {
         fields.changed_parameters(name).map(Some)
+    }
+}
+
+type ByTemplate = BTreeMap<String, BTreeMap<String, String>>;
+
+impl Role<Option<ByTemplate>> for Typed {
+    fn read(
+        fields: &mut GanetiFields,
+        name: &'static str,
+    ) -> Result<Option<Option<ByTemplate>>, OpJsonError> {
+        fields.grouped_parameters(name).map(Some)
+    }
+}
+
+impl Role<Vec<InstanceCreate>> for Nested {
+    fn read(
+        fields: &mut GanetiFields,
+        name: &'static str,
+    ) -> Result<Option<Vec<InstanceCreate>>, OpJsonError> {
+        fields.creations(name).map(Some)
+    }
+
+    fn find<'a>(_: &'static str, value: &'a mut Vec<InstanceCreate>, found: &mut Found<'a>) {
+        value.iter_mut().for_each(|op| super::declare::Parameters::find(op, found));
+        // Only an opcode of its own can have sealed parameters; the logical unit refuses these.
+        found.secret = None;
     }
 }
 

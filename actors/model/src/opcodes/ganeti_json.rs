@@ -15,8 +15,8 @@ use serde_json::{Map, Value};
 use super::declare::Lacking;
 use super::field::Field;
 use super::{
-    Dependency, Expected, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT, PRIORITIES_SUBMITTED,
-    Reason, id_field,
+    Dependency, Expected, InstanceCreate, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT,
+    PRIORITIES_SUBMITTED, Reason, id_field,
 };
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::jobs::JobStatus;
@@ -189,9 +189,42 @@ impl GanetiFields {
         &mut self,
         field: &'static str,
     ) -> Read<Option<BTreeMap<String, String>>> {
+        self.take(field).map(|value| self.typed(field, &value)).transpose()
+    }
+
+    /// The same for each of several things, such as disk templates.
+    pub(super) fn grouped_parameters(
+        &mut self,
+        field: &'static str,
+    ) -> Read<Option<BTreeMap<String, BTreeMap<String, String>>>> {
         let Some(value) = self.take(field) else { return Ok(None) };
-        let Value::Object(given) = &value else {
-            return Err(self.bad(field, &value, "an object of parameters"));
+        let Value::Object(groups) = &value else {
+            return Err(self.bad(field, &value, "an object of objects of parameters"));
+        };
+        let group = |(name, one): (&String, &Value)| Ok((name.clone(), self.typed(field, one)?));
+        groups.iter().map(group).collect::<Read<_>>().map(Some)
+    }
+
+    /// A list of OP_INSTANCE_CREATE, in which the `OP_ID` may be left out.
+    pub(super) fn creations(&mut self, field: &'static str) -> Read<Vec<InstanceCreate>> {
+        const OP_ID: &str = "OP_INSTANCE_CREATE";
+        let value = self.take(field).unwrap_or_else(|| Value::Array(Vec::new()));
+        let refuse = |value: &Value| self.bad(field, value, format!("a list of {OP_ID}"));
+        let creation = |one: &Value| {
+            let mut given = one.as_object().ok_or_else(|| refuse(&type_of(one).into()))?.clone();
+            let op_id = given.entry("OP_ID").or_insert_with(|| OP_ID.into()).clone();
+            match (op_id == OP_ID).then(|| OpRequest::from_ganeti(&given.into())).transpose()? {
+                Some(OpRequest { op: OpCode::InstanceCreate(op), .. }) => Ok(op),
+                _ => Err(refuse(&op_id)),
+            }
+        };
+        let list = value.as_array().ok_or_else(|| refuse(&type_of(&value).into()))?;
+        list.iter().map(creation).collect()
+    }
+
+    fn typed(&self, field: &'static str, value: &Value) -> Read<BTreeMap<String, String>> {
+        let Value::Object(given) = value else {
+            return Err(self.bad(field, value, "an object of parameters"));
         };
         let typed = |(name, one): (&String, &Value)| {
             let text = match one {
@@ -204,7 +237,7 @@ impl GanetiFields {
             };
             Ok((name.clone(), text))
         };
-        given.iter().map(typed).collect::<Read<_>>().map(Some)
+        given.iter().map(typed).collect()
     }
 
     /// Parameters by name with their types; `null` and `default` set none.

@@ -1,14 +1,105 @@
-//! Opcodes on node groups.
+//! Opcodes on node groups. A group is named by its name or its id.
+
+use std::collections::BTreeMap;
 
 use super::declare::opcode;
-use crate::names::GroupName;
+use crate::names::{GroupName, NodeName};
+use crate::objects::{AllocPolicy, GroupPolicyChange, States};
+
+opcode! {
+    /// Creates a node group (O51). What is not given is inherited from the cluster.
+    GroupAdd(group_name) {
+        group_name: GroupName,
+        alloc_policy: Option<AllocPolicy>,
+        ndparams: Option<BTreeMap<String, String>> as Typed,
+        /// By disk template.
+        diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
+        hv_state: Option<States>,
+        disk_state: Option<States>,
+        ipolicy: Option<GroupPolicyChange>,
+    }
+}
+
+opcode! {
+    /// Moves nodes into a group (O52).
+    GroupAssignNodes(group_name) {
+        group_name: GroupName,
+        nodes: Vec<NodeName> as Existing,
+        /// Do it even if the two nodes of a mirrored instance end up in different groups.
+        force: bool,
+    }
+}
+
+opcode! {
+    /// Changes a node group (O53). The value `default` restores the cluster's.
+    GroupSetParams(group_name) {
+        group_name: GroupName,
+        alloc_policy: Option<AllocPolicy>,
+        ndparams: Option<BTreeMap<String, String>> as Typed,
+        /// By disk template.
+        diskparams: Option<BTreeMap<String, BTreeMap<String, String>>> as Typed,
+        hv_state: Option<States>,
+        disk_state: Option<States>,
+        ipolicy: Option<GroupPolicyChange>,
+    }
+}
+
+impl GroupSetParams {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(group_name: GroupName) -> Self {
+        let (alloc_policy, ndparams, diskparams) = (None, None, None);
+        let (hv_state, disk_state, ipolicy) = (None, None, None);
+        Self { group_name, alloc_policy, ndparams, diskparams, hv_state, disk_state, ipolicy }
+    }
+}
+
+impl From<GroupSetParams> for GroupAdd {
+    fn from(op: GroupSetParams) -> Self {
+        let GroupSetParams { group_name, alloc_policy, ndparams, diskparams, .. } = op;
+        let GroupSetParams { hv_state, disk_state, ipolicy, .. } = op;
+        Self { group_name, alloc_policy, ndparams, diskparams, hv_state, disk_state, ipolicy }
+    }
+}
+
+impl From<GroupAdd> for GroupSetParams {
+    fn from(op: GroupAdd) -> Self {
+        let GroupAdd { group_name, alloc_policy, ndparams, diskparams, .. } = op;
+        let GroupAdd { hv_state, disk_state, ipolicy, .. } = op;
+        Self { group_name, alloc_policy, ndparams, diskparams, hv_state, disk_state, ipolicy }
+    }
+}
+
+opcode! {
+    /// Removes a node group that has no nodes (O54).
+    GroupRemove(group_name) {
+        group_name: GroupName,
+    }
+}
 
 opcode! {
     /// Gives a node group another name (O55).
     GroupRename(group_name) {
-        /// Which, by its present name or by its id.
         group_name: GroupName,
-        /// What it is called afterwards; no other group may have that name.
+        /// No other group may have it.
         new_name: GroupName,
+    }
+}
+
+opcode! {
+    /// Submits jobs that move all instances of a group to other groups (O56).
+    GroupEvacuate(group_name) {
+        group_name: GroupName,
+        /// `None` is the cluster's default.
+        iallocator: Option<String>,
+        /// If empty, all other groups.
+        target_groups: Vec<GroupName>,
+        /// Move one instance at a time.
+        sequential: bool,
+        /// Restart the instances on their new nodes instead of migrating them.
+        force_failover: bool,
+    }
+    either {
+        early_release: false,
     }
 }

@@ -1,13 +1,13 @@
 //! Opcodes on instances.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
-use crate::names::{InstanceName, NodeName};
-use crate::objects::{DiskMode, DiskTemplate, NicMode, NicOverrides};
+use super::devices::{DeviceChange, DiskRequest, DiskValues, NicRequest};
+use crate::names::{GroupName, InstanceName, NodeName};
+use crate::objects::DiskTemplate;
 use crate::params::{
     BackendOverrides, GivenParams, HvParams, HypervisorKind, ParamRef, PrivateParams, SecretParams,
 };
@@ -15,74 +15,6 @@ use crate::units::{MiB, Millis, Seconds};
 
 /// How long a guest may take to shut down where nothing is said.
 pub const SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(120_000));
-
-/// A disk to be made (C220).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct DiskRequest {
-    /// Its size; more than 0, unless it is adopted.
-    #[serde(default)]
-    pub size: MiB,
-    /// Whether the guest may write.
-    #[serde(default, skip_serializing_if = "DiskMode::is_rw")]
-    pub mode: DiskMode,
-    /// A name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// The volume group, if not the cluster's.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vg: Option<String>,
-    /// The volume in it that becomes the disk, with its content and its size.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub adopt: Option<String>,
-}
-
-/// An interface to be made (C221).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NicRequest {
-    /// Its MAC address; one is made up for `auto`, `generate` and where none is given.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mac: Option<String>,
-    /// Its address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ip: Option<IpAddr>,
-    /// A name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// How its node connects it, if not as the cluster usually does.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<NicMode>,
-    /// To what.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub link: Option<String>,
-    /// In which VLAN.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub vlan: Option<String>,
-}
-
-impl NicRequest {
-    /// How it differs from the cluster's defaults.
-    #[must_use]
-    pub fn nicparams(&self) -> NicOverrides {
-        NicOverrides { mode: self.mode, link: self.link.clone(), vlan: self.vlan.clone() }
-    }
-
-    /// The same, connected in this way.
-    #[must_use]
-    pub fn connected(self, how: NicOverrides) -> Self {
-        let NicOverrides { mode, link, vlan } = how;
-        Self { mode, link, vlan, ..self }
-    }
-
-    /// The address that was asked for.
-    #[must_use]
-    pub fn own_mac(&self) -> Option<&str> {
-        self.mac.as_deref().filter(|mac| !["auto", "generate"].contains(mac))
-    }
-}
 
 opcode! {
     /// Makes an instance (O31, I1).
@@ -95,6 +27,8 @@ opcode! {
         snode: Option<NodeName> as Existing,
         /// Who chooses the nodes if none is named; `None` is the cluster's default.
         iallocator: Option<String>,
+        /// The group in which the allocator chooses; `None` is any group.
+        group_name: Option<GroupName>,
         /// How its disks are stored.
         disk_template: DiskTemplate,
         /// Its disks.
@@ -133,7 +67,6 @@ opcode! {
         compress: "none",
         file_driver: "loop",
         forthcoming: false,
-        group_name: (),
         helper_shutdown_timeout: 7_200,
         helper_startup_timeout: 300,
         identify_defaults: false,
@@ -409,5 +342,123 @@ opcode! {
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Start it also when the secondary replicas of its disks cannot be used.
         ignore_secondaries: bool,
+    }
+}
+
+opcode! {
+    /// Changes an instance (O48). The answer lists the changes as pairs of name and value.
+    InstanceSetParams(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// Carried out in order: an index counts the devices as the earlier changes left them.
+        nics: Vec<DeviceChange<NicRequest>>,
+        /// In the same way.
+        disks: Vec<DeviceChange<DiskValues>>,
+        /// The value `default` restores the cluster's.
+        beparams: Option<BTreeMap<String, String>> as Typed,
+        /// The value `default` restores the cluster's.
+        hvparams: Option<BTreeMap<String, String>> as Typed,
+        /// Another OS. Nothing is installed.
+        os_name: Option<String>,
+        /// The value `default` removes a parameter.
+        osparams: Option<BTreeMap<String, String>> as Typed,
+        /// The same for those that are never displayed.
+        osparams_private: PrivateParams as Private,
+        /// Whether the instance must not be started.
+        offline: Option<bool>,
+        /// Record another primary node for a stopped instance. No data is copied.
+        pnode: Option<NodeName> as Existing,
+        /// Do it even if the node cannot run the changed instance.
+        force: bool,
+        ignore_ipolicy: bool,
+        /// Refuse IP addresses that conflict with other interfaces or with networks.
+        conflicts_check: bool = true,
+        /// Wait until the replicas of new disks are in sync.
+        wait_for_sync: bool = true,
+    }
+    only {
+        disk_template: (),
+        ext_params: serde_json::Map::new(),
+        file_driver: (),
+        file_storage_dir: (),
+        iallocator: (),
+        instance_communication: (),
+        remote_node: (),
+        remote_node_uuid: (),
+        runtime_mem: (),
+    }
+    either {
+        force_variant: false,
+        hotplug: false,
+    }
+}
+
+impl InstanceSetParams {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(instance_name: InstanceName) -> Self {
+        Self {
+            instance_name,
+            nics: Vec::new(),
+            disks: Vec::new(),
+            beparams: None,
+            hvparams: None,
+            os_name: None,
+            osparams: None,
+            osparams_private: PrivateParams::default(),
+            offline: None,
+            pnode: None,
+            force: false,
+            ignore_ipolicy: false,
+            conflicts_check: true,
+            wait_for_sync: true,
+        }
+    }
+
+    /// Whether it has only options that say how to change something.
+    #[must_use]
+    pub fn changes_nothing(&self) -> bool {
+        let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, .. } = *self;
+        let none = Self::new(self.instance_name.clone());
+        *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, ..none }
+    }
+}
+
+opcode! {
+    /// Gives a stopped instance another name (O35).
+    InstanceRename(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// No other instance may have it.
+        new_name: InstanceName,
+    }
+    only {
+        ip_check: false,
+        name_check: false,
+    }
+}
+
+opcode! {
+    /// Submits a job that moves an instance to another node group (O50).
+    InstanceChangeGroup(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// `None` is the cluster's default.
+        iallocator: Option<String>,
+        /// If empty, all other groups.
+        target_groups: Vec<GroupName>,
+    }
+    either {
+        early_release: false,
+    }
+}
+
+opcode! {
+    /// Chooses nodes for several new instances together, and submits a job for each (O32).
+    InstanceMultiAlloc {
+        /// Either all of them name their nodes, or none does.
+        instances: Vec<InstanceCreate> as Nested,
+        /// `None` is the cluster's default.
+        iallocator: Option<String>,
+    }
+    either {
+        opportunistic_locking: false,
     }
 }

@@ -6,29 +6,40 @@
 
 mod cluster;
 mod declare;
+mod devices;
 mod field;
 mod ganeti_json;
 mod group;
 mod instance;
+mod network;
 mod node;
 mod oob;
 mod tags;
 mod test;
 
 pub use cluster::{
-    ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRenewCrypto,
-    ClusterSetParams,
+    ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
+    ClusterRename, ClusterRenewCrypto, ClusterSetParams,
+};
+pub use devices::{
+    DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
 pub use ganeti_json::OpJsonError;
-pub use group::GroupRename;
+pub use group::{
+    GroupAdd, GroupAssignNodes, GroupEvacuate, GroupRemove, GroupRename, GroupSetParams,
+};
 pub use instance::{
-    DiskRequest, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
-    InstanceReboot, InstanceReinstall, InstanceRemove, InstanceShutdown, InstanceStartup,
-    MigrationMode, NicRequest, RebootType, SHUTDOWN_TIMEOUT,
+    InstanceChangeGroup, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
+    InstanceMultiAlloc, InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename,
+    InstanceSetParams, InstanceShutdown, InstanceStartup, MigrationMode, RebootType,
+    SHUTDOWN_TIMEOUT,
+};
+pub use network::{
+    NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
 };
 pub use node::{
-    NodeAdd, NodeModifyStorage, NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams,
-    PARAMETER_DEFAULT, RepairNodeStorage,
+    EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodeQueryStorage,
+    NodeQueryvols, NodeRemove, NodeSetParams, PARAMETER_DEFAULT, RepairNodeStorage,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
 pub use tags::{TagsDel, TagsSet};
@@ -71,6 +82,7 @@ macro_rules! opcodes {
         /// An opcode with its parameters. The wire name is Ganeti's own OP_ID.
         #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        #[expect(clippy::large_enum_variant, reason = "a variant is the opcode's struct itself")]
         pub enum OpCode {
             $($(#[$doc])* #[serde(rename = $op_id)] $name($name),)*
             $(#[$next_doc])*
@@ -197,6 +209,10 @@ opcodes! {
     ClusterRenewCrypto = "OP_CLUSTER_RENEW_CRYPTO", "cluster/renew_crypto";
     /// Changes what the cluster is set to.
     ClusterSetParams = "OP_CLUSTER_SET_PARAMS", "cluster/modify";
+    /// Renames the cluster.
+    ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename";
+    /// Runs the hooks for a changed configuration.
+    ClusterRedistConf = "OP_CLUSTER_REDIST_CONF", "cluster/redist_conf";
     /// Gives the master its address.
     ClusterActivateMasterIp = "OP_CLUSTER_ACTIVATE_MASTER_IP", "cluster/activate_master_ip";
     /// Takes it down.
@@ -207,6 +223,10 @@ opcodes! {
     NodeRemove = "OP_NODE_REMOVE", "node/remove";
     /// Changes a node.
     NodeSetParams = "OP_NODE_SET_PARAMS", "node/modify";
+    /// Migrates the instances of a node.
+    NodeMigrate = "OP_NODE_MIGRATE", "node/migrate";
+    /// Moves the instances of a node elsewhere.
+    NodeEvacuate = "OP_NODE_EVACUATE", "node/evacuate";
     /// Lists the logical volumes of nodes.
     NodeQueryvols = "OP_NODE_QUERYVOLS", "node/volumes";
     /// Lists where nodes keep disks.
@@ -219,6 +239,14 @@ opcodes! {
     OobCommand = "OP_OOB_COMMAND", "node/power";
     /// Makes an instance.
     InstanceCreate = "OP_INSTANCE_CREATE", "instance/create";
+    /// Creates several instances.
+    InstanceMultiAlloc = "OP_INSTANCE_MULTI_ALLOC", "instance/batch_create";
+    /// Changes an instance.
+    InstanceSetParams = "OP_INSTANCE_SET_PARAMS", "instance/modify";
+    /// Renames an instance.
+    InstanceRename = "OP_INSTANCE_RENAME", "instance/rename";
+    /// Moves an instance to another node group.
+    InstanceChangeGroup = "OP_INSTANCE_CHANGE_GROUP", "instance/change_group";
     /// Removes an instance with its disks.
     InstanceRemove = "OP_INSTANCE_REMOVE", "instance/remove";
     /// Reinstalls an instance.
@@ -237,6 +265,28 @@ opcodes! {
     InstanceReboot = "OP_INSTANCE_REBOOT", "instance/reboot";
     /// Gives a node group another name.
     GroupRename = "OP_GROUP_RENAME", "group/rename";
+    /// Creates a node group.
+    GroupAdd = "OP_GROUP_ADD", "group/add";
+    /// Moves nodes into a group.
+    GroupAssignNodes = "OP_GROUP_ASSIGN_NODES", "group/assign_nodes";
+    /// Changes a node group.
+    GroupSetParams = "OP_GROUP_SET_PARAMS", "group/modify";
+    /// Removes a node group.
+    GroupRemove = "OP_GROUP_REMOVE", "group/remove";
+    /// Moves the instances of a group elsewhere.
+    GroupEvacuate = "OP_GROUP_EVACUATE", "group/evacuate";
+    /// Creates a network.
+    NetworkAdd = "OP_NETWORK_ADD", "network/add";
+    /// Removes a network.
+    NetworkRemove = "OP_NETWORK_REMOVE", "network/remove";
+    /// Renames a network.
+    NetworkRename = "OP_NETWORK_RENAME", "network/rename";
+    /// Changes a network.
+    NetworkSetParams = "OP_NETWORK_SET_PARAMS", "network/modify";
+    /// Connects a network to a node group.
+    NetworkConnect = "OP_NETWORK_CONNECT", "network/connect";
+    /// Disconnects it.
+    NetworkDisconnect = "OP_NETWORK_DISCONNECT", "network/disconnect";
     /// Adds tags.
     TagsSet = "OP_TAGS_SET", "tags/set";
     /// Removes tags.

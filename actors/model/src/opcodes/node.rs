@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::MigrationMode;
 use super::declare::opcode;
 use crate::ids::NodeUuid;
 use crate::names::NodeName;
@@ -157,5 +158,55 @@ impl NodeSetParams {
     pub fn changes_nothing(&self) -> bool {
         let Self { force, auto_promote, powered, .. } = self.clone();
         *self == Self { force, auto_promote, powered, ..Self::new(self.node_name.clone()) }
+    }
+}
+
+opcode! {
+    /// Submits a migration for each instance that has this primary node (O29).
+    NodeMigrate(node_name) {
+        node_name: NodeName as Existing,
+        /// `None` is what the hypervisor is set to.
+        mode: Option<MigrationMode>,
+        /// The same, as old clients say it.
+        live: Option<bool>,
+        /// For instances whose disks every node sees.
+        target_node: Option<NodeName> as Existing,
+        /// Chooses that node if it is not named; `None` is the cluster's default.
+        iallocator: Option<String>,
+        ignore_ipolicy: bool,
+    }
+    either {
+        allow_runtime_changes: true,
+    }
+}
+
+/// Which instances leave a node (O101).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum EvacuationMode {
+    /// Those that run there.
+    PrimaryOnly,
+    /// Those that have a replica there.
+    SecondaryOnly,
+    All,
+}
+
+opcode! {
+    /// Submits jobs that move instances to other nodes of the same group (O30).
+    NodeEvacuate(node_name) {
+        node_name: NodeName as Existing,
+        mode: EvacuationMode,
+        /// `None` is the cluster's default.
+        iallocator: Option<String>,
+        /// Move instances even if this exceeds the ratios of the policy.
+        ignore_soft_errors: bool,
+    }
+    only {
+        remote_node: (),
+        remote_node_uuid: (),
+    }
+    either {
+        early_release: false,
     }
 }

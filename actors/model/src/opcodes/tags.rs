@@ -39,7 +39,7 @@ macro_rules! on_tags {
                 match &mut self.object {
                     TagObject::Node(name) => found.nodes.push(("name", name)),
                     TagObject::Instance(name) => found.instances.push(("name", name)),
-                    TagObject::Cluster | TagObject::Nodegroup(_) => {}
+                    TagObject::Cluster | TagObject::Nodegroup(_) | TagObject::Network(_) => {}
                 }
             }
 

@@ -78,6 +78,18 @@ macro_rules! backend_parameters {
                 Ok(())
             }
 
+            /// Lets one parameter have its default again.
+            ///
+            /// # Errors
+            /// When there is no such parameter.
+            pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
+                super::set::known::<BackendParams>(name)?;
+                $(if name == stringify!($field) {
+                    self.$field = None;
+                })*
+                Ok(())
+            }
+
             /// The defaults with these overrides.
             #[must_use]
             pub fn over(&self, defaults: &BackendParams) -> BackendParams {

@@ -148,6 +148,14 @@ macro_rules! hypervisors {
                 match self { $(Self::$Kind(over) => over.set(name, text),)* }
             }
 
+            /// Lets one parameter have its default again.
+            ///
+            /// # Errors
+            /// When there is no such parameter.
+            pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
+                match self { $(Self::$Kind(over) => over.unset(name),)* }
+            }
+
             /// The defaults with these overrides.
             #[must_use]
             pub fn over(&self, defaults: &HypervisorDefaults) -> HvParams {
@@ -220,9 +228,9 @@ macro_rules! hypervisors {
             /// choose its own: an emulated guest hangs if it continues under KVM.
             #[must_use]
             pub fn on_accelerator(mut self, accelerator: &str) -> Self {
-                let flag = ParamRef::Text(if accelerator == "kvm" { "enabled" } else { "disabled" });
+                let flag = if accelerator == "kvm" { "enabled" } else { "disabled" };
                 let _has_one = match &mut self {
-                    $(Self::$Kind(params) => params.put("kvm_flag", flag),)*
+                    $(Self::$Kind(params) => params.put("kvm_flag", ParamRef::Text(flag)),)*
                 };
                 self
             }

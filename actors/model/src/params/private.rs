@@ -42,6 +42,13 @@ impl PrivateParams {
         Self(all)
     }
 
+    /// These without the ones that have this value.
+    #[must_use]
+    pub fn without_value(mut self, value: &str) -> Self {
+        self.0.retain(|_, own| own != value);
+        self
+    }
+
     /// Their names without the values.
     #[must_use]
     pub fn redacted(&self) -> Self {

@@ -92,6 +92,16 @@ impl<P: ParameterSet> Overrides<P> {
         Ok(())
     }
 
+    /// Lets one parameter have its default again.
+    ///
+    /// # Errors
+    /// When there is no such parameter.
+    pub fn unset(&mut self, name: &str) -> Result<(), ParamError> {
+        let (idx, _) = known::<P>(name)?;
+        self.set.retain(|(at, _)| *at != idx);
+        Ok(())
+    }
+
     fn insert(&mut self, idx: u8, value: ParamValue) {
         match self.set.binary_search_by_key(&idx, |(at, _)| *at) {
             Ok(at) => self.set[at].1 = value,

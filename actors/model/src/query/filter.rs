@@ -202,13 +202,19 @@ impl Filter {
     /// Whether one of its conditions looks at this field.
     #[must_use]
     pub fn looks_at(&self, field: &str) -> bool {
+        self.fields().contains(&field)
+    }
+
+    /// The fields that it looks at.
+    #[must_use]
+    pub fn fields(&self) -> Vec<&str> {
         match self {
-            Self::All(parts) | Self::Any(parts) => parts.iter().any(|part| part.looks_at(field)),
-            Self::Not(part) => part.looks_at(field),
-            Self::IsTrue { field: of }
-            | Self::Compare { field: of, .. }
-            | Self::Matches { field: of, .. }
-            | Self::Contains { field: of, .. } => of == field,
+            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::fields).collect(),
+            Self::Not(part) => part.fields(),
+            Self::IsTrue { field }
+            | Self::Compare { field, .. }
+            | Self::Matches { field, .. }
+            | Self::Contains { field, .. } => vec![field],
         }
     }
 

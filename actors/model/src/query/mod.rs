@@ -28,6 +28,12 @@ pub enum Resource {
     Instance,
     /// Nodes.
     Node,
+    /// Node groups.
+    Group,
+    /// Networks.
+    Network,
+    /// Job filters.
+    Filter,
     /// Jobs.
     Job,
     /// Locks.
@@ -38,7 +44,16 @@ pub enum Resource {
 
 impl Resource {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Instance, Self::Node, Self::Job, Self::Lock, Self::Cluster];
+    pub const ALL: [Self; 8] = [
+        Self::Instance,
+        Self::Node,
+        Self::Group,
+        Self::Network,
+        Self::Filter,
+        Self::Job,
+        Self::Lock,
+        Self::Cluster,
+    ];
 
     /// Ganeti's word.
     #[must_use]
@@ -46,6 +61,9 @@ impl Resource {
         match self {
             Self::Instance => "instance",
             Self::Node => "node",
+            Self::Group => "group",
+            Self::Network => "network",
+            Self::Filter => "filter",
             Self::Job => "job",
             Self::Lock => "lock",
             Self::Cluster => "cluster",

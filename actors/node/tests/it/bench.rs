@@ -491,6 +491,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     }
 }
 

@@ -45,6 +45,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         network_port: None,
         tags: Vec::new(),
         uid_pool: Vec::new(),
+        networks: Default::default(),
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
 use gantry_model::objects::{
-    Cluster, ClusterSettings, DISK_PARAMETERS, DiskTemplate, InstancePolicy, InstanceSpec,
-    JobPlacement, NicParams, SpecBounds,
+    Cluster, ClusterSettings, DISK_PARAMETERS, Defaults, DiskTemplate, InstancePolicy,
+    InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
@@ -61,7 +61,7 @@ fn document(info: &ClusterInfo) -> Value {
 fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     let cluster = &info.cluster;
     // What nodes have where nothing was set for them.
-    let node_parameters = Info::json(&cluster.settings.node_parameters(&BTreeMap::new()));
+    let node_parameters = Info::json(&Defaults::of(cluster).node_parameters(&BTreeMap::new()));
     let kinds: Vec<String> = cluster.enabled_hypervisors.iter().map(ToString::to_string).collect();
     let backend = cluster.beparams.rows().into_iter().map(|(key, value)| (key, Info::text(value)));
     let default = kinds.first().cloned().unwrap_or_default();
@@ -103,6 +103,9 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         if !silent.is_empty() {
             rows.push(("Not responding", Info::words(silent)));
         }
+    }
+    if cluster.settings.queue_drained {
+        rows.push(("Job queue", Info::text("drained")));
     }
     if cluster.settings.auto_failover {
         rows.push(("Automatic failover", Info::flag(true)));
@@ -247,7 +250,7 @@ fn disk_parameters(cluster: &Cluster) -> Info {
     let ours = DiskTemplate::ALL.map(DiskTemplate::as_str).into_iter();
     let names: BTreeSet<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).chain(ours).collect();
     let entries = names.into_iter().map(|name| {
-        let parameters = cluster.settings.disk_parameters(name);
+        let parameters = Defaults::of(cluster).disk_parameters(name);
         let entry = match Info::json(&parameters) {
             Info::Map(entries) if !entries.is_empty() => Info::Map(entries),
             Info::Map(_) | Info::Text(_) | Info::List(_) => none(),
@@ -257,7 +260,8 @@ fn disk_parameters(cluster: &Cluster) -> Info {
     Info::map(entries.collect())
 }
 
-fn instance_policy(policy: &InstancePolicy) -> Info {
+/// A policy in Ganeti's layout.
+pub(crate) fn instance_policy(policy: &InstancePolicy) -> Info {
     let spec = |spec: &InstanceSpec| {
         Info::map(spec.values().map(|(name, value)| (name, Info::text(value))).to_vec())
     };

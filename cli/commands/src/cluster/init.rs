@@ -1,7 +1,7 @@
 //! `gantry cluster init` (C6)
 
 pub(super) mod policy;
-mod settings;
+pub(super) mod settings;
 
 use std::path::PathBuf;
 

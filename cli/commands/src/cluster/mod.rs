@@ -13,12 +13,20 @@ mod master_failover;
 mod master_ip;
 mod master_ping;
 mod modify;
+mod queue;
+mod redist_conf;
+mod rename;
 mod renew_crypto;
 mod revoke_certificate;
 mod search_tags;
+mod show_ispecs_cmd;
 mod tags;
 mod version;
 mod watcher;
+
+pub(crate) use info::instance_policy;
+pub(crate) use init::policy::GroupPolicyArgs;
+pub(crate) use show_ispecs_cmd::bounds_option;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -36,6 +44,10 @@ pub(crate) enum ClusterCommand {
     ActivateMasterIp(activate_master_ip::Args),
     DeactivateMasterIp(deactivate_master_ip::Args),
     Modify(Box<modify::Args>),
+    Rename(rename::Args),
+    RedistConf(redist_conf::Args),
+    ShowIspecsCmd(show_ispecs_cmd::Args),
+    Queue(queue::Args),
     IssueCertificate(issue_certificate::Args),
     ListCertificates(list_certificates::Args),
     RevokeCertificate(revoke_certificate::Args),
@@ -64,6 +76,10 @@ impl ClusterCommand {
             Self::IssueCertificate(args) => issue_certificate::run(ctx, args).await,
             Self::ListCertificates(args) => list_certificates::run(ctx, args).await,
             Self::RevokeCertificate(args) => revoke_certificate::run(ctx, args).await,
+            Self::Rename(args) => rename::run(ctx, args).await,
+            Self::RedistConf(args) => redist_conf::run(ctx, args).await,
+            Self::ShowIspecsCmd(_) => show_ispecs_cmd::run(ctx).await,
+            Self::Queue(args) => queue::run(ctx, args).await,
             Self::Watcher(args) => watcher::run(ctx, args).await,
             Self::Version(_) => version::run(ctx).await,
             Self::Destroy(args) => destroy::run(ctx, args).await,

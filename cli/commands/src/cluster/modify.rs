@@ -1,4 +1,4 @@
-//! `gantry cluster modify` (C26): what can be changed so far.
+//! `gantry cluster modify` (C26)
 
 use gantry_model::objects::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
@@ -7,6 +7,7 @@ use gantry_model::params::DefaultsChange;
 use super::allocators::AllocatorArgs;
 use super::init::policy::PolicyChangeArgs;
 use super::init::pool_size_argument;
+use super::init::settings::SettingChangeArgs;
 use super::master_ip::{MasterIpArgs, master_ip_argument};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -72,6 +73,8 @@ pub(crate) struct Args {
     backend_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
     policy: PolicyChangeArgs,
+    #[command(flatten)]
+    settings: SettingChangeArgs,
     /// Ignored: no setting needs a confirmation yet
     #[arg(short, long)]
     force: bool,
@@ -134,6 +137,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             None => None,
         },
         ipolicy: args.policy.change()?,
+        ..args.settings.opcode()?
     };
     if op == ClusterSetParams::default() {
         let text = "Please give at least one of the parameters.".to_owned();

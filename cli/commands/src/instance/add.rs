@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::names::InstanceName;
+use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides, PrivateParams};
@@ -63,6 +63,14 @@ pub(crate) struct Args {
     #[arg(short = 'I', long, value_name = "NAME", conflicts_with = "node",
         value_parser = allocator_argument)]
     iallocator: Option<Allocator>,
+    /// Node group in which the allocator chooses; the default is any group
+    #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "node")]
+    node_group: Option<GroupName>,
+    /// Image to copy to the first disk, which has 10 GiB unless you give -s or --disk
+    ///
+    /// This is short for -O os-image=PATH.
+    #[arg(long, value_name = "PATH")]
+    image: Option<String>,
     /// Operating system
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
@@ -95,14 +103,15 @@ pub(crate) struct Args {
     no_start: bool,
     /// Add network interface N; without --net, one interface with the cluster's defaults is added
     ///
-    /// Keys: mac=ADDRESS|auto, ip=ADDRESS|none, mode=bridged|routed|openvswitch, link=NAME,
-    /// vlan=ID, name=TEXT.
+    /// Keys: mac=ADDRESS|auto, ip=ADDRESS|pool|none, name=TEXT, and either network=NAME or
+    /// mode=bridged|routed|openvswitch, link=NAME and vlan=ID. With ip=pool, the interface gets the
+    /// lowest free address of its network.
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
     net: Vec<NicOption>,
     /// Create the instance without network interfaces
     #[arg(long)]
     no_nics: bool,
-    /// Allow an IP address that is already in use on the same link
+    /// Allow an IP address that is reserved, or already in use on the same link
     #[arg(long)]
     no_conflicts_check: bool,
     /// Subdirectory for the disks of template `file`
@@ -138,9 +147,6 @@ pub(crate) struct Args {
 /// Options of what is not there yet: known, so that whoever uses them is told why and what to do.
 #[derive(Clone, Debug, clap::Args)]
 struct LaterArgs {
-    /// Refused: comes with groups
-    #[arg(short = 'g', long, hide = true, value_name = "GROUP")]
-    node_group: Option<String>,
     /// Refused: names are not looked up
     #[arg(long, hide = true)]
     ip_check: bool,
@@ -171,7 +177,6 @@ impl LaterArgs {
         let helper =
             self.helper_startup_timeout.is_some() || self.helper_shutdown_timeout.is_some();
         let given = [
-            (self.node_group.is_some(), "--node-group", "groups", "name the node with -n"),
             (self.ip_check, "--ip-check", "name resolution", "leave it out"),
             (self.name_check, "--name-check", "name resolution", "leave it out"),
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
@@ -188,6 +193,9 @@ impl LaterArgs {
         }
     }
 }
+
+/// Size of the disk for `--image`: common cloud images fit, with room to work.
+const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     args.later.refuse()?;
@@ -212,7 +220,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         Some(KeyValuesArgument(pairs)) => backend_overrides(pairs)?,
         None => BackendOverrides::default(),
     };
-    let osparams = os_parameters(args.os_parameters.as_ref())?;
+    let mut osparams = os_parameters(args.os_parameters.as_ref())?;
+    if args.image.clone().and_then(|path| osparams.insert("os-image".into(), path)).is_some() {
+        return Err(CommandError::argument("--image and -O os-image cannot be used together"));
+    }
     let (private, secret) = args.hidden.read(ctx).await?;
     let osparams = (osparams, private, secret);
     let disk_template = match args.disk_template {
@@ -246,8 +257,10 @@ fn create(
     beparams: BackendOverrides,
     (osparams, osparams_private, osparams_secret): OsParameters,
 ) -> Result<InstanceCreate, CommandError> {
+    let for_image = (args.image.is_some() && args.disks.is_empty()).then_some(IMAGE_DISK_SIZE);
     Ok(InstanceCreate {
-        disks: collect_disks(disk_template, args.os_size, &args.disks)?,
+        disks: collect_disks(disk_template, args.os_size.or(for_image), &args.disks)?,
+        group_name: args.node_group,
         nics: collect_nics(args.no_nics, &args.net)?,
         conflicts_check: !args.no_conflicts_check,
         file_storage_dir: args.file_storage_dir,

@@ -6,9 +6,9 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::InstanceFailover;
 use gantry_model::units::Millis;
 
-use crate::confirm::confirm;
+use crate::confirm::ask;
 use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::error::CommandError;
 use crate::full_names;
 use crate::jobs::run_one;
 use crate::options::{Allocator, JobArgs, allocator_argument};
@@ -95,19 +95,4 @@ pub(super) fn one_of_both(allocator: bool, target: bool) -> Result<(), CommandEr
         return Err(CommandError::argument(text));
     }
     Ok(())
-}
-
-/// Asks, and ends the command with a no.
-pub(super) async fn ask(
-    ctx: &mut Context<'_>,
-    question: &str,
-    yes: &str,
-) -> Result<(), CommandError> {
-    match confirm(ctx, question, yes).await? {
-        true => Ok(()),
-        false => {
-            let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
-            Err(declined.hint("use --force to skip the question"))
-        }
-    }
 }

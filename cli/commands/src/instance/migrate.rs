@@ -5,7 +5,8 @@ use std::slice::from_ref;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
 
-use super::failover::{ask, one_of_both};
+use super::failover::one_of_both;
+use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::full_names;

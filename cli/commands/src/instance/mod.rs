@@ -1,6 +1,8 @@
 //! `gantry instance`, `gnt-instance`
 
 mod add;
+mod batch_create;
+mod change_group;
 mod chosen;
 mod console;
 mod console_io;
@@ -12,9 +14,11 @@ mod list;
 mod list_fields;
 mod many;
 mod migrate;
+mod modify;
 mod reboot;
 mod reinstall;
 mod remove;
+mod rename;
 mod shutdown;
 mod startup;
 mod tags;
@@ -30,6 +34,9 @@ use crate::error::CommandError;
 pub(crate) enum InstanceCommand {
     // In a box because it is much larger than the others.
     Add(Box<add::Args>),
+    BatchCreate(batch_create::Args),
+    Modify(Box<modify::Args>),
+    Rename(rename::Args),
     List(list::Args),
     ListFields(list_fields::Args),
     #[command(visible_alias = "show")]
@@ -44,6 +51,7 @@ pub(crate) enum InstanceCommand {
     GrowDisk(grow_disk::Args),
     Failover(failover::Args),
     Migrate(migrate::Args),
+    ChangeGroup(change_group::Args),
     Remove(remove::Args),
     Console(console::Args),
     AddTags(tags::AddArgs),
@@ -55,6 +63,10 @@ impl InstanceCommand {
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
             Self::Add(args) => add::run(ctx, *args).await,
+            Self::BatchCreate(args) => batch_create::run(ctx, args).await,
+            Self::Modify(args) => modify::run(ctx, *args).await,
+            Self::Rename(args) => rename::run(ctx, args).await,
+            Self::ChangeGroup(args) => change_group::run(ctx, args).await,
             Self::List(args) => list::run(ctx, args).await,
             Self::ListFields(args) => list_fields::run(ctx, args).await,
             Self::Info(args) => info::run(ctx, args).await,

@@ -3,18 +3,21 @@
 use gantry_client::Client;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
+use gantry_model::jobs::follow_ups;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::OpRequest;
+use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::plan::show_plans;
-use super::progress::{failure_of, follow, is_success};
+use super::progress::{JobEnd, failure_of, follow, is_success};
 use super::status_line::Place;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::fault_text;
 use crate::options::SubmitArgs;
 use crate::output::json::fault_document;
+use crate::records::{leaf, records};
 
 /// Submits one job per name, all at once, and waits for each in turn. Which jobs there are is said
 /// where `several` things are meant, even if they are one.
@@ -35,6 +38,40 @@ pub(crate) async fn run_many(
     let answers = ctx.client().await?.submit(jobs).await?;
     let named = names.into_iter().zip(answers).collect();
     end_many(ctx, named, options, several).await
+}
+
+/// Runs an opcode that submits jobs, and waits for these too.
+///
+/// # Errors
+/// When it or one of them fails.
+pub(crate) async fn run_with_follow_ups(
+    ctx: &mut Context<'_>,
+    request: OpRequest,
+    options: SubmitArgs,
+) -> Result<(), CommandError> {
+    match super::run_one(ctx, request, options).await? {
+        Some(end) => follow_submitted(ctx, &end).await,
+        None => Ok(()),
+    }
+}
+
+/// Waits for the jobs that a job has submitted.
+///
+/// # Errors
+/// When one of them fails.
+pub(crate) async fn follow_submitted(
+    ctx: &mut Context<'_>,
+    end: &JobEnd,
+) -> Result<(), CommandError> {
+    let jobs: Vec<JobId> = end.results.iter().flat_map(follow_ups).collect();
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    let ids: Vec<String> = jobs.iter().map(ToString::to_string).collect();
+    let table = ctx.client().await?.query(Resource::Job, &["summary"], &ids).await?;
+    let names = records(&table).map(|job| job.items("summary").iter().map(leaf).collect());
+    let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
+    end_many(ctx, named.collect(), SubmitArgs::default(), true).await
 }
 
 /// What was answered to the submission of each of many jobs.

@@ -2,7 +2,7 @@
 
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::OpRequest;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::plan::show_plans;
 use super::progress::{JobEnd, follow};
@@ -56,4 +56,29 @@ pub(crate) async fn run_job(
     let end = follow(ctx, &client, (job, Place::ALONE), false).await?;
     ctx.set_document(end.document());
     end.into_result().map(Some)
+}
+
+/// Runs an opcode that answers with pairs of name and value, and lists them. `what` is its object,
+/// such as `node node1`.
+///
+/// # Errors
+/// As [`run_one`].
+pub(crate) async fn run_modify(
+    ctx: &mut Context<'_>,
+    what: &str,
+    request: OpRequest,
+    options: SubmitArgs,
+) -> Result<(), CommandError> {
+    let Some(end) = run_one(ctx, request, options).await? else { return Ok(()) };
+    let changes = end.results.first().and_then(Value::as_array).cloned().unwrap_or_default();
+    if ctx.json() || changes.is_empty() {
+        return Ok(());
+    }
+    ctx.say(&format!("Modified {what}"))?;
+    for change in changes {
+        if let (Some(param), Some(value)) = (change[0].as_str(), change[1].as_str()) {
+            ctx.say(&format!(" - {param:<5} -> {value}"))?;
+        }
+    }
+    Ok(())
 }

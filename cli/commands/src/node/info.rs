@@ -1,5 +1,6 @@
 //! `gantry node info` (C110)
 
+use gantry_model::objects::NodeGroup;
 use gantry_model::query::Resource;
 
 use crate::context::Context;
@@ -9,8 +10,9 @@ use crate::output::info::Info;
 use crate::output::json::table_document;
 use crate::records::{Record, filled, records};
 
-const FIELDS: [&str; 14] = [
+const FIELDS: [&str; 15] = [
     "name",
+    "group",
     "pip",
     "sip",
     "master_candidate",
@@ -46,11 +48,31 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(table_document(&table));
         return Ok(());
     }
-    let nodes: Vec<Info> = records(&table).map(|node| tree(&node)).collect();
+    let groups = client.cluster().await?.groups;
+    let group_of =
+        |node: &Record<'_>| groups.iter().find(|it| it.name.as_str() == node.text("group"));
+    let nodes: Vec<Info> = records(&table).map(|node| tree(&node, group_of(&node))).collect();
     ctx.print(&args.roman.of(Info::List(nodes)).to_text())
 }
 
-fn tree(node: &Record<'_>) -> Info {
+/// A value that the group sets says so; other defaults are the cluster's.
+fn node_parameters(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
+    let mut all = filled(node, "ndparams", "custom_ndparams");
+    if let (Info::Map(entries), Some(group)) = (&mut all, group) {
+        for (name, value) in
+            entries.iter_mut().filter(|(name, _)| group.settings.ndparams.contains_key(name))
+        {
+            if node.value("custom_ndparams").is_none_or(|own| own.get(name.as_str()).is_none())
+                && let Info::Text(text) = value
+            {
+                *text += &format!(" from group {}", group.name);
+            }
+        }
+    }
+    all
+}
+
+fn tree(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
     let flag = |field: &str| Info::flag(node.flag(field).unwrap_or_default());
     let list = |field: &str| Info::List(node.items(field).iter().map(Info::json).collect());
     // Title, the field it needs, value. What the cluster does not know is left out, not made up.
@@ -67,7 +89,7 @@ fn tree(node: &Record<'_>) -> Info {
         ("witness", "witness", flag("witness")),
         ("primary for instances", "pinst_list", list("pinst_list")),
         ("secondary for instances", "sinst_list", list("sinst_list")),
-        ("node parameters", "ndparams", filled(node, "ndparams", "custom_ndparams")),
+        ("node parameters", "ndparams", node_parameters(node, group)),
     ];
     // Ganeti has no witnesses: where there are none either, nothing is said of them. And only a
     // node with a power switch is known to have power.

@@ -1,11 +1,14 @@
 //! `gantry node`, `gnt-node`
 
 mod add;
+mod evacuate;
+mod failover;
 mod health;
 mod info;
 mod list;
 mod list_fields;
 mod list_storage;
+mod migrate;
 mod modify;
 mod modify_storage;
 mod on_nodes;
@@ -29,6 +32,9 @@ pub(crate) enum NodeCommand {
     Info(info::Args),
     // In a box because it is much larger than the others.
     Modify(Box<modify::Args>),
+    Evacuate(evacuate::Args),
+    Migrate(migrate::Args),
+    Failover(failover::Args),
     Power(power::Args),
     Health(health::Args),
     Remove(remove::Args),
@@ -49,6 +55,9 @@ impl NodeCommand {
             Self::ListFields(args) => list_fields::run(ctx, args).await,
             Self::Info(args) => info::run(ctx, args).await,
             Self::Modify(args) => modify::run(ctx, *args).await,
+            Self::Evacuate(args) => evacuate::run(ctx, args).await,
+            Self::Migrate(args) => migrate::run(ctx, args).await,
+            Self::Failover(args) => failover::run(ctx, args).await,
             Self::Power(args) => power::run(ctx, args).await,
             Self::Health(args) => health::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,

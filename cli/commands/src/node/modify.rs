@@ -3,11 +3,10 @@
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::query::Resource;
-use serde_json::Value;
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::jobs::run_one;
+use crate::jobs::run_modify;
 use crate::options::{Choice, JobArgs};
 use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
@@ -58,7 +57,7 @@ pub(crate) struct Args {
     /// IP address for disk replication (not implemented yet)
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters; `default` restores the cluster's value (only oob_program is used so far)
+    /// Node parameters; `default` restores the group's value (only oob_program is used so far)
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Record whether the machine of the node is powered; requires the node parameter `oob_program`
@@ -88,22 +87,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let nothing = Failure::Sentence(NOTHING.to_owned());
         return Err(CommandError::new(CommandErrorKind::Failed, nothing));
     }
-    let name = op.node_name.clone();
+    let what = format!("node {}", op.node_name);
     let request = ctx.request(op, &args.job.op());
-    let Some(end) = run_one(ctx, request, args.job.submit).await? else { return Ok(()) };
-    let changes = end.results.first().and_then(Value::as_array).cloned().unwrap_or_default();
-    if ctx.json() || changes.is_empty() {
-        return Ok(());
-    }
-    ctx.say(&format!("Modified node {name}"))?;
-    for change in changes {
-        if let [Value::String(param), Value::String(value)] =
-            change.as_array().map_or(&[][..], Vec::as_slice)
-        {
-            ctx.say(&format!(" - {param:<5} -> {value}"))?;
-        }
-    }
-    Ok(())
+    run_modify(ctx, &what, request, args.job.submit).await
 }
 
 fn opcode(args: &Args) -> Result<NodeSetParams, CommandError> {

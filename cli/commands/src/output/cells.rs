@@ -74,6 +74,13 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
             None => micros.to_string(),
         },
         (_, value) if OF_LOCKS.contains(&field.name.as_str()) => of_lock(value),
+        (_, Value::Array(groups)) if field.name == "group_list" => {
+            let shown = |of: &Value| {
+                let [name, mode, link, vlan] = [0, 1, 2, 3].map(|at| plain(&of[at]));
+                format!("{name} ({mode}, {link}, {vlan})")
+            };
+            groups.iter().map(shown).collect::<Vec<_>>().join(", ")
+        }
         (_, value @ Value::Array(_)) if JOINED.contains(&field.name.as_str()) => joined(value, ","),
         (_, Value::Array(values)) if MOMENTS.contains(&field.name.as_str()) => {
             let times = values.iter().map(|value| moment(value, &(style.time_zone)())).collect();
@@ -84,7 +91,10 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
 }
 
 /// Lists that are written with commas alone.
-const JOINED: [&str; 14] = [
+const JOINED: [&str; 17] = [
+    "node_list",
+    "inst_list",
+    "pools",
     "tags",
     "disk.sizes",
     "nic.macs",

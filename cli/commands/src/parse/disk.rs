@@ -97,7 +97,7 @@ pub fn disk_size(text: &str) -> Result<MiB, ParseError> {
     }
 }
 
-fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {
+pub(super) fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {
     match text {
         "rw" => Ok(DiskMode::Rw),
         "ro" => Ok(DiskMode::Ro),
@@ -105,7 +105,7 @@ fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {
     }
 }
 
-fn disk_name(text: &str) -> Result<Option<String>, ParseError> {
+pub(super) fn disk_name(text: &str) -> Result<Option<String>, ParseError> {
     match text {
         "none" => Ok(None),
         name if is_device_name(name) => Ok(Some(name.to_owned())),

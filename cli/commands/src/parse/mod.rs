@@ -4,6 +4,7 @@
 //! and what is accepted.
 
 pub(crate) mod arguments;
+pub(crate) mod device_change;
 pub mod disk;
 pub mod duration;
 pub mod filter;

@@ -1,8 +1,8 @@
 //! Interfaces of a new instance (C202, C221): `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::objects::{NicMode, NicOverrides, VLAN_MAX, parse_mac};
-use gantry_model::opcodes::NicRequest;
+use gantry_model::objects::{NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
+use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 
 use super::ParseError;
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
@@ -12,7 +12,7 @@ use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
 pub const NICS_MAX: u32 = 8;
 
 /// What `--net` accepts.
-pub(crate) const KEYS: &str = "mac, ip, mode, link, vlan, name";
+pub(crate) const KEYS: &str = "mac, ip, network, mode, link, vlan, name";
 
 const MODES: &str = "one of bridged, routed, openvswitch, default";
 
@@ -50,29 +50,36 @@ fn read_nic(text: &str) -> Result<NicOption, ParseError> {
         Ok(index) if index < NICS_MAX => index,
         _ => return Err(ParseError::new("interface index", &index, "a number from 0 to 7")),
     };
-    let what = format!("interface {index}");
+    Ok(NicOption { index, request: nic_values(&format!("interface {index}"), pairs)? })
+}
+
+/// The values of an interface. Words such as `none` are kept: they remove what one has.
+pub(super) fn nic_values(what: &str, pairs: KeyValues) -> Result<NicRequest, ParseError> {
     let (mut request, mut how) = (NicRequest::default(), NicOverrides::default());
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
             return Err(ParseError::new(what, &key, "of the form key=value"));
         };
+        if matches!(key.as_str(), "mode" | "link" | "vlan") {
+            set(&mut how, &key, &value)?;
+        }
+        let or_default =
+            |own: &Option<String>| Some(own.clone().unwrap_or(PARAMETER_DEFAULT.into()));
         match key.as_str() {
-            "mac" => request.mac = mac(&value)?,
-            "ip" => request.ip = ip(&value)?,
-            "name" => request.name = name(&value)?,
-            "mode" | "link" | "vlan" => set(&mut how, &key, &value)?,
+            "mac" => request.mac = Some(mac(&value)?.unwrap_or(value)),
+            "ip" => request.ip = Some(ip(&value)?),
+            "name" => request.name = Some(name(&value)?.unwrap_or(value)),
+            "mode" => request.mode = Some(how.mode.map_or(OrDefault::Default, OrDefault::Own)),
+            "link" => request.link = or_default(&how.link),
+            "vlan" => request.vlan = or_default(&how.vlan),
             "network" => {
-                let expected =
-                    "available yet: networks are not implemented; give link, mode and ip";
-                return Err(ParseError::new(format!("{what}: network"), &value, expected));
+                let refuse = |_| ParseError::new("interface network", &value, "a name, or none");
+                request.network = Some(value.parse().map_err(refuse)?);
             }
-            _ => {
-                let expected = KEYS;
-                return Err(ParseError::unknown_key(what, &key, expected));
-            }
+            _ => return Err(ParseError::unknown_key(what.to_owned(), &key, KEYS)),
         }
     }
-    Ok(NicOption { index, request: request.connected(how) })
+    Ok(request)
 }
 
 /// Reads what the cluster's defaults are to be (`-N mode=…,link=…,vlan=…`).
@@ -125,21 +132,15 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
     }
 }
 
-fn ip(text: &str) -> Result<Option<std::net::IpAddr>, ParseError> {
+fn ip(text: &str) -> Result<IpChoice, ParseError> {
     match text {
-        "none" => Ok(None),
-        "pool" => Err(ParseError::new(
-            "interface ip",
-            text,
-            "available yet: pools need networks, which are not implemented",
-        )),
         "auto" => {
             let expected = "available: names are not looked up; give the address, or none";
             Err(ParseError::new("interface ip", text, expected))
         }
         text => {
-            let refuse = |_| ParseError::new("interface ip", text, "an IP address, or none");
-            text.parse().map(Some).map_err(refuse)
+            let refuse = |_| ParseError::new("interface ip", text, "an IP address, pool or none");
+            text.parse().map_err(refuse)
         }
     }
 }
@@ -186,7 +187,7 @@ mod tests {
         let NicOption { index, request } = parse_nic(text).expect("parses");
         assert_eq!((index, request.mac.as_deref()), (1, Some("aa:00:00:12:34:56")));
         assert_eq!(request.ip, "192.0.2.7".parse().ok());
-        assert_eq!(request.mode, Some(NicMode::Routed));
+        assert_eq!(request.mode, Some(OrDefault::Own(NicMode::Routed)));
         assert_eq!((request.link.as_deref(), request.name.as_deref()), (Some("100"), Some("dmz")));
     }
 
@@ -196,7 +197,8 @@ mod tests {
         for text in
             ["0", "0:mac=auto", "0:mac=generate,ip=none,mode=default,link=default,name=none"]
         {
-            assert_eq!(parse_nic(text).expect("parses").request, NicRequest::default(), "{text}");
+            let request = parse_nic(text).expect("parses").request;
+            assert_eq!((request.own_mac(), request.nicparams()), Default::default(), "{text}");
         }
     }
 
@@ -208,10 +210,9 @@ mod tests {
             "x:mac=auto",
             "0:mac=aa",
             "0:ip=300.0.0.1",
-            "0:ip=pool",
             "0:ip=auto",
             "0:mode=ext",
-            "0:network=net1",
+            "0:network=",
             "0:bridge=br0",
             "0:link",
             "0:name=",

@@ -73,6 +73,31 @@ pub fn backend_overrides(pairs: &KeyValues) -> Result<BackendOverrides, ParamsEr
     Ok(overrides)
 }
 
+/// Whether a parameter is to have the cluster's value again.
+fn is_reset(value: &KeyValue) -> bool {
+    matches!(value, KeyValue::Removed) || *value == KeyValue::Text(DEFAULT.to_owned())
+}
+
+/// Changes of the backend parameters of an instance, as an opcode has them.
+pub(crate) fn backend_changes(pairs: &KeyValues) -> Result<BTreeMap<String, String>, ParamsError> {
+    let (reset, set): (KeyValues, KeyValues) =
+        pairs.iter().cloned().partition(|it| is_reset(&it.1));
+    let set =
+        backend_overrides(&set)?.rows().into_iter().map(|(name, text)| (name.to_owned(), text));
+    Ok(reset.into_iter().map(|(name, _)| (name, DEFAULT.to_owned())).chain(set).collect())
+}
+
+/// The same for its hypervisor parameters, which the cluster checks: only it knows the hypervisor.
+pub(crate) fn hypervisor_changes(
+    pairs: &KeyValues,
+) -> Result<BTreeMap<String, String>, ParamsError> {
+    let change = |(name, value): &(String, KeyValue)| {
+        let text = if is_reset(value) { None } else { text_of(KvmParams::SPECS, name, value)? };
+        Ok((name.clone(), text.unwrap_or_else(|| DEFAULT.to_owned())))
+    };
+    pairs.iter().map(change).collect()
+}
+
 fn set_backend(
     overrides: &mut BackendOverrides,
     name: &str,

@@ -107,8 +107,8 @@ fn described(
         json!({
             "name": group.name.to_string(),
             "uuid": group.uuid.to_string(),
-            "alloc_policy": "preferred",
-            "ipolicy": policy,
+            "alloc_policy": group.settings.alloc_policy,
+            "ipolicy": group.settings.policy.limits_over(&info.cluster.policy).in_ganeti(),
             "tags": group.tags,
         })
     };

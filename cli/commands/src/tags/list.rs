@@ -1,6 +1,5 @@
 //! Listing the tags of one object, sorted (S202).
 
-use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
 use serde_json::json;
@@ -21,16 +20,8 @@ pub(crate) async fn list(ctx: &mut Context<'_>, object: &TagObject) -> Result<()
         TagObject::Cluster => client.cluster().await?.cluster.tags,
         TagObject::Node(name) => column(ctx, Resource::Node, name.as_str()).await?,
         TagObject::Instance(name) => column(ctx, Resource::Instance, name.as_str()).await?,
-        TagObject::Nodegroup(name) => {
-            let groups = client.cluster().await?.groups;
-            match groups.into_iter().find(|group| group.name == *name) {
-                Some(group) => group.tags,
-                None => {
-                    let text = format!("{object} does not exist");
-                    return Err(Fault::new(FaultCode::UnknownEntity, text).into());
-                }
-            }
-        }
+        TagObject::Nodegroup(name) => column(ctx, Resource::Group, name.as_str()).await?,
+        TagObject::Network(name) => column(ctx, Resource::Network, name.as_str()).await?,
     };
     tags.sort();
     if ctx.json() {

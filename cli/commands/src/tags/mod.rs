@@ -83,6 +83,8 @@ fn typed(ctx: &mut Context<'_>, object: &TagObject) {
     match object {
         TagObject::Node(name) => ctx.typed(Resource::Node, &[name.to_string()]),
         TagObject::Instance(name) => ctx.typed(Resource::Instance, &[name.to_string()]),
-        TagObject::Cluster | TagObject::Nodegroup(_) => {}
+        TagObject::Nodegroup(name) => ctx.typed(Resource::Group, &[name.to_string()]),
+        TagObject::Network(name) => ctx.typed(Resource::Network, &[name.to_string()]),
+        TagObject::Cluster => {}
     }
 }

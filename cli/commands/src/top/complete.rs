@@ -204,6 +204,9 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
     let cells = match value_name {
         "INSTANCE" | "INSTANCES" => column(Resource::Instance, "name").await?,
         "NODE" | "NODES" | "NODE[:NODE]" => column(Resource::Node, "name").await?,
+        "GROUP" => column(Resource::Group, "name").await?,
+        "NETWORK" => column(Resource::Network, "name").await?,
+        "FILTER" => column(Resource::Filter, "uuid").await?,
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
         UNFINISHED => {
             let table = client.query(Resource::Job, &["id", "status"], &[]).await.ok()?;

@@ -7,18 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gantry_client::{Client, InProcess};
-use gantry_engine::query::{Asked, Homes, Live, Picture, table};
-use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, Revision};
 use gantry_model::jobs::{JobRecord, JobStatus, LogKind, LogLine, OpRecord};
 use gantry_model::locks::LockMode;
 use gantry_model::messages::{
-    ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ConsoleChunk,
-    ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher, PlanJob,
-    PriorityChanged, QueryActors, QueryCertificates, QueryCluster, QueryFields, QueryFlight,
-    QueryJobs, QueryLinks, QueryTable, ReadConsole, SearchTags, SubmitJobs, TokenIssue,
-    TokenIssued, WaitJob, WriteConsole, local_path,
+    ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
+    ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher,
+    PlanJob, PriorityChanged, QueryActors, QueryCertificates, QueryCluster, QueryFields,
+    QueryFlight, QueryJobs, QueryLinks, QueryTable, ReadConsole, SearchTags, SubmitJobs,
+    TokenIssue, TokenIssued, WaitJob, WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
@@ -30,7 +28,7 @@ use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
 use serde_json::{Value, json};
 
 use crate::fake_inside::{
-    actors, at_the_desk, cancel, certificates, flight, links, locks, piece_of_state,
+    actors, at_the_desk, cancel, certificates, flight, links, piece_of_state,
 };
 use crate::fake_tables::{WEB1, cluster, instances, nodes, select};
 use crate::harness::NOW;
@@ -353,6 +351,7 @@ impl FakeCluster {
             QueryTable::WIRE_NAME => state.table(&decode(body).expect("decodes")),
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
+            ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),
             SearchTags::WIRE_NAME => search(&decode(body).expect("decodes")),
@@ -541,21 +540,7 @@ fn table_of(asked: &QueryTable) -> Result<Table, Fault> {
             ];
             select(&fields, asked, "job")
         }
-        Resource::Lock | Resource::Cluster => {
-            let QueryTable { resource, fields, names, filter, .. } = asked;
-            let (resource, filter) = (*resource, filter.as_ref());
-            let asked = Asked { resource, fields, names, filter, from: None };
-            let (picture, jobs, locks) = (Picture::default(), BTreeMap::new(), locks());
-            let live = Live {
-                picture: &picture,
-                jobs: &jobs,
-                archived: &[],
-                locks: &locks,
-                cluster: None,
-                homes: &Homes::default(),
-            };
-            table(&ClusterState::default(), live, asked)
-        }
+        _ => crate::fake_model::of_engine(asked),
     }
 }
 

@@ -80,47 +80,20 @@ fn every_tool_is_a_command_of_placement() {
     assert_eq!(tools, of_noun);
 }
 
-/// The command that leads to an opcode. Another opcode must be given one here.
-fn command_for(op_id: &str) -> &'static [&'static str] {
-    match op_id {
-        "OP_CLUSTER_DESTROY" => &["cluster", "destroy"],
-        "OP_CLUSTER_RENEW_CRYPTO" => &["cluster", "renew-crypto"],
-        // Submitted by the cluster when the node shows the token of this command.
-        "OP_NODE_ADD" => &["node", "add"],
-        "OP_CLUSTER_SET_PARAMS" => &["cluster", "modify"],
-        "OP_CLUSTER_ACTIVATE_MASTER_IP" => &["cluster", "activate-master-ip"],
-        "OP_CLUSTER_DEACTIVATE_MASTER_IP" => &["cluster", "deactivate-master-ip"],
-        "OP_NODE_SET_PARAMS" => &["node", "modify"],
-        "OP_OOB_COMMAND" => &["node", "power"],
-        "OP_NODE_REMOVE" => &["node", "remove"],
-        "OP_NODE_QUERYVOLS" => &["node", "volumes"],
-        "OP_NODE_QUERY_STORAGE" => &["node", "list-storage"],
-        "OP_NODE_MODIFY_STORAGE" => &["node", "modify-storage"],
-        "OP_REPAIR_NODE_STORAGE" => &["node", "repair-storage"],
-        "OP_GROUP_RENAME" => &["group", "rename"],
-        "OP_INSTANCE_CREATE" => &["instance", "add"],
-        "OP_INSTANCE_REMOVE" => &["instance", "remove"],
-        "OP_INSTANCE_STARTUP" => &["instance", "startup"],
-        "OP_INSTANCE_SHUTDOWN" => &["instance", "shutdown"],
-        "OP_INSTANCE_REBOOT" => &["instance", "reboot"],
-        "OP_INSTANCE_REINSTALL" => &["instance", "reinstall"],
-        "OP_INSTANCE_GROW_DISK" => &["instance", "grow-disk"],
-        "OP_INSTANCE_FAILOVER" => &["instance", "failover"],
-        "OP_INSTANCE_MIGRATE" => &["instance", "migrate"],
-        "OP_TAGS_SET" => &["instance", "add-tags"],
-        "OP_TAGS_DEL" => &["instance", "remove-tags"],
-        "OP_TEST_DELAY" => &["debug", "delay"],
-        other => panic!("{other} has no command"),
-    }
-}
-
+/// The command is in the file that is named like the logical unit, so it has that name too.
 #[test]
 fn every_opcode_has_a_command() {
     let gantry = gantry();
-    for (op_id, _) in OpCode::ALL {
-        let found = command_for(op_id)
-            .iter()
-            .try_fold(&gantry, |command, word| command.find_subcommand(word));
+    for (op_id, stem) in OpCode::ALL {
+        let path = match *stem {
+            "instance/create" => "instance/add".to_owned(),
+            "tags/set" => "instance/add-tags".to_owned(),
+            "tags/del" => "instance/remove-tags".to_owned(),
+            "test/delay" => "debug/delay".to_owned(),
+            stem => stem.replace('_', "-"),
+        };
+        let found =
+            path.split('/').try_fold(&gantry, |command, word| command.find_subcommand(word));
         assert!(found.is_some(), "{op_id}");
     }
 }

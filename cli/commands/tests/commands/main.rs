@@ -7,6 +7,7 @@ mod docs;
 mod fake_cluster;
 mod fake_inside;
 mod fake_machine;
+mod fake_model;
 mod fake_tables;
 mod fake_uneven;
 mod group;

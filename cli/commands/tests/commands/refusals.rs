@@ -61,9 +61,7 @@ const INTERFACES: &[&str] = &[
     "gnt-instance add -t diskless --net 0:mac=ab:00:00:00:00:01 web3",
     "gnt-instance add -t diskless --net 0:ip=300.0.0.1 web3",
     "gnt-instance add -t diskless --net 0:ip=auto web3",
-    "gnt-instance add -t diskless --net 0:ip=pool web3",
     "gnt-instance add -t diskless --net 0:mode=ext web3",
-    "gnt-instance add -t diskless --net 0:network=net1 web3",
     "gnt-instance add -t diskless --net 0:bridge=br0 web3",
     "gnt-instance add -t diskless --net 0 --net 0 web3",
     "gnt-instance add -t diskless --net 0 --no-nics web3",
@@ -185,7 +183,6 @@ async fn what_was_pasted_by_mistake_does_not_hide_the_error() {
 #[tokio::test(start_paused = true)]
 async fn options_of_what_comes_later_are_refused() {
     for option in [
-        "--node-group default",
         "--ip-check",
         "--name-check",
         "--forthcoming",

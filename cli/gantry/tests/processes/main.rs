@@ -23,6 +23,7 @@ mod many_questions;
 mod master_ip;
 mod membership;
 mod migration;
+mod model;
 mod past_master;
 mod power;
 mod readding;

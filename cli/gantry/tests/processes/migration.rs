@@ -130,3 +130,16 @@ fn the_console_follows_a_guest_that_has_left_the_node_of_the_command() {
     // The old node has kept earlier output, but only the guest answers a key.
     console::wait_says(&console::open(&cluster, 1, NAME, "i"), "IGNORE 1");
 }
+
+// covers: C107 Q9
+#[test]
+fn an_evacuation_waits_for_the_migrations_that_it_submits() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = with_guest(|_| "kvm".to_owned());
+    cluster.gantry(&["node", "modify", "--vm-capable", "no", "node1.t"]).success();
+    let moved = cluster.gantry(&["node", "evacuate", "-f", "node2.t"]);
+    assert!(moved.success().contains("* memory transfer complete"), "{moved}");
+    assert_runs_on(&cluster, 3, 2);
+}

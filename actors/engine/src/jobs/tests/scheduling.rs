@@ -1,10 +1,12 @@
 //! Which job runs next.
 
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::JobId;
+use gantry_model::ids::{FilterUuid, JobId};
+use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{ClusterSetParams, Dependency, OpCommon, OpRequest, TestDelay};
+use gantry_model::opcodes::{ClusterSetParams, Dependency, OpCommon, OpRequest, Reason, TestDelay};
 
 use super::super::{JobEvent, Readiness, Scheduler, readiness};
 use super::driver::Driver;
@@ -268,4 +270,60 @@ fn a_queued_job_that_becomes_urgent_begins_first() {
     queue.scheduler.reprioritize(JobId(fourth), -10);
     queue.scheduler.reprioritize(JobId(first), -20);
     assert_eq!(queue.next(4), [fourth, third, second]);
+}
+
+impl Queue {
+    fn filter(&mut self, priority: u8, predicates: &str, action: &str) {
+        let filter = JobFilter {
+            uuid: FilterUuid(uuid::Uuid::from_u128(priority.into())),
+            priority: priority.into(),
+            watermark: JobId(0),
+            predicates: predicates.parse().expect("predicates"),
+            action: action.parse().expect("an action"),
+            reason: Vec::new(),
+        };
+        self.log.config(vec![ConfigDelta::FilterSet(Box::new(filter))]);
+        self.scheduler.filters_changed(&self.log.state);
+    }
+}
+
+// covers: Q44 Q45
+#[test]
+fn a_pause_holds_back_the_jobs_above_its_watermark_until_an_earlier_rule_accepts_them() {
+    let mut queue = Queue::new();
+    let old = queue.submit(new_job(1));
+    queue.filter(5, r#"[["jobid", [">", "id", "watermark"]]]"#, "PAUSE");
+    let new = queue.submit(new_job(1));
+    assert_eq!(queue.next(MANY), [old]);
+    assert!(queue.scheduler.held_back(JobId(new)).is_some());
+    queue.filter(1, r#"[["opcode", ["=", "OP_ID", "OP_TEST_DELAY"]]]"#, "ACCEPT");
+    assert_eq!(queue.next(MANY), [new]);
+}
+
+// covers: Q46
+#[test]
+fn a_rejected_job_ends_even_if_the_queue_has_no_room() {
+    let mut queue = Queue::new();
+    let (running, queued) = (queue.submit(new_job(1)), queue.submit(new_job(1)));
+    assert_eq!(queue.next(1), [running]);
+    queue.filter(0, "[]", "REJECT");
+    assert_eq!(queue.next(1), [queued]);
+    let state = &queue.log.state;
+    let end = readiness(state, &state.jobs[&JobId(queued)]);
+    assert!(matches!(end, Readiness::Fails(fault) if fault.code == FaultCode::Canceled));
+}
+
+// covers: Q43 Q46
+#[test]
+fn a_rate_limit_lets_the_next_job_start_when_one_ends() {
+    let reason = Reason { source: "test".into(), text: "rate-limit:2:moves".into(), at_ns: 0 };
+    let limited = job_with(OpCommon { reason: vec![reason], ..OpCommon::default() });
+    let mut filtered = Queue::new();
+    filtered.filter(0, "[]", "RATE_LIMIT 2");
+    for (mut queue, job) in [(filtered, new_job(1)), (Queue::new(), limited)] {
+        let jobs = [(); 3].map(|()| queue.submit(job.clone()));
+        assert_eq!(queue.next(MANY), jobs[..2]);
+        queue.end(jobs[0], JobStatus::Success);
+        assert_eq!(queue.next(MANY), jobs[2..]);
+    }
 }

@@ -21,17 +21,21 @@ fn logical_id(disk: &Disk) -> Value {
     if parts.is_empty() { Value::Null } else { json!(parts) }
 }
 
-/// What an interface is connected with: its own, or the cluster's.
-fn nicparams(state: &ClusterState, nic: &Nic) -> NicParams {
-    match &state.cluster {
-        Some(cluster) => nic.nicparams.over(&cluster.nicparams),
+/// How the primary node connects an interface.
+fn nicparams(state: &ClusterState, instance: &Instance, nic: &Nic) -> NicParams {
+    match state.defaults_on(instance.primary) {
+        Some(defaults) => defaults.nic_parameters(nic),
         None => nic.nicparams.over(&NicParams::default()),
     }
 }
 
+fn network_name(state: &ClusterState, nic: &Nic) -> Option<String> {
+    state.networks.get(&nic.network?).map(|network| network.name.to_string())
+}
+
 /// A parameter of each interface.
 fn of_nicparams(state: &ClusterState, instance: &Instance, value: fn(NicParams) -> Value) -> Cell {
-    list(instance.nics.iter().map(|nic| value(nicparams(state, nic))))
+    list(instance.nics.iter().map(|nic| value(nicparams(state, instance, nic))))
 }
 
 /// The link of an interface on a bridge; nothing of another.
@@ -54,7 +58,10 @@ fn nic_param(
     idx: usize,
     value: fn(NicParams) -> Option<String>,
 ) -> Cell {
-    instance.nics.get(idx).map_or(Cell::Unavailable, |nic| some(value(nicparams(state, nic))))
+    instance
+        .nics
+        .get(idx)
+        .map_or(Cell::Unavailable, |nic| some(value(nicparams(state, instance, nic))))
 }
 
 fn mode(disk: &Disk) -> &'static str {
@@ -160,20 +167,19 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "List containing each network interface's bridge",
         |s, _, i| of_nicparams(s, i, |params| json!(bridge(params)))
     ),
-    // No interface is in a network yet.
     column!(
         "nic.networks",
         "NIC_networks",
         Other,
         "List containing each interface's network",
-        |_, _, i| of_nics(i, |_| Value::Null)
+        |_, _, i| of_nics(i, |nic| json!(nic.network))
     ),
     column!(
         "nic.networks.names",
         "NIC_networks_names",
         Other,
         "List containing the name of each interface's network",
-        |_, _, i| of_nics(i, |_| Value::Null)
+        |s, _, i| list(i.nics.iter().map(|nic| network_name(s, nic)))
     ),
     column!(
         "custom_nicparams",
@@ -240,10 +246,10 @@ macro_rules! by_index {
                     |s, _, i| nic_param(s, i, $n, bridge)),
                 column!(concat!("nic.network/", $n), concat!("NicNetwork/", $n), Text,
                     concat!("Network of ", $nth, " network interface"),
-                    |_, _, _| Cell::Unavailable),
+                    |_, _, i| nic(i, $n, |nic| some(nic.network.map(|id| id.to_string())))),
                 column!(concat!("nic.network.name/", $n), concat!("NicNetworkName/", $n), Text,
                     concat!("Network name of ", $nth, " network interface"),
-                    |_, _, _| Cell::Unavailable),
+                    |s, _, i| some(i.nics.get($n).and_then(|nic| network_name(s, nic)))),
             )*
         ]
     };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::deltas::{ClusterChange, ConfigDelta};
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
@@ -28,12 +28,17 @@ fn mirrored(number: u8) -> Instance {
     }
 }
 
+fn auto_failover(log: &Log, wanted: bool) -> ConfigDelta {
+    let mut cluster = Box::new(log.state.cluster.as_deref().expect("there is one").clone());
+    cluster.settings.auto_failover = wanted;
+    ConfigDelta::ClusterSet { expected: cluster.serial, cluster }
+}
+
 /// Four nodes that a helper reaches; node 2 runs `web1`.
 fn cluster() -> Log {
     let mut log = Log::new();
-    let change = ClusterChange { auto_failover: Some(true), ..ClusterChange::default() };
     log.config(vec![
-        ConfigDelta::ClusterChange { expected: None, change },
+        auto_failover(&log, true),
         ConfigDelta::NodeAdd(Box::new(node(4))),
         ConfigDelta::InstanceAdd(Box::new(mirrored(1))),
     ]);
@@ -114,8 +119,7 @@ fn nothing_is_done_for_what_stays_or_where_nobody_wants_it() {
     let mut fencing = Fencing::default();
     let silent = |log: &Log, fencing: &mut Fencing| look(fencing, log, &[3, 4]);
     let mut log = cluster();
-    let change = ClusterChange { auto_failover: Some(false), ..ClusterChange::default() };
-    log.config(vec![ConfigDelta::ClusterChange { expected: None, change }]);
+    log.config(vec![auto_failover(&log, false)]);
     assert_eq!(silent(&log, &mut fencing), []);
     let mut log = cluster();
     let none = BTreeMap::from([("oob_program".to_owned(), "!".to_owned())]);

@@ -29,6 +29,9 @@ fn every_kind_of_object_gets_and_loses_tags_and_counts_it() {
         Tagged::Node(uuid) => {
             (log.state.nodes[&uuid].tags.clone(), log.state.nodes[&uuid].serial.0)
         }
+        Tagged::Network(uuid) => {
+            (log.state.networks[&uuid].tags.clone(), log.state.networks[&uuid].serial.0)
+        }
         Tagged::Nodegroup(uuid) => {
             (log.state.groups[&uuid].tags.clone(), log.state.groups[&uuid].serial.0)
         }

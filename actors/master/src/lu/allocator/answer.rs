@@ -5,8 +5,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_placement::FailMode;
 use serde_json::Value;
 
-/// The names of as many nodes as were asked for.
-pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<String>, Fault> {
+/// The result in an answer that reports success.
+pub(super) fn result(allocator: &str, answer: &str) -> Result<Value, Fault> {
     let unreadable = |why: &str| {
         let text = format!("Can't parse iallocator results: {why} (iallocator '{allocator}')");
         Fault::new(FaultCode::EnvironmentError, text)
@@ -25,6 +25,12 @@ pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<
     if success != &Value::Bool(true) {
         return Err(refusal(allocator, info.as_str().unwrap_or(&info.to_string())));
     }
+    Ok(result.clone())
+}
+
+/// The names of as many nodes as were asked for.
+pub(super) fn read(allocator: &str, answer: &str, n_nodes: usize) -> Result<Vec<String>, Fault> {
+    let result = result(allocator, answer)?;
     let name = |node: &Value| node.as_str().map(str::to_owned);
     let names: Option<Vec<String>> =
         result.as_array().and_then(|all| all.iter().map(name).collect());

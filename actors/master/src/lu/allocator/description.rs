@@ -8,7 +8,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{AdminState, Cluster, DiskTemplate, Instance, InstancePolicy, Node};
+use gantry_model::objects::{
+    AdminState, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup,
+};
 use gantry_model::params::BackendOverrides;
 use gantry_model::report::NodeInfo;
 use gantry_model::units::MiB;
@@ -22,7 +24,7 @@ pub(super) fn describe(
     cluster: &Cluster,
     state: &ClusterState,
     facts: &Facts,
-    policy: &InstancePolicy,
+    policy: impl Fn(Option<&NodeGroup>) -> InstancePolicy,
 ) -> described::Description {
     let mut order: Vec<&Arc<Node>> = state.nodes.values().collect();
     order.sort_by(|a, b| a.name.cmp(&b.name));
@@ -32,24 +34,20 @@ pub(super) fn describe(
     let group_of = |node: &Node| {
         GroupIdx::of(groups.iter().position(|group| group.uuid == node.group).unwrap_or_default())
     };
-    let policy = ratios(policy);
-    let group = |group: &&Arc<gantry_model::objects::NodeGroup>| described::Group {
-        name: group.name.to_string(),
-        uuid: group.uuid.to_string(),
-        tags: group.tags.clone(),
-        policy: policy.clone(),
-        ..described::Group::default()
-    };
+    let group = |group: &&Arc<NodeGroup>| described_group(group, &policy(Some(group)));
     let mut instances: Vec<&Arc<Instance>> = state.instances.values().collect();
     instances.sort_by(|a, b| a.name.cmp(&b.name));
     let promises = Promises::new(state);
     let node = |node: &&Arc<Node>| match facts.answer(node.uuid, &Question::node()) {
         Some(info) if takes_instances(node) => {
             let pool = info.disk_pool(cluster);
+            let defaults = state.defaults_in(node.group);
+            let speed = defaults.and_then(|it| it.node_parameter(&node.ndparams, "cpu_speed"));
             let node = described_node(node, group_of(node), info, promises.free(node.uuid, info));
             described::Node {
                 total_disk_mib: pool.map_or(0.0, |pool| pool.total.0 as f64),
                 free_disk_mib: pool.map_or(0, |pool| whole(pool.free.0)),
+                cpu_speed: speed.and_then(|speed| speed.parse().ok()).unwrap_or(1.0),
                 ..node
             }
         }
@@ -65,6 +63,11 @@ pub(super) fn describe(
         };
         Some(described::Instance {
             status,
+            networks: instance
+                .nics
+                .iter()
+                .filter_map(|nic| Some(nic.network?.to_string()))
+                .collect(),
             primary: position(instance.primary)?,
             secondary: instance.secondary.and_then(position),
             ..new_instance(cluster, name, beparams, sizes, *disk_template, tags)
@@ -75,7 +78,7 @@ pub(super) fn describe(
         nodes: order.iter().map(node).collect(),
         instances: instances.iter().filter_map(instance).collect(),
         tags: cluster.tags.clone(),
-        policy: policy.clone(),
+        policy: ratios(&policy(None)),
     }
 }
 
@@ -88,13 +91,27 @@ fn whole(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
+fn described_group(group: &NodeGroup, policy: &InstancePolicy) -> described::Group {
+    described::Group {
+        name: group.name.to_string(),
+        uuid: group.uuid.to_string(),
+        tags: group.tags.clone(),
+        policy: ratios(policy),
+        networks: group.networks.keys().map(ToString::to_string).collect(),
+        alloc_policy: match group.settings.alloc_policy {
+            AllocPolicy::Preferred => described::AllocPolicy::Preferred,
+            AllocPolicy::LastResort => described::AllocPolicy::LastResort,
+            AllocPolicy::Unallocable => described::AllocPolicy::Unallocable,
+        },
+    }
+}
+
 fn described_node(
     node: &Node,
     group: GroupIdx,
     info: &NodeInfo,
     memory_free: MiB,
 ) -> described::Node {
-    let speed = node.ndparams.get("cpu_speed").and_then(|speed| speed.parse().ok());
     described::Node {
         total_memory_mib: info.memory_total.0 as f64,
         own_memory_mib: whole(info.memory_node.0),
@@ -103,7 +120,6 @@ fn described_node(
         // The node's own system may use all of them and reserves none: the ratio of the policy is
         // for instances.
         n_own_cpus: 0,
-        cpu_speed: speed.unwrap_or(1.0),
         is_offline: false,
         n_spindles: 1,
         tags: node.tags.clone(),

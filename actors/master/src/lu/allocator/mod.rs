@@ -10,26 +10,28 @@
 
 mod answer;
 mod description;
+mod many;
 mod request;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{Cluster, DiskTemplate, Instance, InstancePolicy, Node, Ratio};
+use gantry_model::objects::{
+    Cluster, Defaults, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup, Ratio,
+};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::search_paths::is_program_name;
 use gantry_placement::allocate::AllocateOptions;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
 use gantry_placement::description::Description;
-use gantry_placement::index::{InstanceIdx, NodeIdx};
-use gantry_placement::request::{Answered, NewInstance, Request, run};
+use gantry_placement::index::{GroupIdx, InstanceIdx, NodeIdx};
+use gantry_placement::request::{Answer, Answered, NewInstance, Request, run};
 
 use self::description::{describe, new_instance};
 use super::{guest, last_stage};
@@ -56,6 +58,30 @@ pub(super) fn takers(state: &ClusterState) -> Vec<&Arc<Node>> {
         state.nodes.values().filter(|node| takes_instances(node)).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     nodes
+}
+
+/// Those that are in the group of a new instance, and connected to its networks.
+pub(super) fn eligible<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+) -> Result<Vec<&'a Arc<Node>>, Fault> {
+    let wanted = op.group_name.as_ref().map(|name| state.find_group(name)).transpose()?;
+    let mut nodes = takers(state);
+    nodes.retain(|node| wanted.is_none_or(|group| group.uuid == node.group));
+    for name in op.nics.iter().filter_map(|nic| nic.own_network()) {
+        let network = state.find_network(name)?.uuid;
+        nodes.retain(|node| state.groups_on(network).any(|group| group.uuid == node.group));
+    }
+    Ok(nodes)
+}
+
+/// Asks all nodes what an allocator has to know of them.
+pub(super) fn node_queries(
+    named: Option<&String>,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let told = also_told(allocator(named, guest::cluster(state)?), state);
+    Ok(takers(state).iter().map(|node| (node.uuid, FactQuery::Node)).chain(told).collect())
 }
 
 /// What a program is told of nodes that get no new instances, and have some.
@@ -139,15 +165,23 @@ pub(super) enum Wanted<'a> {
     New(&'a InstanceCreate),
     /// An instance that every node can run, and that is to leave its own.
     Other(&'a Instance),
+    /// Several new instances.
+    Many(&'a [InstanceCreate]),
+    /// Instances that leave their primary nodes.
+    Away(Leaving<'a>),
 }
 
-impl Wanted<'_> {
-    fn n_nodes(&self) -> usize {
-        match self {
-            Self::New(op) if op.disk_template.is_mirrored() => 2,
-            Self::New(_) | Self::Other(_) => 1,
-        }
-    }
+/// Instances that are evacuated together.
+pub(super) struct Leaving<'a> {
+    pub(super) instances: Vec<&'a Instance>,
+    /// Where they may go; `None` is other nodes of their own group.
+    pub(super) groups: Option<Vec<GroupUuid>>,
+    /// Whether the ratios of the policy may be exceeded.
+    pub(super) ignore_ratios: bool,
+}
+
+fn n_nodes(op: &InstanceCreate) -> usize {
+    if op.disk_template.is_mirrored() { 2 } else { 1 }
 }
 
 /// A choice that is to be made.
@@ -166,16 +200,42 @@ impl Choice<'_> {
     /// The policy that this choice has to keep. One that is to be ignored is shown without limits,
     /// because allocators know no other way. So it is for an instance that exists: a ratio must not
     /// keep it from leaving a dead node.
-    fn policy(&self) -> Cow<'_, InstancePolicy> {
-        match self.wanted {
-            Wanted::New(op) if !op.ignore_ipolicy => Cow::Borrowed(&self.cluster.policy),
-            Wanted::New(_) | Wanted::Other(_) => Cow::Owned(InstancePolicy {
+    fn policy(&self, group: Option<&NodeGroup>) -> InstancePolicy {
+        let applies = match &self.wanted {
+            Wanted::New(op) => !op.ignore_ipolicy,
+            Wanted::Many(ops) => ops.iter().any(|op| !op.ignore_ipolicy),
+            Wanted::Away(leaving) => !leaving.ignore_ratios,
+            Wanted::Other(_) => false,
+        };
+        match applies {
+            true => Defaults { cluster: self.cluster, group }.policy(),
+            false => InstancePolicy {
                 vcpu_ratio: NO_LIMIT,
                 spindle_ratio: NO_LIMIT,
                 std: self.cluster.policy.std,
                 ..InstancePolicy::without_bounds(DiskTemplate::ALL.to_vec())
-            }),
+            },
         }
+    }
+
+    fn group_name(&self, op: &InstanceCreate) -> Option<String> {
+        Some(self.state.find_group(op.group_name.as_ref()?).ok()?.name.to_string())
+    }
+
+    /// The fit nodes to which one of several new instances may go.
+    fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
+        let nodes = eligible(op, self.state).unwrap_or_default();
+        let names = nodes.into_iter().map(|node| node.name.to_string());
+        names.filter(|name| self.fit.contains(name)).collect()
+    }
+
+    /// The groups with only one usable node. Nothing can take its instances over, so there is no
+    /// point in checking whether something could.
+    fn lone_groups(&self) -> Vec<GroupIdx> {
+        let all = takers(self.state);
+        let is_lone = |group: &GroupUuid| all.iter().filter(|it| it.group == *group).count() == 1;
+        let groups = self.state.groups.keys().enumerate();
+        groups.filter(|(_, group)| is_lone(group)).map(|(at, _)| GroupIdx::of(at)).collect()
     }
 
     /// The question to the program.
@@ -190,21 +250,23 @@ impl Choice<'_> {
 
     /// The nodes, the primary one first.
     pub(super) fn choose(&self) -> Result<Vec<NodeName>, Fault> {
+        let n_wanted = if let Wanted::New(op) = self.wanted { n_nodes(op) } else { 1 };
         let chosen = match self.allocator {
             BUILT_IN => self.choose_here()?,
-            _ => answer::read(self.allocator, self.answer()?, self.wanted.n_nodes())?,
+            _ => answer::read(self.allocator, self.answer()?, n_wanted)?,
         };
-        let known = |name: &String| {
-            let node = NodeName::new(name).ok().and_then(|name| self.state.node_by_name(&name));
-            node.map(|node| node.name.clone()).ok_or_else(|| {
-                let text = format!(
-                    "iallocator '{}' has chosen node '{name}', which is not in the cluster",
-                    self.allocator
-                );
-                Fault::new(FaultCode::EnvironmentError, text)
-            })
-        };
-        chosen.iter().map(known).collect()
+        chosen.iter().map(|name| self.known(name)).collect()
+    }
+
+    fn known(&self, name: &str) -> Result<NodeName, Fault> {
+        let node = NodeName::new(name).ok().and_then(|name| self.state.node_by_name(&name));
+        node.map(|node| node.name.clone()).ok_or_else(|| {
+            let text = format!(
+                "iallocator '{}' has chosen node '{name}', which is not in the cluster",
+                self.allocator
+            );
+            Fault::new(FaultCode::EnvironmentError, text)
+        })
     }
 
     /// What was chosen, in Ganeti's words, with the prefix that its lines of this kind have.
@@ -231,53 +293,74 @@ impl Choice<'_> {
     }
 
     fn choose_here(&self) -> Result<Vec<String>, Fault> {
-        let mut description = describe(self.cluster, self.state, self.facts, &self.policy());
-        let wanted = self.request(&mut description)?;
-        // A cluster of one node cannot lose it, whatever is there.
-        let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
-        let options = options(self.cluster, n_online)?;
-        let mut prepared = Prepared::new(description, &Preparation::default()).map_err(|why| {
-            Fault::from_error(FaultCode::InternalError, "describe the cluster", &why)
-        })?;
-        let mut layout = Layout::reported(&prepared, Rules::default());
-        let answer = run(&mut prepared, &mut layout, &wanted, &options);
+        let answer = self.run_here(&self.fit)?;
         match answer.result {
             Answered::Nodes(names) if answer.success => Ok(names),
             _ => Err(answer::refusal(BUILT_IN, &answer.info)),
         }
     }
 
-    fn request(&self, description: &mut Description) -> Result<Request, Fault> {
-        match self.wanted {
-            Wanted::New(op) => {
-                let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
-                let sizes = op.disks.iter().map(|disk| disk.size.0);
-                let (template, cluster) = (*disk_template, self.cluster);
-                Ok(Request::Allocate(Box::new(NewInstance {
-                    instance: new_instance(cluster, instance_name, beparams, sizes, template, tags),
-                    n_nodes: self.wanted.n_nodes(),
-                    group: None,
-                    restrict_to: Some(self.fit.clone()),
-                })))
+    fn run_here(&self, fit: &[String]) -> Result<Answer, Fault> {
+        let policy = |group: Option<&NodeGroup>| self.policy(group);
+        let mut description = describe(self.cluster, self.state, self.facts, policy);
+        let wanted = self.request(&mut description, fit)?;
+        let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
+        let options = options(self.cluster, n_online > 1)?;
+        let options = AllocateOptions { unchecked_groups: self.lone_groups(), ..options };
+        let mut prepared = Prepared::new(description, &Preparation::default()).map_err(|why| {
+            Fault::from_error(FaultCode::InternalError, "describe the cluster", &why)
+        })?;
+        let mut layout = Layout::reported(&prepared, Rules::default());
+        Ok(run(&mut prepared, &mut layout, &wanted, &options))
+    }
+
+    fn described(&self, op: &InstanceCreate, fit: Vec<String>) -> NewInstance {
+        let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
+        let sizes = op.disks.iter().map(|disk| disk.size.0);
+        NewInstance {
+            instance: new_instance(
+                self.cluster,
+                instance_name,
+                beparams,
+                sizes,
+                *disk_template,
+                tags,
+            ),
+            n_nodes: n_nodes(op),
+            group: self.group_name(op),
+            restrict_to: Some(fit),
+        }
+    }
+
+    fn request(&self, description: &mut Description, fit: &[String]) -> Result<Request, Fault> {
+        match &self.wanted {
+            Wanted::New(op) => Ok(Request::Allocate(Box::new(self.described(op, fit.to_vec())))),
+            Wanted::Many(ops) => {
+                let all = ops.iter().map(|op| self.described(op, self.fit_for(op)));
+                Ok(Request::MultiAllocate(all.collect()))
             }
+            Wanted::Away(leaving) => many::request(leaving, description),
             Wanted::Other(instance) => {
-                let missing = || {
-                    let text = format!("instance {} is not in the description", instance.name);
-                    Fault::new(FaultCode::InternalError, text)
-                };
-                let name = instance.name.as_str();
-                let position = description.instances.iter().position(|one| one.name == name);
-                let idx = InstanceIdx::of(position.ok_or_else(missing)?);
+                let idx = position(description, instance)?;
                 let from = description.instance(idx).primary;
                 // There is no other way to say that they are not fit.
                 for (at, node) in description.nodes.iter_mut().enumerate() {
-                    let is_out = NodeIdx::of(at) != from && !self.fit.contains(&node.name);
+                    let is_out = NodeIdx::of(at) != from && !fit.contains(&node.name);
                     node.is_offline |= is_out;
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
             }
         }
     }
+}
+
+/// The instances of a description are sorted by name.
+fn position(description: &Description, instance: &Instance) -> Result<InstanceIdx, Fault> {
+    let name = instance.name.as_str();
+    let found = description.instances.binary_search_by(|one| one.name.as_str().cmp(name));
+    found.map(InstanceIdx::of).map_err(|_| {
+        Fault::new(FaultCode::InternalError, format!("instance {name} is not in the description"))
+    })
 }
 
 /// Parameters as a program gets them.
@@ -292,9 +375,8 @@ fn program_options(cluster: &Cluster) -> Vec<String> {
 }
 
 /// How the built-in one chooses, as the cluster's parameters say if they are meant for it.
-fn options(cluster: &Cluster, n_online: usize) -> Result<AllocateOptions, Fault> {
-    let mut options =
-        AllocateOptions { capacity_checks: n_online > 1, ..AllocateOptions::default() };
+fn options(cluster: &Cluster, capacity_checks: bool) -> Result<AllocateOptions, Fault> {
+    let mut options = AllocateOptions { capacity_checks, ..AllocateOptions::default() };
     let is_default = allocator(None, cluster) == BUILT_IN;
     let set = cluster.settings.default_iallocator_params.iter().filter(|_| is_default);
     for (name, value) in set {

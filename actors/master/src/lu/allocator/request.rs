@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use gantry_engine::memory::Promises;
 use gantry_model::facts::Question;
-use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::ids::{NetworkUuid, NodeUuid};
+use gantry_model::objects::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
+use gantry_model::opcodes::{InstanceCreate, IpChoice};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::MiB;
 use serde_json::{Map, Value, json};
 
 use super::description::is_up;
-use super::{Choice, Wanted, takes_instances};
+use super::{Choice, Leaving, Wanted, n_nodes, takes_instances};
 
 /// The version of the protocol.
 const VERSION: u32 = 2;
@@ -22,13 +22,12 @@ const VERSION: u32 = 2;
 /// All that is known of the cluster, and what is wanted.
 pub(super) fn document(choice: &Choice<'_>) -> Value {
     let Choice { cluster, state, .. } = choice;
-    let policy = choice.policy().in_ganeti();
     let groups = state.groups.values().map(|group| {
         let described = json!({
             "name": group.name,
-            "alloc_policy": "preferred",
-            "networks": [],
-            "ipolicy": policy,
+            "alloc_policy": group.settings.alloc_policy,
+            "networks": group.networks.keys().collect::<Vec<_>>(),
+            "ipolicy": choice.policy(Some(group)).in_ganeti(),
             "tags": group.tags,
         });
         (group.uuid.to_string(), described)
@@ -43,7 +42,7 @@ pub(super) fn document(choice: &Choice<'_>) -> Value {
         "cluster_name": cluster.name,
         "cluster_tags": cluster.tags,
         "enabled_hypervisors": kinds.collect::<Vec<_>>(),
-        "ipolicy": policy,
+        "ipolicy": choice.policy(None).in_ganeti(),
         "nodegroups": groups.collect::<Map<_, _>>(),
         "nodes": nodes.collect::<Map<_, _>>(),
         "instances": instances.collect::<Map<_, _>>(),
@@ -71,10 +70,10 @@ impl<'a> Promised<'a> {
     }
 
     fn node(&self, node: &Node) -> Value {
-        let Choice { cluster, facts, .. } = self.choice;
+        let Choice { cluster, facts, state, .. } = self.choice;
         // There is no other way to say that an instance cannot go there.
         let is_out = match self.choice.wanted {
-            Wanted::New(_) => false,
+            Wanted::New(_) | Wanted::Many(_) | Wanted::Away(_) => false,
             Wanted::Other(instance) => {
                 let is_fit = self.choice.fit.iter().any(|name| name == node.name.as_str());
                 node.uuid != instance.primary && !is_fit
@@ -94,7 +93,7 @@ impl<'a> Promised<'a> {
             "master_capable": node.master_capable,
             "vm_capable": node.vm_capable,
             "group": node.group,
-            "ndparams": cluster.settings.node_parameters(&node.ndparams),
+            "ndparams": state.defaults_in(node.group).map(|it| it.node_parameters(&node.ndparams)),
         });
         if let (Some(info), Value::Object(described)) = (info, &mut described) {
             let pool = info.disk_pool(cluster);
@@ -121,12 +120,10 @@ impl<'a> Promised<'a> {
 fn instance(choice: &Choice<'_>, instance: &Instance) -> Value {
     let Choice { cluster, state, .. } = choice;
     let beparams = instance.beparams.over(&cluster.beparams);
+    let defaults = state.defaults_on(instance.primary).unwrap_or(Defaults::of(cluster));
     let nics = instance.nics.iter().map(|one| {
-        nic(
-            Some(&one.mac),
-            one.ip.map(|ip| ip.to_string()),
-            &one.nicparams.over(&cluster.nicparams),
-        )
+        let ip = one.ip.map(|ip| ip.to_string());
+        nic(Some(&one.mac), ip, one.network, &defaults.nic_parameters(one))
     });
     let disks = instance.disks.iter().map(|one| (one.size, one.mode));
     json!({
@@ -158,13 +155,21 @@ fn sized(disks: impl Iterator<Item = (MiB, DiskMode)>, template: DiskTemplate) -
     disks.map(disk).collect()
 }
 
-fn nic(mac: Option<&str>, ip: Option<String>, params: &NicParams) -> Value {
+fn nic(
+    mac: Option<&str>,
+    ip: Option<String>,
+    network: Option<NetworkUuid>,
+    params: &NicParams,
+) -> Value {
     let mut nic = json!({
         "mac": mac.unwrap_or("auto"),
         "ip": ip,
         "mode": params.mode.as_str(),
         "link": params.link,
     });
+    if let Some(network) = network {
+        nic["network"] = json!(network);
+    }
     if params.mode == NicMode::Bridged {
         nic["bridge"] = json!(params.link);
     }
@@ -173,23 +178,45 @@ fn nic(mac: Option<&str>, ip: Option<String>, params: &NicParams) -> Value {
 
 fn wanted(choice: &Choice<'_>) -> Value {
     match &choice.wanted {
-        Wanted::New(op) => new(choice, op),
+        Wanted::New(op) => new(choice, op, &choice.fit),
+        Wanted::Many(ops) => {
+            let all: Vec<Value> =
+                ops.iter().map(|op| new(choice, op, &choice.fit_for(op))).collect();
+            json!({ "type": "multi-allocate", "instances": all })
+        }
+        Wanted::Away(Leaving { instances, groups, .. }) => {
+            let names: Vec<_> = instances.iter().map(|instance| &instance.name).collect();
+            match groups {
+                Some(groups) => {
+                    json!({ "type": "change-group", "instances": names, "target_groups": groups })
+                }
+                None => json!({
+                    "type": "node-evacuate", "instances": names, "evac_mode": "primary-only",
+                }),
+            }
+        }
         Wanted::Other(instance) => json!({
             "type": "relocate",
             "name": instance.name,
             "disk_space_total": instance.disks.iter().map(|disk| disk.size.0).sum::<u64>(),
-            "required_nodes": choice.wanted.n_nodes(),
+            "required_nodes": 1,
             "relocate_from": [choice.state.name_of_node(instance.primary)],
         }),
     }
 }
 
-fn new(choice: &Choice<'_>, op: &InstanceCreate) -> Value {
-    let Choice { cluster, state, fit, .. } = choice;
+fn new(choice: &Choice<'_>, op: &InstanceCreate, fit: &[String]) -> Value {
+    let Choice { cluster, state, .. } = choice;
     let beparams = op.beparams.over(&cluster.beparams);
     let nics = op.nics.iter().map(|one| {
-        let ip = one.ip.map(|ip| ip.to_string());
-        nic(one.own_mac(), ip, &one.nicparams().over(&cluster.nicparams))
+        let ip = one.ip.filter(|ip| *ip != IpChoice::None).map(|ip| ip.to_string());
+        let network = one.own_network().and_then(|name| state.find_network(name).ok());
+        nic(
+            one.own_mac(),
+            ip,
+            network.map(|network| network.uuid),
+            &one.nicparams().over(&cluster.nicparams),
+        )
     });
     let disks = op.disks.iter().map(|one| (one.size, one.mode));
     let default = cluster.enabled_hypervisors.first().copied();
@@ -198,7 +225,7 @@ fn new(choice: &Choice<'_>, op: &InstanceCreate) -> Value {
         "type": "allocate",
         "name": op.instance_name,
         "disk_template": op.disk_template.in_ganeti(),
-        "group_name": null,
+        "group_name": choice.group_name(op),
         "tags": op.tags,
         "os": op.os_type.as_deref().unwrap_or_default(),
         "vcpus": beparams.vcpus,
@@ -207,7 +234,7 @@ fn new(choice: &Choice<'_>, op: &InstanceCreate) -> Value {
         "disks": sized(disks.clone(), op.disk_template),
         "disk_space_total": disks.map(|(size, _)| size.0).sum::<u64>(),
         "nics": nics.collect::<Vec<_>>(),
-        "required_nodes": choice.wanted.n_nodes(),
+        "required_nodes": n_nodes(op),
         "hypervisor": hypervisor.map(HypervisorKind::as_str),
     });
     let n_takers = state.nodes.values().filter(|node| takes_instances(node)).count();

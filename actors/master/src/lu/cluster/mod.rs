@@ -5,4 +5,6 @@ mod deactivate_master_ip;
 mod destroy;
 mod master_ip;
 mod modify;
+mod redist_conf;
+mod rename;
 mod renew_crypto;

@@ -1,27 +1,26 @@
-//! OP_CLUSTER_SET_PARAMS (rows O12, C26): the size of the candidate pool, the address of the
-//! master, how many jobs run and who carries them out, who chooses nodes, whether instances leave
-//! dead machines by themselves, defaults of parameters, and the policy of instances. The other
-//! parameters of Ganeti's opcode are not there yet and refused where they are read.
+//! OP_CLUSTER_SET_PARAMS (rows O12, C26). It calculates the cluster as it is to be, and stores it
+//! whole: a new setting needs one line in [`settings`].
 
 mod automatic;
 mod defaults;
+mod settings;
+mod storage;
 mod usable;
 
 use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::deltas::{ClusterChange, ConfigDelta};
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
-use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::MasterIpSettings;
+use gantry_model::objects::Cluster;
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
-use self::defaults::Defaults;
 use super::master_ip;
 use crate::lu::allocator::check_name;
 use crate::lu::node::Promoted;
@@ -30,13 +29,10 @@ use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
 /// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    serial: Serial,
-    /// Nothing leaves the pool as it is.
-    size: Option<u32>,
+    /// As it is to be, with its old serial.
+    cluster: Box<Cluster>,
     promoted: Promoted,
-    /// Nothing leaves the address of the master as it is.
-    master_ip: Option<MasterIpSettings>,
-    defaults: Defaults,
+    changes_master_ip: bool,
     /// For the job's log.
     lines: Vec<String>,
 }
@@ -70,20 +66,31 @@ impl LogicalUnit for ClusterSetParams {
     /// fill it twice. Nothing else needs them.
     fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
         let fills = self.candidate_pool_size.is_some();
-        Ok(one_stage(fills.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive))))
+        let nodes = fills.then(|| (LockName::set(LockLevel::Node), LockMode::Exclusive));
+        // No instance may be on its way that uses what is being disabled.
+        let disables = self.enabled_hypervisors.is_some() || self.enabled_disk_templates.is_some();
+        let instances = disables.then(|| (LockName::set(LockLevel::Instance), LockMode::Shared));
+        let settings = (LockName::settings(), LockMode::Exclusive);
+        Ok(one_stage([settings].into_iter().chain(instances).chain(nodes)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        Ok(usable::queries(self, state))
+        let cluster = master_ip::cluster(state)?;
+        let mut queries = usable::queries(self, state);
+        queries.extend(storage::queries(state, cluster, &settings::changed(self, cluster)?));
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let cluster = master_ip::cluster(state)?;
-        let serial = cluster.serial;
+        let mut new = settings::changed(self, cluster)?;
         let (master_ip, lines) = master_ip::modified(self, state)?.unzip();
         let mut lines = lines.unwrap_or_default();
-        let (defaults, warnings) = Defaults::wanted(self, state, cluster)?;
-        lines.extend(warnings);
+        if let Some(master_ip) = &master_ip {
+            new.settings.set_master_ip(master_ip);
+        }
+        lines.extend(storage::check(state, facts, cluster, &new)?);
+        lines.extend(defaults::change(self, state, cluster, &mut new)?);
         lines.extend(usable::check(self, state, facts)?);
         if self.auto_failover == Some(true) {
             lines.extend(automatic::check(state)?);
@@ -99,7 +106,7 @@ impl LogicalUnit for ClusterSetParams {
                 ));
             }
         }
-        Ok(Plan { serial, size: self.candidate_pool_size, promoted, master_ip, defaults, lines })
+        Ok(Plan { cluster: Box::new(new), promoted, changes_master_ip: master_ip.is_some(), lines })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -107,29 +114,17 @@ impl LogicalUnit for ClusterSetParams {
         Some(Hook::on("cluster-modify", HookObject::Cluster, master))
     }
 
-    /// There are no volume groups yet that could be changed.
     fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
-        states.cluster().choice("NEW_VG_NAME", None)
+        states.cluster().set("NEW_VG_NAME", self.vg_name.as_deref().unwrap_or("None"))
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let change = ClusterChange {
-            candidate_pool_size: plan.size,
-            max_running_jobs: self.max_running_jobs,
-            max_tracked_jobs: self.max_tracked_jobs,
-            auto_failover: self.auto_failover,
-            job_placement: self.job_placement,
-            default_iallocator: self.default_iallocator.clone(),
-            default_iallocator_params: self.default_iallocator_params.clone(),
-            master_ip: plan.master_ip.clone(),
-            ..ClusterChange::default()
-        };
-        let change = plan.defaults.put_into(change);
-        let mut deltas = vec![ConfigDelta::ClusterChange { expected: Some(plan.serial), change }];
+        let (expected, cluster) = (plan.cluster.serial, plan.cluster.clone());
+        let mut deltas = vec![ConfigDelta::ClusterSet { expected, cluster }];
         deltas.extend(plan.promoted.deltas());
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
         let modify = Step::new("modify the cluster", Act::Config(deltas)).says_if(lines).settles();
-        let follow = plan.master_ip.is_some().then(master_ip::follow);
+        let follow = plan.changes_master_ip.then(master_ip::follow);
         std::iter::once(modify).chain(follow).chain(plan.promoted.steps()).collect()
     }
 }

@@ -1,22 +1,19 @@
 //! OP_GROUP_RENAME (rows O55, C53, X108).
 
-use std::sync::Arc;
-
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
 use gantry_model::ids::GroupUuid;
-use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::GroupName;
-use gantry_model::objects::NodeGroup;
 use gantry_model::opcodes::GroupRename;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, one_stage};
+use super::{check_new_name, find, lock};
+use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -25,21 +22,15 @@ pub struct Plan {
     old_name: GroupName,
 }
 
-fn meant<'a>(op: &GroupRename, state: &'a ClusterState) -> Result<&'a Arc<NodeGroup>, Fault> {
-    let named = |fault: Fault| Fault::new(fault.code, format!("group_name: {}", fault.message));
-    state.find_group(&op.group_name).map_err(named)
-}
-
 impl LogicalUnit for GroupRename {
     type Plan = Plan;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let group = LockName::nodegroup(meant(self, state)?.uuid);
-        Ok(one_stage([(group, LockMode::Exclusive)]))
+        lock(state, &self.group_name)
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Plan, Fault> {
-        let group = meant(self, state)?;
+        let group = find(state, &self.group_name)?;
         if let Ok(other) = state.find_group(&self.new_name) {
             let text = format!(
                 "new_name: '{}' clashes with existing node group (UUID: {})",
@@ -47,12 +38,13 @@ impl LogicalUnit for GroupRename {
             );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
+        check_new_name("new_name", self.new_name.as_str())?;
         Ok(Plan { group: group.uuid, old_name: group.name.clone() })
     }
 
     /// On the master and on all nodes of the group.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
-        let group = meant(self, state).ok()?.uuid;
+        let group = find(state, &self.group_name).ok()?.uuid;
         let members = state.nodes.values().filter(|node| node.group == group);
         let nodes = state.master.into_iter().chain(members.map(|node| node.uuid));
         Some(Hook::on("group-rename", HookObject::Group, nodes.collect()))

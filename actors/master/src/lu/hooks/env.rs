@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Disk, Instance, Nic, NicMode, NicParams};
+use gantry_model::objects::{Disk, Instance, Network, Nic, NicMode, NicParams};
 use gantry_model::params::ParameterSet as _;
 
 /// The state before the opcode, and that of which scripts are told: the same, or as it will be when
@@ -48,6 +48,12 @@ impl HookEnv {
         self
     }
 
+    /// The variables of a network, each with this before its name.
+    pub(in crate::lu) fn with_network(self, prefix: &str, network: &Network) -> Self {
+        let all = network.variables().into_iter();
+        all.fold(self, |env, (name, value)| env.set(format!("{prefix}{name}"), value))
+    }
+
     /// One more that is true or not.
     pub(in crate::lu) fn flag(self, name: &str, flag: bool) -> Self {
         self.choice(name, Some(flag))
@@ -70,7 +76,8 @@ impl HookEnv {
 
     /// All that there is to say of an instance, with what it has from the cluster.
     pub(in crate::lu) fn of_instance(state: &ClusterState, instance: &Instance) -> Self {
-        let Some(cluster) = &state.cluster else { return Self::default() };
+        let Some(defaults) = state.defaults_on(instance.primary) else { return Self::default() };
+        let cluster = defaults.cluster;
         let beparams = instance.beparams.over(&cluster.beparams);
         let hvparams = instance.hvparams.over(&cluster.hvparams);
         let secondary = instance.secondary.map(|node| state.name_of_node(node));
@@ -93,7 +100,13 @@ impl HookEnv {
             .set("INSTANCE_NIC_COUNT", instance.nics.len())
             .set("INSTANCE_DISK_COUNT", instance.disks.len());
         for (idx, nic) in instance.nics.iter().enumerate() {
-            env = env.with_nic(idx, nic, &nic.nicparams.over(&cluster.nicparams));
+            env = env.with_nic(idx, nic, &defaults.nic_parameters(nic));
+            if let Some(network) = nic.network.and_then(|network| state.networks.get(&network)) {
+                let prefix = format!("INSTANCE_NIC{idx}_");
+                env = env
+                    .set(format!("{prefix}NETWORK"), network.uuid)
+                    .with_network(&prefix, network);
+            }
         }
         for disk in &instance.disks {
             env = env.with_disk(disk);

@@ -1,5 +1,6 @@
 //! Tests of where hooks stand among the steps of an opcode, and of what they are told.
 
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
 use gantry_model::jobs::OpRecord;
@@ -319,6 +320,7 @@ fn a_start_tells_what_ganeti_tells() {
 
 fn nic() -> Nic {
     Nic {
+        network: None,
         uuid: gantry_model::ids::NicUuid(uuid::Uuid::from_u128(0x70_00)),
         mac: "aa:00:00:a5:91:58".into(),
         ip: None,
@@ -390,7 +392,12 @@ fn a_unit_that_says_it_changes_nothing_does_not() {
     for sample in samples::all() {
         let plan = sample.rig.check(&sample.op).expect("not refused");
         let (steps, _) = journal(&sample.op, &plan);
-        let changes = steps.iter().any(|record| matches!(record.step.act, Act::Config(_)));
+        // Submitting jobs is no change of the configuration; those jobs run the hook themselves.
+        let is_change = |delta: &ConfigDelta| !matches!(delta, ConfigDelta::JobsSubmit(_));
+        let changes = steps.iter().any(|record| match &record.step.act {
+            Act::Config(deltas) => deltas.iter().any(is_change),
+            _ => false,
+        });
         let asked = sample.rig.facts(&sample.op).expect("facts").answers;
         let is_told = asked.iter().any(|(_, asked, _)| *asked == query(CONFIG_UPDATE));
         let goes = matches!(sample.op, OpCode::ClusterDestroy(_));

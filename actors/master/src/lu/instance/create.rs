@@ -14,11 +14,11 @@ use gantry_model::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
-use gantry_model::locks::{LockMode, LockName};
+use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::DiskWriteImage;
 use gantry_model::objects::{
-    AdminState, Cluster, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
+    AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
 };
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::params::{BackendOverrides, CLUSTER_ONLY, HvOverrides, HypervisorKind};
@@ -28,12 +28,13 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub(super) use self::disks::reads_as_zeros;
-use self::mirrored::{check_secondary, create_replica, find_secondary, other_replica};
-use self::nics::{check_arguments, network_port, new_nics};
-use self::wipe::wipe_disks;
-pub(super) use self::wipe::wipe_parts;
+pub(super) use self::disks::{check_disk, create_disk, reads_as_zeros};
+pub(super) use self::mirrored::create_replica;
+use self::mirrored::{check_secondary, find_secondary, other_replica};
+use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
+pub(super) use self::wipe::{wipe_disks, wipe_parts};
 use self::words::beginning;
+use super::nics::network_locks;
 use super::osparams::{OS_IMAGE, OsParams};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
@@ -80,23 +81,14 @@ impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         disks::check_arguments(self)?;
         mirrored::check_arguments(self)?;
         check_iallocator(self.iallocator.as_ref(), &[&self.pnode, &self.snode])?;
-        let BackendOverrides { minmem, maxmem, .. } = self.beparams;
-        for memory in [maxmem, minmem].into_iter().flatten() {
-            if memory == 0 || memory > MEMORY_MAX {
-                return refuse(format!(
-                    "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
-                ));
-            }
+        if self.group_name.is_some() && self.pnode.is_some() {
+            let text = "group_name and pnode are both given: a node is already in a group";
+            return Err(Fault::new(FaultCode::WrongInput, text));
         }
-        if let Some(vcpus) = self.beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
-            return refuse(format!(
-                "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
-            ));
-        }
+        check_sizes(&self.beparams)?;
         check_tags(&self.tags)
             .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
         self.hypervisor.map_or(Ok(()), |kind| hvparams_of(self, kind).map(drop))?;
@@ -105,13 +97,17 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let networks = network_locks(state, self.nics.iter());
         if self.pnode.is_none() {
-            return Ok(placing::locks(self, stage, state));
+            let mut locks = placing::locks(self, stage, state);
+            let networks = networks.filter(|_| stage > 0);
+            locks.changes.extend(networks.map(|(name, mode)| (name, LockChange::Hold(mode))));
+            return Ok(locks);
         }
         let secondary = find_secondary(self, state)?.map(|node| node.uuid);
         let nodes = std::iter::once(find_node(self, state)?.uuid).chain(secondary);
         let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
-        Ok(one_stage(std::iter::once(instance).chain(guest::node_locks(nodes))))
+        Ok(one_stage(std::iter::once(instance).chain(guest::node_locks(nodes)).chain(networks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -189,11 +185,15 @@ impl LogicalUnit for InstanceCreate {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let instance = &plan.instance;
         let mut steps = make_disks(plan);
+        if !steps.is_empty() {
+            steps.splice(..0, reserve_addresses(instance));
+        }
+        let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let mut adds = add_to_config(instance);
         match steps.first_mut() {
             Some(first) => {
                 first.says = Some(beginning(self, plan));
-                first.keeps = (!plan.chosen.is_empty())
+                first.keeps = (has_networks || !plan.chosen.is_empty())
                     .then(|| locks_of_chosen(&instance.name, instance.nodes()));
             }
             None => adds.says = adds.says.map(|says| format!("{}\n{says}", beginning(self, plan))),
@@ -229,6 +229,24 @@ impl LogicalUnit for InstanceCreate {
     }
 }
 
+/// Refuses memory and processors that no guest can have.
+pub(super) fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
+    for memory in [beparams.maxmem, beparams.minmem].into_iter().flatten() {
+        if memory == 0 || memory > MEMORY_MAX {
+            return refuse(format!(
+                "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
+            ));
+        }
+    }
+    match beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
+        Some(vcpus) => refuse(format!(
+            "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Whether a node can run the guest; its disks are not there yet.
 fn can_run(spec: &GuestSpec) -> FactQuery {
     Question::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
@@ -254,7 +272,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let secondary = other_replica(op, state, node, facts)?;
     let hvparams = choose_hypervisor(op, cluster)?;
     check_template(op, cluster)?;
-    let nics = new_nics(op, cluster, state, facts)?;
+    let defaults = guest::defaults(state, node.uuid)?;
+    let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
     let image = check_image(op, node, facts)?;
     let network_port = network_port(state, &hvparams.over(&cluster.hvparams), facts)?;
@@ -262,13 +281,13 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         nics,
         network_port,
         secondary,
-        ..new_instance(op, cluster, node, hvparams, facts)
+        ..new_instance(op, defaults, node, hvparams, facts)
     };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
-    let spec = guest::spec(cluster, &instance, RunEpoch(1));
+    let spec = guest::spec(state, &instance, RunEpoch(1))?;
     guest::check_parameters(cluster, &instance)?;
     if !op.ignore_ipolicy {
-        check_policy(state, cluster, node, &instance)?;
+        check_policy(defaults, &instance)?;
     }
     let may_start = !op.no_install;
     check_hypervisor(node, &spec, facts)?;
@@ -414,13 +433,13 @@ fn check_image(op: &InstanceCreate, node: &Node, facts: &Facts) -> Result<Option
 
 fn new_instance(
     op: &InstanceCreate,
-    cluster: &Cluster,
+    defaults: Defaults<'_>,
     node: &Node,
     hvparams: HvOverrides,
     facts: &Facts,
 ) -> Instance {
     let uuid = InstanceUuid(guest::derived(facts, "instance", 0));
-    let disks = disks::new_disks(op, cluster, uuid, facts);
+    let disks = disks::new_disks(op, defaults, uuid, facts);
     Instance {
         uuid,
         name: op.instance_name.clone(),

@@ -16,14 +16,14 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{DiskGrow, InstanceResizeDisk};
-use gantry_model::objects::{Cluster, DISKS_MAX, Disk, Instance};
+use gantry_model::objects::{DISKS_MAX, Defaults, Disk, Instance};
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use super::create::{DISK_SIZE_MAX, reads_as_zeros, wipe_parts};
-use super::policy::violations;
+use super::policy::check_change;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 
@@ -105,7 +105,8 @@ impl LogicalUnit for InstanceGrowDisk {
         let size = new_size(self, disk, &parts)?;
         check_room(disk, size, &parts)?;
         let cluster = guest::cluster(state)?;
-        let warning = check_policy(self, cluster, instance, size)?;
+        let warning =
+            check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
         let present = parts.first().map_or(disk.size, |part| part.size);
         let nodes = [primary].into_iter().chain(secondary);
         Ok(Plan {
@@ -202,26 +203,15 @@ fn check_room(disk: &Disk, size: MiB, parts: &[Part<'_>]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Only what the new size violates: an instance that is too large in another way can still grow.
 fn check_policy(
     op: &InstanceGrowDisk,
-    cluster: &Cluster,
+    defaults: Defaults<'_>,
     instance: &Instance,
     size: MiB,
 ) -> Result<Option<String>, Fault> {
     let mut grown = instance.clone();
     grown.disks.iter_mut().filter(|disk| disk.index == op.disk).for_each(|disk| disk.size = size);
-    let before = violations(&cluster.policy, cluster, instance);
-    let mut found = violations(&cluster.policy, cluster, &grown);
-    found.retain(|violation| !before.contains(violation));
-    if found.is_empty() {
-        return Ok(None);
-    }
-    let text = format!("the instance policy does not allow this: {}", found.join(", "));
-    match op.ignore_ipolicy {
-        true => Ok(Some(format!(" - WARNING: {text}"))),
-        false => Err(Fault::new(FaultCode::PolicyViolation, text)),
-    }
+    check_change(defaults, (instance, &grown), op.ignore_ipolicy)
 }
 
 /// Records the new size, unless an earlier growth has.

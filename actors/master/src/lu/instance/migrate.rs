@@ -172,7 +172,7 @@ fn movable(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Question<Option<Box<MovableGuest>>>, Fault> {
-    let spec = guest::spec(guest::cluster(state)?, instance, state.next_epoch(instance));
+    let spec = guest::spec(state, instance, state.next_epoch(instance))?;
     Ok(Question::movable(spec))
 }
 

@@ -1,17 +1,22 @@
 //! Units on instances.
 
+mod batch_create;
+mod change_group;
 mod choosing;
 mod create;
 mod failover;
 mod grow_disk;
 mod migrate;
+mod modify;
 mod moving;
+mod nics;
 mod osparams;
 mod policy;
 mod reboot;
 mod reinstall;
 mod remove;
+mod rename;
 mod shutdown;
 mod startup;
 
-pub(in crate::lu) use policy::violations;
+pub(in crate::lu) use policy::{check_networks, newly_violating};

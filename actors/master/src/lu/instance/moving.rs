@@ -229,12 +229,11 @@ pub(super) fn check(
     target: &Node,
     ignored: Ignored,
 ) -> Result<Failover, Fault> {
-    let cluster = guest::cluster(state)?;
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
     guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut notes = Vec::new();
-    notes.extend(check_new_group(cluster, (source, target), instance, ignored.policy)?);
+    notes.extend(check_new_group(state, (source, target), instance, ignored.policy)?);
     let spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
         guest::can_run(state, facts, target, &spec)?;

@@ -2,33 +2,88 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::{Cluster, Instance, InstancePolicy, Measured, Node};
+use gantry_model::objects::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
 
-/// As the cluster's policy says; groups have none of their own yet.
-pub(super) fn check_policy(
-    state: &ClusterState,
-    cluster: &Cluster,
-    node: &Node,
-    instance: &Instance,
-) -> Result<(), Fault> {
-    let found = violations(&cluster.policy, cluster, instance);
+use crate::lu::{guest, some_names, wrong_state};
+
+/// As the policy of the node's group says.
+pub(super) fn check_policy(defaults: Defaults<'_>, instance: &Instance) -> Result<(), Fault> {
+    let found = violations(&defaults.policy(), defaults.cluster, instance);
     if found.is_empty() {
         return Ok(());
     }
-    let group = state.groups.get(&node.group).map_or("", |group| group.name.as_str());
-    let text = format!(
-        "Instance allocation to group {} ({group}) violates policy: {}",
-        node.group,
-        found.join(", ")
-    );
+    let (group, found) = (group_name(defaults), found.join(", "));
+    let text = format!("Instance allocation to group {group} violates policy: {found}");
     Err(Fault::new(FaultCode::PolicyViolation, text))
+}
+
+fn group_name(defaults: Defaults<'_>) -> &str {
+    defaults.group.map_or("", |group| group.name.as_str())
+}
+
+/// Only what the change violates: an instance that is too large in one way can change in another.
+pub(super) fn check_change(
+    defaults: Defaults<'_>,
+    (old, new): (&Instance, &Instance),
+    ignored: bool,
+) -> Result<Option<String>, Fault> {
+    let policy = defaults.policy();
+    let before = violations(&policy, defaults.cluster, old);
+    let mut found = violations(&policy, defaults.cluster, new);
+    found.retain(|violation| !before.contains(violation));
+    if found.is_empty() {
+        return Ok(None);
+    }
+    refuse_or_warn(
+        format!("the instance policy does not allow this: {}", found.join(", ")),
+        ignored,
+    )
+}
+
+fn refuse_or_warn(text: String, ignored: bool) -> Result<Option<String>, Fault> {
+    match ignored {
+        true => Ok(Some(format!(" - WARNING: {text}"))),
+        false => Err(Fault::new(FaultCode::PolicyViolation, text)),
+    }
+}
+
+/// The group is connected to all networks of an instance that is to come (P78).
+pub(in crate::lu) fn check_networks(
+    state: &ClusterState,
+    defaults: Defaults<'_>,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let mut networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
+    networks.find(|network| defaults.connection(network.uuid).is_none()).map_or(Ok(()), |network| {
+        Err(wrong_state(format!(
+            "instance {} uses network {}, which is not connected to node group {}; connect it \
+             with `gnt-network connect`",
+            instance.name,
+            network.name,
+            group_name(defaults)
+        )))
+    })
+}
+
+/// A warning that names the instances which only the new policy forbids. They stay as they are.
+pub(in crate::lu) fn newly_violating<'a>(
+    instances: impl Iterator<Item = (&'a Instance, &'a InstancePolicy, &'a InstancePolicy)>,
+    cluster: &Cluster,
+) -> Option<String> {
+    let breaks = |policy, instance| !violations(policy, cluster, instance).is_empty();
+    let found =
+        instances.filter(|(it, old, new)| old != new && breaks(new, it) && !breaks(old, it));
+    let names = some_names(found.map(|(instance, ..)| &instance.name))?;
+    Some(format!(
+        " - WARNING: After the ipolicy change the following instances violate them: {names}"
+    ))
 }
 
 /// The same of an instance that another node takes over, if that is in another group. In its own an
 /// instance stays what it is: a failover must not depend on a policy that has become stricter. What
 /// is to be ignored is a warning.
 pub(super) fn check_new_group(
-    cluster: &Cluster,
+    state: &ClusterState,
     (source, target): (&Node, &Node),
     instance: &Instance,
     ignored: bool,
@@ -36,27 +91,22 @@ pub(super) fn check_new_group(
     if source.group == target.group {
         return Ok(None);
     }
-    let found = violations(&cluster.policy, cluster, instance);
+    let defaults = guest::defaults(state, target.uuid)?;
+    check_networks(state, defaults, instance)?;
+    let found = violations(&defaults.policy(), defaults.cluster, instance);
     if found.is_empty() {
         return Ok(None);
     }
     let text = format!(
         "Instance does not meet target node group's ({}) instance policy: {}",
-        target.group,
+        group_name(defaults),
         found.join(", ")
     );
-    match ignored {
-        true => Ok(Some(format!(" - WARNING: {text}"))),
-        false => Err(Fault::new(FaultCode::PolicyViolation, text)),
-    }
+    refuse_or_warn(text, ignored)
 }
 
 /// What of an instance a policy does not allow.
-pub(in crate::lu) fn violations(
-    policy: &InstancePolicy,
-    cluster: &Cluster,
-    instance: &Instance,
-) -> Vec<String> {
+fn violations(policy: &InstancePolicy, cluster: &Cluster, instance: &Instance) -> Vec<String> {
     let beparams = instance.beparams.over(&cluster.beparams);
     policy.violations(&Measured {
         memory_size: beparams.maxmem.into(),
@@ -87,12 +137,10 @@ mod tests {
         let mut rig = Rig::new();
         let cluster = Arc::make_mut(rig.state.cluster.as_mut().expect("there is one"));
         cluster.policy = InstancePolicy::new(vec![DiskTemplate::Diskless]);
-        let group = *rig.state.groups.keys().next().expect("one");
-        let text = format!(
-            "Instance allocation to group {group} (default) violates policy: Disk template file is \
-             not allowed (allowed templates: diskless), nic-count value 0 is not in range [1, 8], \
-             disk-size/1 value 512 is not in range [1024, 1048576]"
-        );
+        let text = "Instance allocation to group default violates policy: Disk template file is \
+                    not allowed (allowed templates: diskless), nic-count value 0 is not in range \
+                    [1, 8], disk-size/1 value 512 is not in range [1024, 1048576]"
+            .to_owned();
         assert_eq!(rig.refusal(create()), (FaultCode::PolicyViolation, text));
         rig.run(InstanceCreate { ignore_ipolicy: true, ..create() });
     }

@@ -75,7 +75,7 @@ impl LogicalUnit for InstanceReboot {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?;
-        let spec = guest::spec(guest::cluster(state)?, instance, state.next_epoch(instance));
+        let spec = guest::spec(state, instance, state.next_epoch(instance))?;
         let mut asked = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
@@ -97,7 +97,7 @@ impl LogicalUnit for InstanceReboot {
             Some(report) if report.ends_on_reset => Before::Running,
             Some(_) => Before::Resettable,
         };
-        let spec = guest::spec(cluster, instance, state.next_epoch(instance));
+        let spec = guest::spec(state, instance, state.next_epoch(instance))?;
         if !is_reset(self, before) {
             // The guest must not be stopped if it could not be started again.
             guest::check_parameters(cluster, instance)?;

@@ -76,9 +76,8 @@ impl LogicalUnit for InstanceStartup {
             return Ok(Vec::new());
         }
         let node = guest::primary(state, instance)?;
-        let cluster = guest::cluster(state)?;
         let for_now = for_this_run(self, instance)?;
-        let spec = guest::spec(cluster, &for_now, state.next_epoch(instance));
+        let spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
         let mut asked = vec![
             (node.uuid, FactQuery::Node),
             (node.uuid, guest::guest_query(instance)),
@@ -95,7 +94,7 @@ impl LogicalUnit for InstanceStartup {
         }
         let cluster = guest::cluster(state)?;
         let for_now = for_this_run(self, instance)?;
-        let mut spec = guest::spec(cluster, &for_now, state.next_epoch(instance));
+        let mut spec = guest::spec(state, &for_now, state.next_epoch(instance))?;
         let home = guest::primary_even_if_offline(state, instance)?;
         if is_unwanted(self, instance) {
             return Ok(Plan {

@@ -2,7 +2,9 @@
 
 mod add;
 mod asked;
+mod evacuate;
 mod list_storage;
+mod migrate;
 mod modify;
 mod modify_storage;
 mod power;
@@ -11,5 +13,15 @@ mod remove;
 mod repair_storage;
 mod volumes;
 
+use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::errors::Fault;
+use gantry_model::names::NodeName;
+use gantry_model::objects::Node;
+
 pub(crate) use add::{check_readd, check_terms};
 pub(crate) use promoted::Promoted;
+
+/// A node by its name.
+pub(super) fn find<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Node, Fault> {
+    state.node_by_name(name).map(AsRef::as_ref).ok_or_else(|| not_known("Node", name.as_str()))
+}

@@ -30,6 +30,7 @@ use self::returned::OldGuest;
 use self::role::{Case, might_demote};
 use super::add::{check_address, check_not_taken};
 use super::promoted::{self, Promoted};
+use crate::lu::parameters::merged_states;
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, need, one_stage};
 
 /// What was decided.
@@ -237,15 +238,6 @@ fn merged(
         } else {
             all.insert(name.clone(), value.clone());
         }
-    }
-    all
-}
-
-fn merged_states(old: &States, change: &States) -> States {
-    let mut all = old.clone();
-    for (of, numbers) in change {
-        let known = all.entry(of.clone()).or_default();
-        known.extend(numbers.iter().map(|(name, number)| (name.clone(), *number)));
     }
     all
 }

@@ -37,6 +37,7 @@ fn locks(object: &TagObject, state: &ClusterState) -> Result<LockStage, Fault> {
         Tagged::Cluster => None,
         Tagged::Node(uuid) => Some(LockName::node(uuid)),
         Tagged::Nodegroup(uuid) => Some(LockName::nodegroup(uuid)),
+        Tagged::Network(uuid) => Some(LockName::network(uuid)),
         Tagged::Instance(uuid) => {
             state.instances.get(&uuid).map(|instance| LockName::instance(&instance.name))
         }
@@ -54,6 +55,9 @@ fn resolve(object: &TagObject, state: &ClusterState) -> Result<Tagged, Fault> {
         TagObject::Nodegroup(name) => {
             state.find_group(name).map(|group| Tagged::Nodegroup(group.uuid))
         }
+        TagObject::Network(name) => {
+            state.find_network(name).map(|network| Tagged::Network(network.uuid))
+        }
         TagObject::Instance(name) => {
             let found = state.instance_by_name(name);
             let found = found.map(|instance| Tagged::Instance(instance.uuid));
@@ -67,6 +71,7 @@ fn tags_of(object: Tagged, state: &ClusterState) -> &[String] {
         Tagged::Cluster => state.cluster.as_ref().map(|cluster| &cluster.tags),
         Tagged::Node(uuid) => state.nodes.get(&uuid).map(|node| &node.tags),
         Tagged::Nodegroup(uuid) => state.groups.get(&uuid).map(|group| &group.tags),
+        Tagged::Network(uuid) => state.networks.get(&uuid).map(|network| &network.tags),
         Tagged::Instance(uuid) => state.instances.get(&uuid).map(|instance| &instance.tags),
     };
     tags.map_or(&[], Vec::as_slice)

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use gantry_model::objects::{
-    DiskTemplate, InstancePolicy, InstanceSpec, PolicyChange, Ratio, SPEC_NAMES, SpecBounds,
+    DiskTemplate, GroupPolicyChange, InstancePolicy, InstanceSpec, OrDefault, PolicyChange, Ratio,
+    SPEC_NAMES, SpecBounds,
 };
+use gantry_model::opcodes::PARAMETER_DEFAULT;
 
 use crate::error::CommandError;
 use crate::parse::ParseError;
@@ -55,6 +57,54 @@ pub(super) struct PolicyArgs {
     /// Set min, max and std of the number of interfaces
     #[arg(long, value_name = "KEY=VALUE,...")]
     specs_nic_count: Option<String>,
+}
+
+/// The limits in which a node group differs from the cluster.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct GroupPolicyArgs {
+    /// Smallest and largest allowed instance, as in `gantry cluster modify`, or `default`
+    #[arg(long, value_name = "BOUNDS")]
+    ipolicy_bounds_specs: Option<String>,
+    /// Disk templates that instances may use, or `default`
+    #[arg(long, value_name = "NAMES")]
+    ipolicy_disk_templates: Option<String>,
+    /// Maximum number of virtual CPUs per physical CPU of a node, or `default`
+    #[arg(long, value_name = "RATIO", value_parser = ratio_or_default)]
+    ipolicy_vcpu_ratio: Option<OrDefault<Ratio>>,
+    /// Maximum number of instances per spindle of a node, or `default`
+    #[arg(long, value_name = "RATIO", value_parser = ratio_or_default)]
+    ipolicy_spindle_ratio: Option<OrDefault<Ratio>>,
+}
+
+fn or_default<T, E>(
+    text: &str,
+    read: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<OrDefault<T>, E> {
+    if text == PARAMETER_DEFAULT { Ok(OrDefault::Default) } else { read(text).map(OrDefault::Own) }
+}
+
+fn ratio_or_default(text: &str) -> Result<OrDefault<Ratio>, ParseError> {
+    or_default(text, ratio_argument)
+}
+
+impl GroupPolicyArgs {
+    /// What changes; nothing if nothing was said.
+    pub(crate) fn change(&self) -> Result<Option<GroupPolicyChange>, CommandError> {
+        let templates = |text: &str| {
+            let all: Result<_, _> = text.split(',').map(parse_template).collect();
+            all.map_err(|error| {
+                CommandError::argument(format!("--ipolicy-disk-templates: {error}"))
+            })
+        };
+        let (sizes, names) = (&self.ipolicy_bounds_specs, &self.ipolicy_disk_templates);
+        let change = GroupPolicyChange {
+            minmax: sizes.as_deref().map(|text| or_default(text, bounds)).transpose()?,
+            disk_templates: names.as_deref().map(|text| or_default(text, templates)).transpose()?,
+            vcpu_ratio: self.ipolicy_vcpu_ratio,
+            spindle_ratio: self.ipolicy_spindle_ratio,
+        };
+        Ok((change != GroupPolicyChange::default()).then_some(change))
+    }
 }
 
 fn ratio_argument(text: &str) -> Result<Ratio, ParseError> {

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use gantry_model::disks::check_group_name;
 use gantry_model::objects::{
-    COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MasterIpChoice,
+    COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice,
 };
+use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::{is_plain_path, is_url};
 
 use crate::cluster::allocators::AllocatorArgs;
@@ -17,8 +18,11 @@ use crate::parse::ParseError;
 use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::parse::number::whole_number;
+use crate::parse::params::hypervisor;
+use crate::parse::template::parse_template;
 use crate::plain_params::{
-    cluster_node_parameters, disk_parameters, disk_states, hypervisor_states, replication_address,
+    InheritedArgs, cluster_node_parameters, disk_parameters, disk_states, hypervisor_states,
+    replication_address,
 };
 
 /// What is told of an option whose value is only stored.
@@ -114,6 +118,102 @@ pub(super) struct SettingsArgs {
     ssh_key_type: Option<String>,
 }
 
+/// The same settings for `cluster modify`.
+#[derive(Clone, Debug, clap::Args)]
+pub(in crate::cluster) struct SettingChangeArgs {
+    /// Hypervisors to enable; the first is the default for new instances
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    enabled_hypervisors: Vec<String>,
+    /// Disk templates to enable; the first is the default for new instances
+    ///
+    /// The instance policy allows the new ones, unless you also give --ipolicy-disk-templates.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_template)]
+    enabled_disk_templates: Vec<DiskTemplate>,
+    /// LVM volume group for new disks of template `plain`; it must exist on every node
+    #[arg(long, value_name = "VG", value_parser = group_argument)]
+    vg_name: Option<String>,
+    /// First three bytes of new MAC addresses
+    #[arg(short, long, value_name = "PREFIX")]
+    mac_prefix: Option<MacPrefix>,
+    /// Replace the user ids for kvm guests whose security_model is `pool`
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    uid_pool: Option<UidPool>,
+    /// Add user ids to that pool
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    add_uids: Option<UidPool>,
+    /// Remove user ids from that pool
+    #[arg(long, value_name = "ID,ID-ID,...", value_parser = uid_pool_argument)]
+    remove_uids: Option<UidPool>,
+    /// Overwrite new disks before an instance can read them
+    #[arg(long, value_name = "yes|no", hide_possible_values = true)]
+    prealloc_wipe_disks: Option<Choice>,
+    /// Treat a guest that powers itself off as shut down by its user, not as failed
+    #[arg(long, value_name = "yes|no", hide_possible_values = true)]
+    user_shutdown: Option<Choice>,
+    /// Stored, and otherwise ignored: Gantry never changes /etc/hosts
+    #[arg(long, value_name = "yes|no", hide_possible_values = true)]
+    modify_etc_hosts: Option<Choice>,
+    #[arg(long, value_name = "yes|no", hide_possible_values = true,
+        help = later!("Stop guests that should not run on a node"))]
+    maintain_node_health: Option<Choice>,
+    #[arg(long, value_name = "PATH", help = later!("Helper program that DRBD calls"))]
+    drbd_usermode_helper: Option<String>,
+    #[arg(long, value_name = "DIR", value_parser = directory_argument,
+        help = later!("Directory for the mount points of Gluster volumes"))]
+    gluster_storage_dir: Option<String>,
+    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+        help = later!("Image of a guest that runs OS scripts: a path or a URL"))]
+    install_image: Option<String>,
+    #[arg(long, value_name = "IMAGE", value_parser = image_argument,
+        help = later!("Image of a guest that wipes disks: a path or a URL"))]
+    zeroing_image: Option<String>,
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
+        help = later!("Programs that may compress data between nodes"))]
+    compression_tools: Vec<String>,
+    #[command(flatten)]
+    inherited: InheritedArgs,
+}
+
+impl SettingChangeArgs {
+    /// An opcode with these changes and no others.
+    pub(in crate::cluster) fn opcode(self) -> Result<ClusterSetParams, CommandError> {
+        fn some<T>(all: Vec<T>) -> Option<Vec<T>> {
+            Some(all).filter(|all| !all.is_empty())
+        }
+        let is = |choice: Option<Choice>| choice.map(|choice| choice == Choice::Yes);
+        let kinds = self.enabled_hypervisors.iter().map(|name| hypervisor(name));
+        Ok(ClusterSetParams {
+            enabled_hypervisors: some(kinds.collect::<Result<_, _>>()?),
+            enabled_disk_templates: some(self.enabled_disk_templates),
+            vg_name: self.vg_name,
+            mac_prefix: self.mac_prefix,
+            uid_pool: self.uid_pool.map(|pool| pool.0),
+            add_uids: self.add_uids.map(|pool| pool.0),
+            remove_uids: self.remove_uids.map(|pool| pool.0),
+            prealloc_wipe_disks: is(self.prealloc_wipe_disks),
+            enabled_user_shutdown: is(self.user_shutdown),
+            modify_etc_hosts: is(self.modify_etc_hosts),
+            maintain_node_health: is(self.maintain_node_health),
+            drbd_helper: self.drbd_usermode_helper,
+            gluster_storage_dir: self.gluster_storage_dir,
+            install_image: self.install_image,
+            zeroing_image: self.zeroing_image,
+            compression_tools: some(self.compression_tools).map(|named| compression_tools(&named)),
+            ndparams: self.inherited.ndparams()?,
+            diskparams: self.inherited.diskparams()?,
+            hv_state: self.inherited.hv_state()?,
+            disk_state: self.inherited.disk_state()?,
+            ..ClusterSetParams::default()
+        })
+    }
+}
+
+/// An empty list is Ganeti's word for the default.
+fn compression_tools(given: &[String]) -> Vec<String> {
+    let named: Vec<String> = given.iter().filter(|name| !name.is_empty()).cloned().collect();
+    if named.is_empty() { COMPRESSION_TOOLS.map(str::to_owned).to_vec() } else { named }
+}
+
 /// A list in a type of its own: clap would take a `Vec` for an option given several times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UidPool(Vec<(u32, u32)>);
@@ -189,9 +289,10 @@ impl SettingsArgs {
             prealloc_wipe_disks: is_yes(self.prealloc_wipe_disks),
             user_shutdown: is_yes(self.user_shutdown),
             watcher_pause: None,
+            queue_drained: false,
             install_image: self.install_image.clone().unwrap_or_default(),
             zeroing_image: self.zeroing_image.clone().unwrap_or_default(),
-            compression_tools: self.compression_tools(),
+            compression_tools: compression_tools(&self.compression_tools),
             ndparams: cluster_node_parameters(self.node_parameters.as_ref())?,
             diskparams: disk_parameters(&self.disk_parameters, self.vg_name.as_deref())?,
             hv_state: hypervisor_states(&self.hypervisor_state)?,
@@ -259,12 +360,5 @@ impl SettingsArgs {
             ))),
             bits => Ok(bits),
         }
-    }
-
-    fn compression_tools(&self) -> Vec<String> {
-        // An empty list is Ganeti's word for the default.
-        let named: Vec<String> =
-            self.compression_tools.iter().filter(|name| !name.is_empty()).cloned().collect();
-        if named.is_empty() { COMPRESSION_TOOLS.map(str::to_owned).to_vec() } else { named }
     }
 }

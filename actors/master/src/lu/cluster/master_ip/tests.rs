@@ -52,7 +52,8 @@ fn netdev_netmask_and_address_change_and_the_address_follows() {
         use_external_mip_script: Some(true),
         ..of_ip("192.0.2.251")
     };
-    assert_eq!(rig.locks(op.clone()), [["cluster/BGL Hold(Shared)"]]);
+    let locks = ["cluster/BGL Hold(Shared)", "cluster/settings Hold(Exclusive)"];
+    assert_eq!(rig.locks(op.clone()), [locks]);
     let plan = rig.check(&op.clone().into()).expect("not refused");
     let steps = all_steps(&op.clone().into(), &plan);
     let says = "Changing the master IP from 192.0.2.250 to 192.0.2.251\n\

@@ -25,7 +25,11 @@ fn a_pool_has_at_least_one_candidate() {
 #[test]
 fn a_larger_pool_is_filled_at_once() {
     let mut rig = Rig::new();
-    let locks = ["cluster/BGL Hold(Shared)", "node/[lockset] Hold(Exclusive)"];
+    let locks = [
+        "cluster/BGL Hold(Shared)",
+        "cluster/settings Hold(Exclusive)",
+        "node/[lockset] Hold(Exclusive)",
+    ];
     assert_eq!(rig.locks(pool_of(2)), [locks]);
     let op = pool_of(2).into();
     let steps = all_steps(&op, &rig.check(&op).expect("not refused"));

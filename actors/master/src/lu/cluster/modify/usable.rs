@@ -5,7 +5,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Cluster, GuestSpec, Nic, NicMode, Node};
+use gantry_model::objects::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
@@ -60,7 +60,8 @@ pub(super) fn check(
     Ok(reasons.into_iter().map(warning).collect())
 }
 
-fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
+/// The nodes that can be asked, and may run guests.
+pub(super) fn hosts(state: &ClusterState) -> impl Iterator<Item = &Node> {
     state.nodes.values().map(AsRef::as_ref).filter(|node| node.vm_capable && !node.offline)
 }
 
@@ -69,7 +70,14 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let change = op.hvparams.as_ref().filter(|change| change.kvm.is_some());
     let nic = op.nicparams.clone().map(|nicparams| {
         let (uuid, mac) = (NicUuid(Uuid::nil()), "aa:00:00:00:00:00".to_owned());
-        Nic { uuid, mac, ip: None, name: None, nicparams }.filled(&cluster.nicparams)
+        Defaults::of(cluster).filled(&Nic {
+            uuid,
+            mac,
+            ip: None,
+            name: None,
+            network: None,
+            nicparams,
+        })
     });
     // A routed interface needs the address of an instance.
     let nic = nic.filter(|nic| nic.nicparams.mode != Some(NicMode::Routed));
@@ -91,6 +99,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         epoch: RunEpoch(1),
         network_port: None,
         tags: Vec::new(),
+        networks: std::collections::BTreeMap::new(),
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

@@ -10,7 +10,9 @@ use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::node_calls::{DiskCreate, DiskGrow, DiskRemove, DiskRename};
-use gantry_model::objects::{Cluster, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume};
+use gantry_model::objects::{
+    Cluster, Defaults, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume,
+};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::is_plain_path;
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -37,7 +39,12 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     check_directory(op)
 }
 
-fn check_disk(template: DiskTemplate, idx: usize, disk: &DiskRequest) -> Result<(), Fault> {
+/// Checks what is said of one new disk.
+pub(in crate::lu::instance) fn check_disk(
+    template: DiskTemplate,
+    idx: usize,
+    disk: &DiskRequest,
+) -> Result<(), Fault> {
     let refuse =
         |text: String| Err(Fault::new(FaultCode::WrongInput, format!("disk {idx}: {text}")));
     if disk.adopt.is_none() && (disk.size.0 == 0 || disk.size > DISK_SIZE_MAX) {
@@ -198,7 +205,7 @@ pub(super) fn check_room(
 /// The disks as they will be in the configuration.
 pub(super) fn new_disks(
     op: &InstanceCreate,
-    cluster: &Cluster,
+    defaults: Defaults<'_>,
     instance: InstanceUuid,
     facts: &Facts,
 ) -> Vec<Disk> {
@@ -208,9 +215,9 @@ pub(super) fn new_disks(
             uuid,
             index,
             instance: &op.instance_name,
-            pool: pool(op, cluster, request),
+            pool: pool(op, defaults.cluster, request),
             directory: op.file_storage_dir.as_deref(),
-            cluster,
+            defaults,
         });
         let (size, mode, name) = (request.size, request.mode, request.name.clone());
         Disk { uuid, instance, index, size, mode, name, location }
@@ -255,7 +262,7 @@ pub(super) fn find_adopted(
 }
 
 /// Makes a disk on a node.
-pub(super) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
+pub(in crate::lu::instance) fn create_disk(instance: &Instance, node: &Node, disk: &Disk) -> Step {
     let disk = instance.volume(disk, node.uuid);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     Step::new(format!("create disk {}", disk.index), Act::call(node.uuid, create))

@@ -65,7 +65,11 @@ pub(super) fn other_replica(
     Ok(Some(node.uuid))
 }
 
-pub(super) fn create_replica(instance: &Instance, node: NodeUuid, disk: &Disk) -> Step {
+pub(in crate::lu::instance) fn create_replica(
+    instance: &Instance,
+    node: NodeUuid,
+    disk: &Disk,
+) -> Step {
     let disk = instance.volume(disk, node);
     let create = DiskCreate { disk: disk.clone(), owner: instance.name.clone() };
     let create = Act::call(node, create);

@@ -1,7 +1,9 @@
 //! Interfaces and display ports of new instances.
 
+use std::collections::BTreeSet;
+
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{NicMode, NicOverrides};
+use gantry_model::objects::{NicMode, OrDefault, parse_mac};
 use gantry_model::params::{FakeParams, KvmParams};
 
 use super::*;
@@ -41,7 +43,7 @@ fn an_address_that_somebody_has_is_refused() {
     let taken = "MAC address aa:00:00:00:00:07 already in use in cluster";
     assert_eq!(
         rig.refusal(second(vec![mac("aa:00:00:00:00:07")])),
-        (FaultCode::ResourceNotUnique, taken.into())
+        (FaultCode::ResourceNotUnique, format!("interface 0: {taken}"))
     );
     let twice = Rig::new().refusal(with(vec![mac("aa:00:00:00:00:08"), mac("aa:00:00:00:00:08")]));
     assert_eq!(twice.0, FaultCode::ResourceNotUnique);
@@ -57,8 +59,7 @@ fn an_address_on_the_same_link_is_refused_unless_it_is_not_to_be_checked() {
     let (code, text) = rig.refusal(second(vec![addressed()]));
     assert_eq!(code, FaultCode::ResourceNotUnique);
     assert!(text.contains("instance web1 already has address 192.0.2.7"), "{text}");
-    let nicparams = NicOverrides { link: Some("br7".into()), ..NicOverrides::default() };
-    let elsewhere = addressed().connected(nicparams);
+    let elsewhere = NicRequest { link: Some("br7".into()), ..addressed() };
     assert!(rig.check(&second(vec![elsewhere]).into()).is_ok());
     let unchecked = InstanceCreate { conflicts_check: false, ..second(vec![addressed()]) };
     assert!(rig.check(&unchecked.into()).is_ok());
@@ -67,8 +68,7 @@ fn an_address_on_the_same_link_is_refused_unless_it_is_not_to_be_checked() {
 // covers: P17
 #[test]
 fn what_connects_it_must_fit_together() {
-    let routed = NicOverrides { mode: Some(NicMode::Routed), ..NicOverrides::default() };
-    let request = NicRequest::default().connected(routed);
+    let request = NicRequest { mode: Some(OrDefault::Own(NicMode::Routed)), ..Default::default() };
     let (code, text) = Rig::new().refusal(with(vec![request]));
     assert_eq!(code, FaultCode::WrongInput);
     assert_eq!(text, "interface 0: Routed nic mode requires an ip address");

@@ -71,7 +71,7 @@ fn fit_nodes(
 ) -> Result<Vec<String>, Fault> {
     let queries = queries(op, cluster);
     let (mut fit, mut reasons) = (Vec::new(), Vec::new());
-    for node in takers(state) {
+    for node in allocator::eligible(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
             Some(answer) => disks::lacks(op, cluster, query, answer),
@@ -86,7 +86,10 @@ fn fit_nodes(
         return Ok(fit);
     }
     let reasons = match reasons.is_empty() {
-        true => "all are offline, drained or cannot run instances".to_owned(),
+        true if takers(state).is_empty() => {
+            "all are offline, drained or cannot run instances".to_owned()
+        }
+        true => "no usable node is in the wanted group and connected to its networks".to_owned(),
         false => reasons.join("; "),
     };
     let text = format!("no node can take instance {}: {reasons}", op.instance_name);

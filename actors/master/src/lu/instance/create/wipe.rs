@@ -19,7 +19,10 @@ const PART_MAX: MiB = MiB(1024);
 const PARTS_MAX: u64 = 50;
 
 /// One step for each part of each disk.
-pub(super) fn wipe_disks(disks: impl Iterator<Item = Volume>, node: &Node) -> Vec<Step> {
+pub(in crate::lu::instance) fn wipe_disks(
+    disks: impl Iterator<Item = Volume>,
+    node: &Node,
+) -> Vec<Step> {
     let mut steps: Vec<Step> =
         disks.flat_map(|disk| wipe_parts(&disk, MiB(0), node.uuid)).collect();
     if let Some(first) = steps.first_mut() {

@@ -64,11 +64,10 @@ pub(super) fn check(
     instance: &Instance,
     target: &Node,
 ) -> Result<Migration, Fault> {
-    let cluster = guest::cluster(state)?;
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
     let mut notes = Vec::new();
-    notes.extend(check_new_group(cluster, (source, target), instance, op.ignore_ipolicy)?);
+    notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
     guest::can_run(state, facts, target, &spec)?;
     let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();

@@ -215,6 +215,7 @@ fn the_watcher_does_not_start_what_somebody_has_stopped_meanwhile() {
 #[test]
 fn nothing_starts_while_a_former_node_still_runs_it() {
     let text = "instance web1 still runs on its former node node2; `gnt-instance shutdown web1` \
-                stops it there";
+                stops it there. After a recovery of the cluster, `gnt-instance migrate --cleanup \
+                web1` may be able to keep it running";
     assert_eq!(with_former_node().refusal(startup()).1, text);
 }

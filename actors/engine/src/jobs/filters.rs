@@ -1,0 +1,106 @@
+//! What the job filters and rate limits say about a job (rows Q43 to Q47).
+//!
+//! Unlike in lists, a condition on a field that a job does not have is false: opcodes differ in
+//! their fields, and a rule for one instance must not hold back all jobs without an instance.
+
+use std::cmp::Ordering;
+
+use gantry_model::ids::{FilterUuid, JobId};
+use gantry_model::job_filters::{FilterAction, JobFilter, Subject};
+use gantry_model::jobs::JobRecord;
+use gantry_model::query::{Comparison, Filter, FilterValue};
+use serde_json::{Value, json};
+
+use crate::state::ClusterState;
+
+/// Jobs of which only some may run at the same time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Bucket {
+    name: String,
+    pub(super) running_max: u32,
+}
+
+/// What happens to a job that has not begun.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Verdict {
+    /// It runs when all these have room.
+    Runs(Vec<Bucket>),
+    Paused(FilterUuid),
+    Rejected(FilterUuid),
+}
+
+pub(super) fn verdict(state: &ClusterState, job: &JobRecord) -> Verdict {
+    let mut buckets = reason_buckets(job);
+    let applies = |rule: &&JobFilter| rule.action != FilterAction::Continue && matches(rule, job);
+    let rules = state.filters.values().map(AsRef::as_ref).filter(applies);
+    if let Some(rule) = rules.min_by_key(|rule| (rule.priority, rule.watermark, rule.uuid)) {
+        match rule.action {
+            FilterAction::Pause => return Verdict::Paused(rule.uuid),
+            FilterAction::Reject => return Verdict::Rejected(rule.uuid),
+            FilterAction::RateLimit(running_max) => {
+                buckets.push(Bucket { name: rule.uuid.to_string(), running_max });
+            }
+            FilterAction::Accept | FilterAction::Continue => {}
+        }
+    }
+    Verdict::Runs(buckets)
+}
+
+/// A reason `rate-limit:N:LABEL` lets at most N jobs with that reason run (Q43).
+fn reason_buckets(job: &JobRecord) -> Vec<Bucket> {
+    let reasons = job.ops.iter().flat_map(|op| &op.input.common.reason);
+    let buckets = reasons.filter_map(|reason| {
+        let (limit, _) = reason.text.strip_prefix("rate-limit:")?.split_once(':')?;
+        let running_max = limit.parse().ok().filter(|limit| *limit > 0)?;
+        Some(Bucket { name: reason.text.clone(), running_max })
+    });
+    buckets.collect()
+}
+
+fn matches(rule: &JobFilter, job: &JobRecord) -> bool {
+    let mut inputs = rule.predicates.0.iter();
+    inputs.all(|(subject, filter)| {
+        let mut ops = job.ops.iter().map(|op| &op.input);
+        match subject {
+            Subject::Jobid => holds(filter, &json!({ "id": job.id }), Some(rule.watermark)),
+            Subject::Opcode => ops.any(|op| holds(filter, &op.input_fields(), None)),
+            Subject::Reason => ops.flat_map(|op| &op.common.reason).any(|one| {
+                let fields =
+                    json!({ "source": one.source, "reason": one.text, "timestamp": one.at_ns });
+                holds(filter, &fields, None)
+            }),
+        }
+    })
+}
+
+fn holds(filter: &Filter, fields: &Value, watermark: Option<JobId>) -> bool {
+    // `hvparams.acpi` is a field of a field.
+    let value = |path: &str| path.split('.').fold(fields, |value, name| &value[name]);
+    let order = |value: &Value, with: &FilterValue| match (with, watermark) {
+        (FilterValue::Text(word), Some(watermark)) if word == "watermark" => {
+            Some(value.as_u64()?.cmp(&watermark.0))
+        }
+        (FilterValue::Text(with), _) => Some(value.as_str()?.cmp(with.as_str())),
+        (FilterValue::Number(with), _) => match value.as_i64() {
+            Some(whole) => Some(whole.cmp(with)),
+            None => value.as_f64()?.partial_cmp(&(*with as f64)),
+        },
+    };
+    match filter {
+        Filter::All(parts) => parts.iter().all(|part| holds(part, fields, watermark)),
+        Filter::Any(parts) => parts.iter().any(|part| holds(part, fields, watermark)),
+        Filter::Not(part) => !holds(part, fields, watermark),
+        Filter::IsTrue { field } => value(field) == true,
+        Filter::Compare { field, comparison, value: with } => match order(value(field), with) {
+            Some(order) => comparison.holds(order),
+            None => *comparison == Comparison::NotEqual && !value(field).is_null(),
+        },
+        Filter::Matches { field, pattern } => {
+            value(field).as_str().is_some_and(|it| pattern.is_in(it))
+        }
+        Filter::Contains { field, value: wanted } => {
+            let mut items = value(field).as_array().into_iter().flatten();
+            items.any(|item| order(item, wanted) == Some(Ordering::Equal))
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Columns of job filters (X58).
+
+use std::sync::Arc;
+
+use gantry_model::ids::FilterUuid;
+use gantry_model::job_filters::{FilterAction, JobFilter};
+use gantry_model::query::{Cell, FieldKind, TablePlace};
+use serde_json::json;
+
+use super::page::{Row, Rows, last_of};
+use super::table::{Column, Columns, Names, column, list, number, text};
+use crate::state::{ClusterState, not_known};
+
+/// Sorts as the filters are tried.
+fn rank(filter: &JobFilter) -> String {
+    format!("{:010} {:020} {}", filter.priority, filter.watermark.0, filter.uuid)
+}
+
+pub(super) fn rows<'a>(
+    state: &'a ClusterState,
+    names: Names<'a>,
+    from: Option<&'a TablePlace>,
+) -> Rows<'a, JobFilter> {
+    if names.is_empty() {
+        let all = state.filters.values().map(Arc::as_ref);
+        return Rows::sorted(all, last_of(from).map(str::to_owned), rank, rank);
+    }
+    Rows::named(names, from, |(_, name)| {
+        let found = name.parse().ok().and_then(|uuid: FilterUuid| state.filters.get(&uuid));
+        found.map(|filter| Row::There(filter.as_ref())).ok_or_else(|| not_known("Filter", name))
+    })
+}
+
+pub(super) const COLUMNS: Columns<JobFilter> = Columns { tables: &[TABLE], aliases: &[] };
+
+const TABLE: &[Column<JobFilter>] = &[
+    column!("uuid", "UUID", Text, "Filter UUID", |_, _, f| text(f.uuid.to_string())),
+    column!(
+        "watermark",
+        "Watermark",
+        Number,
+        "Last job before the filter was stored",
+        |_, _, f| { number(f.watermark.0) }
+    ),
+    column!("priority", "Priority", Number, "Lower numbers are tried first", |_, _, f| {
+        number(f.priority)
+    }),
+    column!("predicates", "Predicates", Other, "Conditions on jobs", |_, _, f| {
+        Cell::Value(json!(f.predicates.0))
+    }),
+    column!("action", "Action", Other, "Effect on matching jobs", |_, _, f| match f.action {
+        FilterAction::RateLimit(n) => Cell::Value(json!(["RATE_LIMIT", n])),
+        action => text(action.to_string()),
+    }),
+    column!("reason_trail", "ReasonTrail", Other, "Who stored the filter, and why", |_, _, f| {
+        list(f.reason.iter().map(|reason| json!([reason.source, reason.text, reason.at_ns])))
+    }),
+];

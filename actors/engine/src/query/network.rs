@@ -1,0 +1,143 @@
+//! Columns of networks (X54). Beyond Ganeti's there is `pools`.
+
+use std::sync::Arc;
+
+use gantry_model::objects::{Instance, Network};
+use gantry_model::query::{Cell, FieldKind, TablePlace};
+use serde_json::json;
+
+use super::nice_sort::{nice_key, nice_rank};
+use super::page::{Row, Rows, last_of};
+use super::table::{Column, Columns, Names, column, count, list, number, sorted_names, text};
+use crate::state::{ClusterState, not_found};
+
+/// Most addresses that are shown one by one: a /16, Ganeti's largest network. A larger subnet has
+/// no map, and a longer list of reservations is written as ranges.
+const SHOWN_MAX: u64 = 65_536;
+
+/// What the map of a network costs, in values of other columns.
+pub(super) const VALUES_OF_MAP: usize = 2_000;
+
+pub(super) fn rows<'a>(
+    state: &'a ClusterState,
+    names: Names<'a>,
+    from: Option<&'a TablePlace>,
+) -> Rows<'a, Network> {
+    if names.is_empty() {
+        let all = state.networks.values().map(Arc::as_ref);
+        let rank = |network: &'a Network| nice_rank(network.name.as_str());
+        return Rows::sorted(all, last_of(from).map(nice_rank), rank, |n| n.name.to_string());
+    }
+    Rows::named(names, from, |(_, name)| {
+        let found = name.parse().ok().and_then(|name| state.find_network(&name).ok());
+        found.map(|network| Row::There(network.as_ref())).ok_or_else(|| not_found("Network", name))
+    })
+}
+
+fn some(value: Option<impl ToString>) -> Cell {
+    value.map_or(Cell::Unavailable, |value| text(value.to_string()))
+}
+
+/// How many addresses `ip=pool` can still hand out.
+fn n_free(state: &ClusterState, network: &Network) -> u64 {
+    let allocatable = network.allocatable();
+    let used = state.used_addresses(network.uuid).filter(|(ip, _)| allocatable.contains(*ip));
+    allocatable.size() - used.count() as u64
+}
+
+fn n_reserved(state: &ClusterState, network: &Network) -> u64 {
+    let mut taken = network.external();
+    // As in Ganeti, the two counts of a dual-stack network add up to the size of its IPv4 subnet.
+    if let (Some(_), Some(subnet6)) = (network.subnet, network.subnet6) {
+        taken.remove(subnet6.range());
+    }
+    taken.size().saturating_add(state.used_addresses(network.uuid).count() as u64)
+}
+
+/// `.` for each address that the pools can hand out, `X` for all others (P77).
+fn map(state: &ClusterState, network: &Network) -> Cell {
+    let range = network.main_subnet().map(|subnet| subnet.range());
+    let Some(range) = range.filter(|range| range.size() <= SHOWN_MAX) else {
+        return Cell::Unavailable;
+    };
+    let allocatable = network.allocatable();
+    let is_free = |ip| allocatable.contains(ip) && state.address_owner(network.uuid, ip).is_none();
+    text(range.addresses().map(|ip| if is_free(ip) { '.' } else { 'X' }).collect::<String>())
+}
+
+fn external(network: &Network) -> Cell {
+    let all = network.external();
+    let words: Vec<String> = match all.size() <= SHOWN_MAX {
+        true => all.addresses().map(|address| address.to_string()).collect(),
+        false => all.ranges().iter().map(ToString::to_string).collect(),
+    };
+    text(words.join(", "))
+}
+
+fn groups(state: &ClusterState, network: &Network) -> Cell {
+    let mut groups: Vec<_> = state.groups_on(network.uuid).collect();
+    groups.sort_by_cached_key(|group| nice_key(group.name.as_str()));
+    list(groups.into_iter().filter_map(|group| {
+        let params = group.networks.get(&network.uuid)?;
+        Some(json!([group.name, params.mode, params.link, params.vlan]))
+    }))
+}
+
+fn instances<'a>(state: &'a ClusterState, network: &Network) -> impl Iterator<Item = &'a Instance> {
+    let uuid = Some(network.uuid);
+    let all = state.instances.values().map(Arc::as_ref);
+    all.filter(move |instance| instance.nics.iter().any(|nic| nic.network == uuid))
+}
+
+pub(super) const COLUMNS: Columns<Network> = Columns { tables: &[TABLE], aliases: &[] };
+
+const TABLE: &[Column<Network>] = &[
+    column!("name", "Network", Text, "Network name", |_, _, n| text(n.name.as_str())),
+    column!("network", "Subnet", Text, "IPv4 subnet", |_, _, n| some(n.subnet)),
+    column!("gateway", "Gateway", Other, "IPv4 gateway", |_, _, n| some(n.gateway)),
+    column!("network6", "IPv6Subnet", Other, "IPv6 subnet", |_, _, n| some(n.subnet6)),
+    column!("gateway6", "IPv6Gateway", Other, "IPv6 gateway", |_, _, n| some(n.gateway6)),
+    column!("mac_prefix", "MacPrefix", Other, "MAC address prefix", |_, _, n| some(n.mac_prefix)),
+    column!("pools", "Pools", Other, "Ranges that ip=pool is limited to", |_, _, n| {
+        list(n.pools.ranges().iter().map(ToString::to_string))
+    }),
+    column!("free_count", "FreeCount", Number, "Number of available addresses", |s, _, n| {
+        number(n_free(s, n))
+    }),
+    column!(
+        "reserved_count",
+        "ReservedCount",
+        Number,
+        "Number of reserved addresses",
+        |s, _, n| { number(n_reserved(s, n)) }
+    ),
+    column!("map", "Map", Text, "Free (.) and other (X) addresses", |s, _, n| map(s, n)),
+    column!(
+        "external_reservations",
+        "ExternalReservations",
+        Text,
+        "Addresses kept from instances",
+        |_, _, n| external(n)
+    ),
+    column!("group_cnt", "NodeGroups", Number, "Number of connected node groups", |s, _, n| {
+        count(s.groups_on(n.uuid).count())
+    }),
+    column!(
+        "group_list",
+        "GroupList",
+        Other,
+        "Connected node groups (mode, link, VLAN)",
+        |s, _, n| groups(s, n)
+    ),
+    column!("inst_cnt", "Instances", Number, "Number of instances", |s, _, n| {
+        count(instances(s, n).count())
+    }),
+    column!("inst_list", "InstanceList", Other, "List of instances", |s, _, n| {
+        sorted_names(instances(s, n).map(|instance| instance.name.as_str()))
+    }),
+    column!("tags", "Tags", Other, "Tags", |_, _, n| list(n.tags.iter().cloned())),
+    column!("ctime", "CTime", Timestamp, "Creation timestamp", |_, _, n| number(n.ctime.0)),
+    column!("mtime", "MTime", Timestamp, "Modification timestamp", |_, _, n| number(n.mtime.0)),
+    column!("serial_no", "SerialNo", Number, "Number of changes", |_, _, n| number(n.serial.0)),
+    column!("uuid", "UUID", Text, "Network UUID", |_, _, n| text(n.uuid.to_string())),
+];

@@ -1,0 +1,113 @@
+//! Node groups in the state: their changes, their members, and what these inherit.
+
+use std::sync::Arc;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{GroupUuid, NodeUuid};
+use gantry_model::names::GroupName;
+use gantry_model::objects::{Defaults, Instance, Node, NodeGroup};
+use gantry_model::units::Timestamp;
+
+use super::config::refuse;
+use super::{ClusterState, unknown};
+
+impl ClusterState {
+    /// What the nodes and instances of a group inherit; `None` before the cluster exists.
+    #[must_use]
+    pub fn defaults_in(&self, group: GroupUuid) -> Option<Defaults<'_>> {
+        let group = self.groups.get(&group).map(Arc::as_ref);
+        Some(Defaults { cluster: self.cluster.as_ref()?, group })
+    }
+
+    /// The same for the group of a node.
+    #[must_use]
+    pub fn defaults_on(&self, node: NodeUuid) -> Option<Defaults<'_>> {
+        let group = self.group_of(node).and_then(|group| self.groups.get(&group));
+        Some(Defaults { cluster: self.cluster.as_ref()?, group: group.map(Arc::as_ref) })
+    }
+
+    /// The group of a node.
+    #[must_use]
+    pub fn group_of(&self, node: NodeUuid) -> Option<GroupUuid> {
+        self.nodes.get(&node).map(|node| node.group)
+    }
+
+    /// The nodes of a group.
+    pub fn nodes_in(&self, group: GroupUuid) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes.values().filter(move |node| node.group == group)
+    }
+
+    /// The instances whose primary node is in a group.
+    pub fn instances_in(&self, group: GroupUuid) -> impl Iterator<Item = &Arc<Instance>> {
+        self.instances.values().filter(move |one| self.group_of(one.primary) == Some(group))
+    }
+
+    pub(super) fn add_group(&mut self, group: &NodeGroup) -> Result<(), Fault> {
+        self.check_group_name(&group.name)?;
+        if self.groups.insert(group.uuid, Arc::new(group.clone())).is_some() {
+            let text = format!("a node group with id {} is already in the cluster", group.uuid);
+            return refuse(FaultCode::AlreadyExists, text);
+        }
+        Ok(())
+    }
+
+    pub(super) fn rename_group(
+        &mut self,
+        uuid: GroupUuid,
+        name: &GroupName,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        self.check_group_name(name)?;
+        self.change_group(uuid, at, |group| group.name = name.clone())
+    }
+
+    fn check_group_name(&self, name: &GroupName) -> Result<(), Fault> {
+        if self.groups.values().any(|group| group.name == *name) {
+            let text = format!("node group {name} is already in the cluster");
+            return refuse(FaultCode::AlreadyExists, text);
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_group(
+        &mut self,
+        uuid: GroupUuid,
+        at: Timestamp,
+        change: impl FnOnce(&mut NodeGroup),
+    ) -> Result<(), Fault> {
+        let group = self.groups.get_mut(&uuid).ok_or_else(|| no_group(uuid))?;
+        let group = Arc::make_mut(group);
+        change(group);
+        group.serial = group.serial.next();
+        group.mtime = at;
+        Ok(())
+    }
+
+    /// The last group always has a node, the master.
+    pub(super) fn remove_group(&mut self, uuid: GroupUuid) -> Result<(), Fault> {
+        let group = self.groups.remove(&uuid).ok_or_else(|| no_group(uuid))?;
+        if let Some(node) = self.nodes_in(uuid).next() {
+            let text = format!("node {} is still in group {}", node.name, group.name);
+            return refuse(FaultCode::WrongState, text);
+        }
+        Ok(())
+    }
+
+    pub(super) fn assign_node(
+        &mut self,
+        uuid: NodeUuid,
+        group: GroupUuid,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        let node = self.nodes.get_mut(&uuid).ok_or_else(|| unknown("node", &uuid.to_string()))?;
+        let node = Arc::make_mut(node);
+        let former = std::mem::replace(&mut node.group, group);
+        node.serial = node.serial.next();
+        node.mtime = at;
+        [former, group].into_iter().try_for_each(|group| self.change_group(group, at, |_| {}))
+    }
+}
+
+fn no_group(uuid: GroupUuid) -> Fault {
+    unknown("node group", &uuid.to_string())
+}

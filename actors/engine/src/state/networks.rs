@@ -1,0 +1,125 @@
+//! Networks in the state: their changes, and which of their addresses are in use.
+//!
+//! The index of addresses is what guarantees that no two interfaces of a network share one (S123).
+
+use std::sync::Arc;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{GroupUuid, InstanceUuid, NetworkUuid, Serial};
+use gantry_model::names::NetworkName;
+use gantry_model::objects::{Address, Network, NicParams, NodeGroup};
+use gantry_model::units::Timestamp;
+
+use super::config::refuse;
+use super::{ClusterState, not_known, unknown};
+
+impl ClusterState {
+    /// The network of this name, or with this id.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn find_network(&self, typed: &NetworkName) -> Result<&Arc<Network>, Fault> {
+        let by_uuid = |uuid: NetworkUuid| self.networks.get(&uuid);
+        let by_name = || self.networks.values().find(|network| network.name == *typed);
+        let found = typed.as_str().parse().ok().and_then(by_uuid).or_else(by_name);
+        found.ok_or_else(|| not_known("Network", typed.as_str()))
+    }
+
+    /// The groups that are connected to a network.
+    pub fn groups_on(&self, network: NetworkUuid) -> impl Iterator<Item = &Arc<NodeGroup>> {
+        self.groups.values().filter(move |group| group.networks.contains_key(&network))
+    }
+
+    /// The addresses of a network that instances use or are about to get, lowest first.
+    pub fn used_addresses(
+        &self,
+        network: NetworkUuid,
+    ) -> impl Iterator<Item = (Address, InstanceUuid)> {
+        let used = self.addresses.get(&network).into_iter().flatten();
+        used.map(|(address, instance)| (*address, *instance))
+    }
+
+    /// The instance that uses an address of a network, or is about to get it.
+    #[must_use]
+    pub fn address_owner(&self, network: NetworkUuid, address: Address) -> Option<InstanceUuid> {
+        self.addresses.get(&network)?.get(&address).copied()
+    }
+
+    pub(super) fn set_network(
+        &mut self,
+        expected: Option<Serial>,
+        network: &Network,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        let name = &network.name;
+        if self.networks.values().any(|other| other.name == *name && other.uuid != network.uuid) {
+            return refuse(FaultCode::AlreadyExists, format!("network {name} already exists"));
+        }
+        if self.networks.get(&network.uuid).map(|present| present.serial) != expected {
+            let text = format!("network {name} has changed meanwhile, retry the operation");
+            return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+        }
+        let serial = expected.unwrap_or_default().next();
+        self.networks
+            .insert(network.uuid, Arc::new(Network { serial, mtime: at, ..network.clone() }));
+        Ok(())
+    }
+
+    pub(super) fn connect_network(
+        &mut self,
+        (network, group): (NetworkUuid, GroupUuid),
+        params: Option<&NicParams>,
+        at: Timestamp,
+    ) -> Result<(), Fault> {
+        self.networks.get(&network).ok_or_else(|| no_network(network))?;
+        self.change_group(group, at, |group| {
+            group.networks.remove(&network);
+            group.networks.extend(params.map(|params| (network, params.clone())));
+        })
+    }
+
+    pub(super) fn remove_network(&mut self, uuid: NetworkUuid) -> Result<(), Fault> {
+        let network = self.networks.remove(&uuid).ok_or_else(|| no_network(uuid))?;
+        if self.groups_on(uuid).next().is_some() || self.addresses.contains_key(&uuid) {
+            return refuse(FaultCode::WrongState, format!("network {} is in use", network.name));
+        }
+        Ok(())
+    }
+
+    /// Addresses that the instance has reserved before are fine.
+    pub(super) fn take_addresses(
+        &mut self,
+        instance: InstanceUuid,
+        addresses: impl Iterator<Item = (NetworkUuid, Address)>,
+    ) -> Result<(), Fault> {
+        for (uuid, address) in addresses {
+            let network = self.networks.get(&uuid).ok_or_else(|| no_network(uuid))?;
+            let owner = self.addresses.entry(uuid).or_default().insert(address, instance);
+            if owner.is_some_and(|owner| owner != instance) {
+                let text = format!("IP address {address} is in use in network {}", network.name);
+                return refuse(FaultCode::ResourceNotUnique, text);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn free_addresses(
+        &mut self,
+        instance: InstanceUuid,
+        addresses: impl Iterator<Item = (NetworkUuid, Address)>,
+    ) {
+        for (network, address) in addresses {
+            let Some(used) = self.addresses.get_mut(&network) else { continue };
+            if used.get(&address) == Some(&instance) {
+                used.remove(&address);
+            }
+            if used.is_empty() {
+                self.addresses.remove(&network);
+            }
+        }
+    }
+}
+
+fn no_network(uuid: NetworkUuid) -> Fault {
+    unknown("network", &uuid.to_string())
+}

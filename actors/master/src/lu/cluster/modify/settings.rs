@@ -1,0 +1,131 @@
+//! The settings that can be checked without looking at nodes or instances.
+
+use std::collections::BTreeSet;
+
+use gantry_model::disks::check_group_name;
+use gantry_model::errors::Fault;
+use gantry_model::objects::Cluster;
+use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::params::is_plain_path;
+
+use crate::lu::parameters::{change_diskparams, change_ndparams, change_states};
+use crate::lu::wrong_input;
+
+fn set<T: Clone>(own: &mut T, given: &Option<T>) {
+    if let Some(given) = given {
+        own.clone_from(given);
+    }
+}
+
+/// An empty text removes the value.
+fn set_or_remove(own: &mut Option<String>, given: &Option<String>) {
+    set(own, &given.as_ref().map(|text| Some(text.clone()).filter(|text| !text.is_empty())));
+}
+
+/// The cluster with these settings.
+pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, Fault> {
+    check_lists(op)?;
+    check_texts(op)?;
+    let mut new = old.clone();
+    set(&mut new.candidate_pool_size, &op.candidate_pool_size);
+    set(&mut new.max_running_jobs, &op.max_running_jobs);
+    set(&mut new.max_tracked_jobs, &op.max_tracked_jobs);
+    set(&mut new.enabled_hypervisors, &op.enabled_hypervisors);
+    set(&mut new.enabled_disk_templates, &op.enabled_disk_templates);
+    set(&mut new.mac_prefix, &op.mac_prefix.map(|prefix| prefix.to_string()));
+    let own = &mut new.settings;
+    set(&mut own.auto_failover, &op.auto_failover);
+    set(&mut own.job_placement, &op.job_placement);
+    set(&mut own.default_iallocator, &op.default_iallocator);
+    set(&mut own.default_iallocator_params, &op.default_iallocator_params);
+    set(&mut own.maintain_node_health, &op.maintain_node_health);
+    set(&mut own.prealloc_wipe_disks, &op.prealloc_wipe_disks);
+    set(&mut own.user_shutdown, &op.enabled_user_shutdown);
+    set(&mut own.no_etc_hosts, &op.modify_etc_hosts.map(|modifies| !modifies));
+    set(&mut own.gluster_storage_dir, &op.gluster_storage_dir);
+    set(&mut own.install_image, &op.install_image);
+    set(&mut own.zeroing_image, &op.zeroing_image);
+    set(&mut own.compression_tools, &op.compression_tools);
+    set_or_remove(&mut own.vg_name, &op.vg_name);
+    set_or_remove(&mut own.drbd_helper, &op.drbd_helper);
+    change_ndparams(&mut own.ndparams, op.ndparams.as_ref())?;
+    change_diskparams(&mut own.diskparams, op.diskparams.as_ref())?;
+    let given = (op.hv_state.as_ref(), op.disk_state.as_ref());
+    change_states((&mut own.hv_state, &mut own.disk_state), given)?;
+    change_uids(op, &mut own.uid_pool);
+    Ok(new)
+}
+
+fn check_lists(op: &ClusterSetParams) -> Result<(), Fault> {
+    fn check<T: Ord>(field: &str, given: Option<&Vec<T>>) -> Result<(), Fault> {
+        match given.map(|all| (all.len(), all.iter().collect::<BTreeSet<_>>().len())) {
+            Some((0, _)) => Err(wrong_input(format!("{field} must not be empty"))),
+            Some((n_all, n_different)) if n_all > n_different => {
+                Err(wrong_input(format!("{field} has an entry twice")))
+            }
+            _ => Ok(()),
+        }
+    }
+    check("enabled_hypervisors", op.enabled_hypervisors.as_ref())?;
+    check("enabled_disk_templates", op.enabled_disk_templates.as_ref())?;
+    let pools =
+        [("uid_pool", &op.uid_pool), ("add_uids", &op.add_uids), ("remove_uids", &op.remove_uids)];
+    for (field, ranges) in pools {
+        if let Some((lower, higher)) =
+            ranges.iter().flatten().find(|(lower, higher)| lower > higher)
+        {
+            return Err(wrong_input(format!(
+                "{field}: the range {lower}-{higher} does not ascend"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
+    if let Some(name) = op.vg_name.as_ref().filter(|name| !name.is_empty()) {
+        check_group_name(name).map_err(|why| wrong_input(format!("vg_name: {name:?} {why}")))?;
+    }
+    let paths =
+        [("drbd_helper", &op.drbd_helper), ("gluster_storage_dir", &op.gluster_storage_dir)];
+    for (field, path) in paths {
+        if let Some(path) = path.as_ref().filter(|path| !path.is_empty() && !is_plain_path(path)) {
+            return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
+        }
+    }
+    Ok(())
+}
+
+/// An id is never in two ranges afterwards.
+fn change_uids(op: &ClusterSetParams, pool: &mut Vec<(u32, u32)>) {
+    let remove = |pool: &mut Vec<(u32, u32)>, (from, to): (u32, u32)| {
+        let rests = pool.iter().flat_map(|&(lower, higher)| {
+            let below = (lower < from).then(|| (lower, higher.min(from - 1)));
+            let above = (higher > to).then(|| (lower.max(to + 1), higher));
+            below.into_iter().chain(above)
+        });
+        *pool = rests.collect();
+    };
+    if op.uid_pool.is_some() {
+        pool.clear();
+    }
+    for range in op.uid_pool.iter().chain(&op.add_uids).flatten() {
+        remove(pool, *range);
+        pool.push(*range);
+    }
+    op.remove_uids.iter().flatten().for_each(|range| remove(pool, *range));
+    pool.sort_unstable();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_ids_are_added_once_and_removed_from_the_middle_of_a_range() {
+        let (add_uids, remove_uids) = (Some(vec![(15, 30)]), Some(vec![(12, 12), (0, 10)]));
+        let mut pool = vec![(10, 20), (u32::MAX, u32::MAX)];
+        change_uids(&ClusterSetParams { add_uids, remove_uids, ..Default::default() }, &mut pool);
+        assert_eq!(pool, [(11, 11), (13, 14), (15, 30), (u32::MAX, u32::MAX)]);
+    }
+}

@@ -1,0 +1,74 @@
+//! Enabling and disabling disk templates and hypervisors, and another volume group.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::disks::DiskKind;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::objects::{Cluster, DiskTemplate, Instance};
+
+use super::usable::hosts;
+use crate::lu::{need, some_names, wrong_input, wrong_state};
+
+/// The templates that are new or get another pool, each with its pool.
+fn new_pools<'a>(
+    old: &'a Cluster,
+    new: &'a Cluster,
+) -> impl Iterator<Item = (DiskTemplate, &'a str)> {
+    let stored = new.enabled_disk_templates.iter().filter(|it| it.rules().kind != DiskKind::Record);
+    stored.map(|template| (*template, (template.rules().pool)(new))).filter(|(template, pool)| {
+        !old.enabled_disk_templates.contains(template) || *pool != (template.rules().pool)(old)
+    })
+}
+
+pub(super) fn queries(
+    state: &ClusterState,
+    old: &Cluster,
+    new: &Cluster,
+) -> Vec<(NodeUuid, FactQuery)> {
+    let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
+    let of_nodes = pools.flat_map(|(template, pool)| {
+        hosts(state).map(move |node| (node.uuid, Question::storage_room(template, pool).into()))
+    });
+    of_nodes.collect()
+}
+
+/// Refuses to disable what is in use, and a pool that a node lacks. Returns warnings.
+pub(super) fn check(
+    state: &ClusterState,
+    facts: &Facts,
+    old: &Cluster,
+    new: &Cluster,
+) -> Result<Vec<String>, Fault> {
+    let unused = |field: &str, uses: &dyn Fn(&Instance) -> bool| {
+        let users = state.instances.values().filter(|instance| uses(instance));
+        some_names(users.map(|instance| &instance.name)).map_or(Ok(()), |names| {
+            Err(wrong_state(format!(
+                "{field}: these instances use what would be disabled: {names}"
+            )))
+        })
+    };
+    if new.enabled_hypervisors != old.enabled_hypervisors {
+        unused("enabled_hypervisors", &|it| !new.enabled_hypervisors.contains(&it.hypervisor()))?;
+    }
+    if new.enabled_disk_templates != old.enabled_disk_templates {
+        let enabled = &new.enabled_disk_templates;
+        unused("enabled_disk_templates", &|it| !enabled.contains(&it.disk_template))?;
+    }
+    let mut warnings = Vec::new();
+    for (template, pool) in new_pools(old, new) {
+        if pool.is_empty() {
+            let what = if template.is_files() { "directory" } else { "volume group (--vg-name)" };
+            return Err(wrong_input(format!("disk template {template} needs a {what}")));
+        }
+        let question = Question::storage_room(template, pool);
+        for node in hosts(state) {
+            match (need(facts, node, &question), facts.get(node.uuid, question.query())) {
+                (Ok(_), _) => {}
+                (Err(fault), Some(Fact::No { .. })) => return Err(fault),
+                (Err(fault), _) => warnings.push(format!(" - WARNING: {}", fault.message)),
+            }
+        }
+    }
+    Ok(warnings)
+}

@@ -1,0 +1,37 @@
+//! The plan of an opcode that only submits other jobs (row Q9). Each of them takes its own locks
+//! and checks everything again.
+
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::jobs::FOLLOW_UPS;
+use gantry_model::messages::NewJob;
+use gantry_model::opcodes::OpRequest;
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::log_entry;
+
+/// The jobs to submit.
+#[derive(Default, Serialize, Deserialize)]
+pub struct FollowUps {
+    pub(super) jobs: Vec<NewJob>,
+    /// For the job's log.
+    pub(super) lines: Vec<String>,
+}
+
+impl FollowUps {
+    pub(super) fn add(&mut self, op: impl Into<OpRequest>) {
+        self.jobs.push(NewJob { ops: vec![op.into()] });
+    }
+
+    pub(super) fn steps(&self) -> Vec<Step> {
+        let submit = Act::change(ConfigDelta::JobsSubmit(self.jobs.clone()));
+        let step = Step::new(format!("submit {} job(s)", self.jobs.len()), submit);
+        vec![step.says_if(log_entry(&self.lines)).settles()]
+    }
+
+    /// The answer of the opcode. The log fills in the numbers of the jobs.
+    pub(super) fn result() -> Value {
+        json!({ FOLLOW_UPS: [] })
+    }
+}

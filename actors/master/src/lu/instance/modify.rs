@@ -1,0 +1,251 @@
+//! OP_INSTANCE_SET_PARAMS (rows O48, X122).
+//!
+//! New disks are created before the configuration names them, and old ones are removed after it has
+//! forgotten them. A running guest gets the changes at its next start.
+
+mod devices;
+mod new_primary;
+mod values;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::node_calls::DiskRemove;
+use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
+use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
+use super::nics::network_locks;
+use super::policy::check_change;
+use crate::lu::mirror::Replicas;
+use crate::lu::{
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, log_entry, node,
+    wrong_input,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    /// The old primary node.
+    node: Node,
+    /// Whether the cluster wipes new disks.
+    wipes: bool,
+    /// Names and values of what changes, as the command prints them.
+    changes: Vec<(String, String)>,
+    /// For the job's log.
+    lines: Vec<String>,
+}
+
+impl Plan {
+    fn note(&mut self, name: impl ToString, value: impl ToString) {
+        self.changes.push((name.to_string(), value.to_string()));
+    }
+
+    /// Whether a running guest differs from one that is started afterwards.
+    fn changes_guest(&self) -> bool {
+        hardware(&self.old) != hardware(&self.new)
+    }
+}
+
+fn hardware(instance: &Instance) -> Hardware {
+    let Instance { hvparams, beparams, disks, nics, .. } = instance.clone();
+    Hardware { hvparams, beparams, disks, nics }
+}
+
+/// The disks that only the first instance has.
+fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+    one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
+}
+
+impl LogicalUnit for InstanceSetParams {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        if self.changes_nothing() {
+            return Err(wrong_input("No changes submitted"));
+        }
+        if self.pnode.is_some() && !(Self { pnode: None, ..self.clone() }).changes_nothing() {
+            return Err(wrong_input("pnode: a new primary node must be the only change"));
+        }
+        devices::check_arguments(self)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if stage == 0 {
+            return Ok(first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]));
+        }
+        let target = self.pnode.as_ref().map(|name| node::find(state, name)).transpose()?;
+        let nodes = guest::node_locks(instance.nodes().chain(target.map(|node| node.uuid)));
+        let own =
+            instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
+        let own = own.map(|network| (LockName::network(network), LockMode::Exclusive));
+        let named = network_locks(state, self.nics.iter().map(|change| &change.values));
+        Ok(last_stage(nodes.chain(own).chain(named)))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = devices::queries(self, state, instance)?;
+        queries.extend(new_primary::queries(self, state, instance)?);
+        if !guest::primary_even_if_offline(state, instance)?.offline {
+            queries.extend(
+                [FactQuery::Node, guest::guest_query(instance)].map(|q| (instance.primary, q)),
+            );
+        }
+        Ok(queries)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let plan = changed(self, state, facts).ok();
+        let plan = plan.filter(|plan| plan.changes_guest() && !plan.node.offline);
+        let query = plan.and_then(|plan| {
+            let spec = guest::spec(state, &plan.new, state.next_epoch(&plan.old)).ok()?;
+            // New disks do not exist yet.
+            Some((
+                plan.node.uuid,
+                Question::can_run(GuestSpec { disks: Vec::new(), ..spec }).into(),
+            ))
+        });
+        query.into_iter().collect()
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let mut plan = changed(self, state, facts)?;
+        if !plan.changes_guest() {
+            return Ok(plan);
+        }
+        let defaults = guest::defaults(state, plan.old.primary)?;
+        plan.lines.extend(check_change(defaults, (&plan.old, &plan.new), self.ignore_ipolicy)?);
+        match check_on_node(&plan, state, facts) {
+            Err(fault) if self.force || plan.node.offline => {
+                plan.lines.push(format!(" - WARNING: {}", fault.one_line()));
+            }
+            Err(fault) => {
+                let message = format!("{}; --force makes the change anyway", fault.message);
+                return Err(Fault { message, ..fault });
+            }
+            Ok(()) => {}
+        }
+        if guest::running(facts, &plan.old, &plan.node).is_ok_and(|guest| guest.is_some()) {
+            plan.lines.push(format!(
+                " - INFO: The instance is running and gets these changes at its next start; until \
+                 then it may not be able to migrate. Restart it with `gnt-instance reboot {}`",
+                plan.old.name
+            ));
+        }
+        Ok(plan)
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-modify", state, &self.instance_name)
+    }
+
+    /// As in Ganeti, scripts see the new values both before and after.
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        HookEnv::of_instance(states.before, &plan.new)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, node, .. } = plan;
+        let mut steps = Vec::new();
+        for disk in only_in(new, old) {
+            steps.push(create_disk(new, node, disk));
+            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+        }
+        let dirty = only_in(new, old).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
+        let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, node.uuid)).collect();
+        let wipes = wipe_disks(dirty.iter().cloned(), node);
+        steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
+        if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
+            let replicas = only_in(new, old).map(|disk| new.volume(disk, secondary)).collect();
+            steps.extend(Replicas::among(replicas, secondary).await_sync());
+        }
+        let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
+        steps.push(record.says_if(log_entry(&plan.lines)).settles());
+        for disk in only_in(old, new) {
+            steps.extend(old.nodes().map(|node| {
+                let remove = Act::call(node, DiskRemove { disk: old.volume(disk, node) });
+                Step::new(format!("remove disk {}", disk.index), remove).may_fail()
+            }));
+        }
+        steps
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+        Ok(json!(plan.changes))
+    }
+}
+
+/// The instance with all changes.
+fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+    let (cluster, old) = (guest::cluster(state)?, guest::find(state, &op.instance_name)?.as_ref());
+    let mut plan = Plan {
+        old: old.clone(),
+        new: old.clone(),
+        node: guest::primary_even_if_offline(state, old)?.as_ref().clone(),
+        wipes: cluster.settings.prealloc_wipe_disks,
+        changes: Vec::new(),
+        lines: Vec::new(),
+    };
+    new_primary::change(op, state, facts, &mut plan)?;
+    devices::change_disks(op, state, facts, &mut plan)?;
+    devices::change_nics(op, state, facts, &mut plan)?;
+    values::change(op, cluster, &mut plan)?;
+    Ok(plan)
+}
+
+/// The node can start the changed guest, and has the memory that is promised to it.
+fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(), Fault> {
+    guest::primary(state, &plan.old)?;
+    // New ids depend on the time, so the node was asked about a guest with others.
+    let asked = facts.answers.iter().find(|(_, query, _)| matches!(query, FactQuery::CanRun(_)));
+    given(asked.map(|(_, _, answer)| answer), &plan.node)?;
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
+    let (old, new) = (old?, new?);
+    if plan.new.admin_state == AdminState::Up && new.memory > old.memory {
+        guest::has_memory(state, facts, &plan.node, &new)?;
+    }
+    Ok(())
+}
+
+fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
+    let Plan { old, new, .. } = plan;
+    let os = |it: &Instance| InstanceChange::Os {
+        os: it.os.clone(),
+        osparams: it.osparams.clone(),
+        osparams_private: it.osparams_private.clone(),
+    };
+    let (primary, epoch, stopped) = (new.primary, new.run_epoch, !plan.node.offline);
+    let changes = [
+        // Also if nothing differs, so that the serial is always checked.
+        Some(InstanceChange::Hardware(Box::new(hardware(new)))),
+        Some(os(new)).filter(|change| *change != os(old)),
+        (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
+        (primary != old.primary).then_some(InstanceChange::Move {
+            primary,
+            secondary: None,
+            epoch,
+            stopped,
+        }),
+    ];
+    let mut expected = Some(old.serial);
+    let delta = |change| ConfigDelta::InstanceChange {
+        instance: old.uuid,
+        expected: expected.take(),
+        change,
+    };
+    changes.into_iter().flatten().map(delta).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! What a change or a new name does to an instance, and when it is refused.
+
+use gantry_model::errors::FaultCode;
+use gantry_model::facts::Fact;
+use gantry_model::objects::AdminState;
+use serde_json::json;
+
+use crate::lu::rig::Rig;
+use crate::lu::samples::model::{modify, op, with_movable, with_network};
+use crate::lu::samples::startup;
+
+// covers: O48 P18
+#[test]
+fn a_parameter_is_set_and_restored_to_the_default() {
+    let mut rig = Rig::with_running();
+    let result = rig.run(modify(json!({ "beparams": { "memory": 512 } })));
+    assert_eq!(result, json!([["be/maxmem", "512"], ["be/minmem", "512"]]));
+    assert_eq!(rig.instance().beparams.maxmem, Some(512));
+    rig.run(modify(json!({ "beparams": { "memory": "default" } })));
+    assert_eq!(rig.instance().beparams, Default::default());
+}
+
+// covers: O48
+#[test]
+fn what_the_node_cannot_run_needs_force() {
+    let mut refusing = Rig::with_running();
+    refusing.can_run = Fact::No { reason: "no such bridge".into() };
+    for (rig, maxmem) in [(Rig::with_running(), 100_000), (refusing, 256)] {
+        let change = |force| modify(json!({ "beparams": { "maxmem": maxmem }, "force": force }));
+        assert!(rig.refusal(change(false)).1.ends_with("--force makes the change anyway"));
+        rig.check(&change(true)).expect("forced");
+    }
+}
+
+// covers: O117
+#[test]
+fn each_change_of_disks_sees_those_before_it() {
+    let mut rig = Rig::with_instance();
+    let kept = rig.instance().disks[1].uuid;
+    let add = json!({ "size": 64, "name": "data" });
+    let disks = json!([["remove", 0, {}], ["add", -1, add], ["modify", "data", { "mode": "ro" }]]);
+    rig.run(modify(json!({ "disks": disks })));
+    let disks = &rig.instance().disks;
+    assert_eq!((disks[0].uuid, disks[0].index), (kept, 0));
+    assert_eq!((disks[1].index, disks[1].size.0, disks[1].mode.as_str()), (1, 64, "ro"));
+    assert!(disks[1].location.pool().starts_with("/srv/disks/web1/"), "{}", disks[1].location);
+}
+
+#[test]
+fn a_disk_is_not_removed_while_a_guest_may_use_it() {
+    let remove = || modify(json!({ "disks": [["remove", {}]] }));
+    let mut rig = Rig::with_running();
+    assert_eq!(rig.refusal(remove()).0, FaultCode::WrongState);
+    rig.mark(AdminState::Down);
+    assert!(rig.refusal(remove()).1.contains("is running, cannot remove a disk"));
+}
+
+#[test]
+fn an_interface_gives_back_the_addresses_that_it_loses() {
+    let mut rig = with_network(with_movable());
+    rig.run(modify(json!({ "nics": [["add", { "network": "net1", "ip": "pool" }]] })));
+    rig.run(modify(json!({ "nics": [[0, { "ip": "10.0.0.5", "mac": "aa:00:00:00:00:05" }]] })));
+    let used = rig.state.addresses.values().flat_map(|used| used.keys()).map(ToString::to_string);
+    assert_eq!(used.collect::<Vec<_>>(), ["10.0.0.5"]);
+    assert_eq!(rig.state.macs.keys().collect::<Vec<_>>(), ["aa:00:00:00:00:05"]);
+    rig.run(modify(json!({ "nics": [["remove", {}]] })));
+    assert!(rig.state.addresses.is_empty() && rig.state.macs.is_empty());
+}
+
+#[test]
+fn an_offline_instance_cannot_be_started() {
+    assert_eq!(
+        Rig::with_running().refusal(modify(json!({ "offline": true }))).0,
+        FaultCode::WrongState
+    );
+    let mut rig = Rig::with_instance();
+    rig.run(modify(json!({ "offline": true })));
+    assert!(rig.refusal(startup()).1.ends_with("is marked offline"));
+    rig.run(modify(json!({ "offline": false })));
+    rig.run(startup());
+}
+
+// covers: O35
+#[test]
+fn a_stopped_instance_takes_its_files_along_to_its_new_name() {
+    let rename = || op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" }));
+    assert_eq!(Rig::with_running().refusal(rename()).0, FaultCode::WrongState);
+    let mut rig = Rig::with_instance();
+    rig.run(rename());
+    let renamed = rig.state.find_instance("db1").expect("it has its new name");
+    assert_eq!(renamed.disks[1].location.pool(), "/srv/disks/db1/1");
+    assert!(rig.state.find_instance("web1").is_err());
+}

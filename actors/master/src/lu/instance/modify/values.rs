@@ -1,0 +1,87 @@
+//! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
+
+use gantry_model::errors::Fault;
+use gantry_model::objects::{AdminState, Cluster};
+use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
+use gantry_model::params::{CLUSTER_ONLY, SecretParams};
+
+use super::Plan;
+use crate::lu::instance::create::check_sizes;
+use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
+use crate::lu::{guest, wrong_input, wrong_state};
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    cluster: &Cluster,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    for (name, value) in op.hvparams.iter().flatten() {
+        if CLUSTER_ONLY.contains(&name.as_str()) {
+            return Err(wrong_input(format!(
+                "parameter {name} can only be set for the whole cluster"
+            )));
+        }
+        let own = &mut plan.new.hvparams;
+        let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+        set.map_err(|error| guest::refused(&error))?;
+        plan.note(format!("hv/{name}"), value);
+    }
+    for (name, value) in op.beparams.iter().flatten() {
+        let names = if name == "memory" { vec!["maxmem", "minmem"] } else { vec![name.as_str()] };
+        for name in names {
+            let own = &mut plan.new.beparams;
+            let set =
+                if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+            set.map_err(|error| guest::refused(&error))?;
+            plan.note(format!("be/{name}"), value);
+        }
+    }
+    if op.hvparams.is_some() || op.beparams.is_some() {
+        check_sizes(&plan.new.beparams)?;
+        guest::check_parameters(cluster, &plan.new)?;
+    }
+    change_os(op, plan)?;
+    change_offline(op, plan)
+}
+
+fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
+    if let Some(os) = &op.os_name {
+        plan.new.os.clone_from(os);
+        plan.note("os", os);
+    }
+    for (name, value) in op.osparams.iter().flatten() {
+        if value == PARAMETER_DEFAULT {
+            plan.new.osparams.remove(name);
+        } else if name == OS_IMAGE && !value.starts_with('/') {
+            return Err(wrong_input(format!("{OS_IMAGE} {value:?} is not an absolute path")));
+        } else {
+            plan.new.osparams.insert(name.clone(), value.clone());
+        }
+        plan.note(format!("os/{name}"), value);
+    }
+    for name in op.osparams_private.names() {
+        plan.note(format!("os_private/{name}"), "<redacted>");
+    }
+    let private = plan.new.osparams_private.with(&op.osparams_private);
+    plan.new.osparams_private = private.without_value(PARAMETER_DEFAULT);
+    let (new, secret) = (&plan.new, SecretParams::default());
+    let all = OsParams::new(&new.osparams, &new.osparams_private, &secret);
+    all.check().and_then(|()| all.check_owner(&new.os))
+}
+
+fn change_offline(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
+    plan.new.admin_state = match (op.offline, plan.old.admin_state) {
+        (None, _) => return Ok(()),
+        (Some(true), AdminState::Up) => {
+            let name = &plan.old.name;
+            return Err(wrong_state(format!(
+                "Instance '{name}' is marked to be up, can't change to offline; shut it down first"
+            )));
+        }
+        (Some(true), _) => AdminState::Offline,
+        (Some(false), AdminState::Offline) => AdminState::Down,
+        (Some(false), present) => present,
+    };
+    plan.note("admin_state", plan.new.admin_state.as_str());
+    Ok(())
+}

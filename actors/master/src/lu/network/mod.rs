@@ -1,0 +1,94 @@
+//! Units on networks, and what they share.
+
+mod add;
+mod connect;
+mod disconnect;
+mod modify;
+mod remove;
+mod rename;
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::Serial;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::{GroupName, NetworkName};
+use gantry_model::objects::{Network, NicParams, NodeGroup};
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+
+use super::{Hook, HookEnv, HookObject, group, log_entry, one_stage};
+
+/// The network alone.
+fn lock(state: &ClusterState, name: &NetworkName) -> Result<LockStage, Fault> {
+    Ok(one_stage([(LockName::network(state.find_network(name)?.uuid), LockMode::Exclusive)]))
+}
+
+fn check_new_name(state: &ClusterState, field: &str, name: &NetworkName) -> Result<(), Fault> {
+    group::check_new_name(field, name.as_str())?;
+    match state.find_network(name) {
+        Ok(_) => {
+            let text = format!("{field}: network '{name}' already exists");
+            Err(Fault::new(FaultCode::AlreadyExists, text))
+        }
+        Err(_) => Ok(()),
+    }
+}
+
+fn hook_env(network: &Network) -> HookEnv {
+    HookEnv::about(&network.name).with_network("", network)
+}
+
+/// Stores a network that had the serial `expected`.
+fn store(verb: &str, network: &Network, expected: Option<Serial>) -> Step {
+    let set = ConfigDelta::NetworkSet { expected, network: Box::new(network.clone()) };
+    Step::new(format!("{verb} network {}", network.name), Act::change(set))
+}
+
+/// What was decided about the connection of a group to a network.
+#[derive(Serialize, Deserialize)]
+pub struct Connection {
+    network: Network,
+    group: NodeGroup,
+    /// As it is to be; `None` is no connection.
+    params: Option<NicParams>,
+    /// For the job's log.
+    lines: Vec<String>,
+}
+
+impl Connection {
+    /// As it is now.
+    fn find(state: &ClusterState, network: &NetworkName, group: &GroupName) -> Result<Self, Fault> {
+        let network = state.find_network(network)?.as_ref().clone();
+        let group = group::find(state, group)?.clone();
+        let params = group.networks.get(&network.uuid).cloned();
+        Ok(Self { network, group, params, lines: Vec::new() })
+    }
+
+    /// On the nodes of the group.
+    fn hook(name: &'static str, state: &ClusterState, group: &GroupName) -> Option<Hook> {
+        let nodes = state.nodes_in(group::find(state, group).ok()?.uuid).map(|node| node.uuid);
+        Some(Hook::on(name, HookObject::Network, nodes.collect()))
+    }
+
+    fn hook_env(&self) -> HookEnv {
+        let env = hook_env(&self.network).set("GROUP_NAME", &self.group.name);
+        match self.params.as_ref().or(self.group.networks.get(&self.network.uuid)) {
+            Some(params) => env
+                .set("GROUP_NETWORK_MODE", params.mode)
+                .set("GROUP_NETWORK_LINK", &params.link)
+                .set("GROUP_NETWORK_VLAN", &params.vlan),
+            None => env,
+        }
+    }
+
+    fn step(&self, name: String) -> Step {
+        let (network, group, params) = (self.network.uuid, self.group.uuid, self.params.clone());
+        let act = Act::change(ConfigDelta::NetworkConnect { network, group, params });
+        Step::new(name, act).says_if(log_entry(&self.lines))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+//! Changes of the node and disk parameters that the cluster and node groups set (rows P12, P15,
+//! P18).
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::Fault;
+use gantry_model::objects::{
+    Cluster, DISK_PARAMETERS, DiskTemplate, NODE_PARAMETERS, PlainParam, States, check_states,
+    disk_parameters_of,
+};
+use gantry_model::opcodes::PARAMETER_DEFAULT;
+
+use super::{some_names, wrong_input};
+
+type Plain = BTreeMap<String, String>;
+
+fn change(field: &str, known: &[PlainParam], own: &mut Plain, given: &Plain) -> Result<(), Fault> {
+    for (name, text) in given {
+        let Some(param) = known.iter().find(|param| param.name == name) else {
+            let known = some_names(known.iter().map(|param| param.name));
+            let known = known.map_or("there are none".into(), |all| format!("there are {all}"));
+            return Err(wrong_input(format!("{field}: unknown parameter {name:?}; {known}")));
+        };
+        if text == PARAMETER_DEFAULT {
+            own.remove(name);
+            continue;
+        }
+        let expected = param.expected();
+        let refused = || wrong_input(format!("{field}: {name} must be {expected}, not {text:?}"));
+        own.insert(name.clone(), param.read(text).ok_or_else(refused)?);
+    }
+    Ok(())
+}
+
+pub(super) fn change_ndparams(own: &mut Plain, given: Option<&Plain>) -> Result<(), Fault> {
+    given.map_or(Ok(()), |given| change("ndparams", NODE_PARAMETERS, own, given))
+}
+
+pub(super) fn change_diskparams(
+    own: &mut BTreeMap<String, Plain>,
+    given: Option<&BTreeMap<String, Plain>>,
+) -> Result<(), Fault> {
+    for (template, given) in given.into_iter().flatten() {
+        let known = disk_parameters_of(template).ok_or_else(|| {
+            let all = some_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
+            wrong_input(format!("diskparams: unknown disk template {template:?}; there are {all}"))
+        })?;
+        let field = format!("diskparams of {template}");
+        change(&field, known, own.entry(template.clone()).or_default(), given)?;
+    }
+    own.retain(|_, params| !params.is_empty());
+    Ok(())
+}
+
+/// The numbers of `old`, with those of `change` added or replaced.
+pub(super) fn merged_states(old: &States, change: &States) -> States {
+    let mut all = old.clone();
+    for (of, numbers) in change {
+        let known = all.entry(of.clone()).or_default();
+        known.extend(numbers.iter().map(|(name, number)| (name.clone(), *number)));
+    }
+    all
+}
+
+/// Each is a pair of the hypervisor state and the disk state.
+pub(super) fn change_states(
+    (hv_state, disk_state): (&mut States, &mut States),
+    given: (Option<&States>, Option<&States>),
+) -> Result<(), Fault> {
+    for (own, given) in [(&mut *hv_state, given.0), (&mut *disk_state, given.1)] {
+        if let Some(given) = given {
+            *own = merged_states(own, given);
+        }
+    }
+    check_states(hv_state, disk_state).map_err(wrong_input)
+}
+
+/// A policy can only allow templates that are enabled.
+pub(super) fn check_templates(cluster: &Cluster, allowed: &[DiskTemplate]) -> Result<(), Fault> {
+    let off = allowed.iter().filter(|it| !cluster.enabled_disk_templates.contains(it));
+    some_names(off).map_or(Ok(()), |off| {
+        Err(wrong_input(format!(
+            "The following disk templates are allowed by the ipolicy, but not enabled on the \
+             cluster: {off}"
+        )))
+    })
+}

@@ -1,0 +1,204 @@
+//! Networks: subnets from which interfaces get their addresses (rows S122 to S126, P70 to P73).
+//!
+//! Deliberately absent: which addresses instances use (the state has an index of them), and how a
+//! network is reached on a node (each node group has its own connection).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
+use crate::ids::{NetworkUuid, Serial};
+use crate::names::NetworkName;
+use crate::text::as_text;
+use crate::units::Timestamp;
+
+/// Most ranges in the pools or in the reservations of a network. Lower refuses networks with many
+/// scattered reservations; higher makes every change of one a large log entry.
+pub const RANGES_MAX: usize = 4_096;
+
+/// A network as configured.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Network {
+    /// Never changes.
+    pub uuid: NetworkUuid,
+    pub name: NetworkName,
+    /// The IPv4 subnet. It never changes; an IPv6-only network has none.
+    pub subnet: Option<Subnet>,
+    pub gateway: Option<Address>,
+    pub subnet6: Option<Subnet>,
+    /// May be outside the subnet, because routers are often known by a link-local address.
+    pub gateway6: Option<Address>,
+    /// Replaces the cluster's prefix for new interfaces.
+    pub mac_prefix: Option<MacPrefix>,
+    /// Where `ip=pool` takes addresses from. If empty, from all of [`Network::main_subnet`].
+    pub pools: AddressSet,
+    /// Addresses that belong to something other than an instance.
+    pub reserved: AddressSet,
+    pub ctime: Timestamp,
+    pub mtime: Timestamp,
+    pub serial: Serial,
+    /// Tags, sorted.
+    pub tags: Vec<String>,
+}
+
+/// Why a network is not valid. Each message begins with the field of the opcode.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NetworkError {
+    #[error("network: a network needs an IPv4 subnet, an IPv6 subnet, or both")]
+    NoSubnet,
+    #[error("network: {0} must be an IPv4 subnet with a prefix from /8 to /30")]
+    Subnet(Subnet),
+    #[error("network6: {0} must be an IPv6 subnet with a prefix from /32 to /126")]
+    Subnet6(Subnet),
+    #[error("gateway: {0} is not in the IPv4 subnet of the network")]
+    Gateway(Address),
+    #[error("gateway6: {0} is not an IPv6 address")]
+    Gateway6(Address),
+    #[error("{0}: {1} is not in a subnet of the network")]
+    Outside(&'static str, AddressRange),
+    #[error("{0}: a network can have at most {RANGES_MAX} separate ranges")]
+    TooMany(&'static str),
+}
+
+impl Network {
+    /// The IPv4 subnet, or the IPv6 subnet of an IPv6-only network.
+    #[must_use]
+    pub fn main_subnet(&self) -> Option<Subnet> {
+        self.subnet.or(self.subnet6)
+    }
+
+    /// Whether the addresses are in one of its subnets.
+    #[must_use]
+    pub fn covers(&self, range: impl Into<AddressRange>) -> bool {
+        let range = range.into();
+        self.subnet.iter().chain(&self.subnet6).any(|subnet| subnet.range().covers(range))
+    }
+
+    /// Addresses that no interface may get: the reserved ones, the gateways, and the anycast
+    /// address of IPv6 routers (RFC 4291).
+    #[must_use]
+    pub fn external(&self) -> AddressSet {
+        let anycast = self.subnet6.map(|subnet| subnet.range().first());
+        let fixed = [self.gateway, self.gateway6, anycast].into_iter().flatten();
+        let mut all = self.reserved.clone();
+        all.extend(fixed.filter(|address| self.covers(*address)));
+        all
+    }
+
+    /// What `ip=pool` chooses from, including addresses that instances use.
+    #[must_use]
+    pub fn allocatable(&self) -> AddressSet {
+        let mut all = self.pools.clone();
+        if all.ranges().is_empty() {
+            all.extend(self.main_subnet().map(Subnet::range));
+        }
+        self.external().ranges().iter().for_each(|range| all.remove(*range));
+        all
+    }
+
+    /// Checks that its values fit together.
+    ///
+    /// # Errors
+    /// Names the first field that does not.
+    pub fn check(&self) -> Result<(), NetworkError> {
+        self.main_subnet().ok_or(NetworkError::NoSubnet)?;
+        let fits = |net: &Subnet| net.is_ipv4() && (8..=30).contains(&net.prefix_len());
+        if let Some(subnet) = self.subnet.filter(|subnet| !fits(subnet)) {
+            return Err(NetworkError::Subnet(subnet));
+        }
+        let fits = |net: &Subnet| !net.is_ipv4() && (32..=126).contains(&net.prefix_len());
+        if let Some(subnet) = self.subnet6.filter(|subnet| !fits(subnet)) {
+            return Err(NetworkError::Subnet6(subnet));
+        }
+        if let Some(gateway) = self.gateway.filter(|ip| ip.0.is_ipv6() || !self.covers(*ip)) {
+            return Err(NetworkError::Gateway(gateway));
+        }
+        if let Some(gateway) = self.gateway6.filter(|ip| ip.0.is_ipv4()) {
+            return Err(NetworkError::Gateway6(gateway));
+        }
+        for (field, set) in [("pools", &self.pools), ("reserved_ips", &self.reserved)] {
+            if set.ranges().len() > RANGES_MAX {
+                return Err(NetworkError::TooMany(field));
+            }
+            if let Some(range) = set.ranges().iter().find(|range| !self.covers(**range)) {
+                return Err(NetworkError::Outside(field, *range));
+            }
+        }
+        Ok(())
+    }
+
+    /// The variables for hooks and interface scripts (X110, X207). Unset values are left out.
+    #[must_use]
+    pub fn variables(&self) -> BTreeMap<String, String> {
+        let all = [
+            ("NAME", Some(self.name.to_string())),
+            ("UUID", Some(self.uuid.to_string())),
+            ("SUBNET", self.subnet.map(|subnet| subnet.to_string())),
+            ("GATEWAY", self.gateway.map(|gateway| gateway.to_string())),
+            ("SUBNET6", self.subnet6.map(|subnet| subnet.to_string())),
+            ("GATEWAY6", self.gateway6.map(|gateway| gateway.to_string())),
+            ("MAC_PREFIX", self.mac_prefix.map(|prefix| prefix.to_string())),
+            ("TAGS", Some(self.tags.join(" "))),
+        ];
+        all.into_iter()
+            .filter_map(|(name, value)| Some((format!("NETWORK_{name}"), value?)))
+            .collect()
+    }
+}
+
+/// The first three bytes of generated MAC addresses (P55).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct MacPrefix([u8; 3]);
+
+impl FromStr for MacPrefix {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        let byte = |part: &str| {
+            let is_hex = part.len() == 2 && part.bytes().all(|b| b.is_ascii_hexdigit());
+            u8::from_str_radix(part, 16).ok().filter(|_| is_hex)
+        };
+        match text.split(':').map(byte).collect::<Option<Vec<u8>>>().as_deref() {
+            // An odd first byte is that of a multicast address.
+            Some(&[a, b, c]) if a % 2 == 0 => Ok(Self([a, b, c])),
+            _ => Err(AddressError::new(
+                text,
+                "three hexadecimal bytes separated by colons, with an even first byte",
+            )),
+        }
+    }
+}
+
+impl fmt::Display for MacPrefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b, c] = self.0;
+        write!(f, "{a:02x}:{b:02x}:{c:02x}")
+    }
+}
+
+/// A new value, or the word `none` to remove the old one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct OrNone<T>(pub Option<T>);
+
+impl<T: FromStr> FromStr for OrNone<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, T::Err> {
+        (!text.eq_ignore_ascii_case("none")).then(|| text.parse()).transpose().map(Self)
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for OrNone<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(value) => value.fmt(f),
+            None => f.pad("none"),
+        }
+    }
+}
+
+as_text!(MacPrefix, OrNone<Address>, OrNone<Subnet>, OrNone<MacPrefix>, OrNone<NetworkName>);

@@ -1,0 +1,269 @@
+//! Disks and network interfaces in opcodes: new ones, and changes of existing ones (rows C202,
+//! C220, C221, O117).
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+use super::PARAMETER_DEFAULT;
+use crate::names::NetworkName;
+use crate::objects::{AddressError, DiskMode, NicMode, NicOverrides, OrDefault, OrNone};
+use crate::text::as_text;
+use crate::units::MiB;
+
+/// A new disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DiskRequest {
+    /// Its size; more than 0, unless it is adopted.
+    #[serde(default)]
+    pub size: MiB,
+    /// Whether the guest may write.
+    #[serde(default, skip_serializing_if = "DiskMode::is_rw")]
+    pub mode: DiskMode,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The volume group, if not the cluster's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vg: Option<String>,
+    /// The volume in it that becomes the disk, with its content and its size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adopt: Option<String>,
+}
+
+/// The values of a disk that is added to an instance, or those that change of an existing one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DiskValues {
+    /// Only for a new disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<MiB>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<DiskMode>,
+    /// `none` removes the name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Only for a new disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vg: Option<String>,
+}
+
+/// The IP address of an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum IpChoice {
+    /// It has none that the cluster knows.
+    None,
+    /// The lowest free one of its network.
+    Pool,
+    Address(IpAddr),
+}
+
+impl FromStr for IpChoice {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        match text.to_ascii_lowercase().as_str() {
+            "none" => Ok(Self::None),
+            "pool" => Ok(Self::Pool),
+            _ => (text.parse().map(Self::Address))
+                .map_err(|_| AddressError::new(text, "an IP address, pool or none")),
+        }
+    }
+}
+
+impl fmt::Display for IpChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::None => f.pad("none"),
+            Self::Pool => f.pad("pool"),
+            Self::Address(ip) => ip.fmt(f),
+        }
+    }
+}
+
+as_text!(IpChoice);
+
+/// The values of a new interface, or those that change of an existing one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NicRequest {
+    /// Its MAC address; `auto` and `generate` make one up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mac: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ip: Option<IpChoice>,
+    /// `none` removes the name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The network that it belongs to, which excludes mode, link and VLAN.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<OrNone<NetworkName>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<OrDefault<NicMode>>,
+    /// `default` is the cluster's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
+    /// `default` is the cluster's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<String>,
+}
+
+impl NicRequest {
+    /// The parameters of an interface that had `own` before.
+    #[must_use]
+    pub fn nicparams_over(&self, own: &NicOverrides) -> NicOverrides {
+        let text = |given: &Option<String>, own: &Option<String>| {
+            given.clone().or_else(|| own.clone()).filter(|text| text != PARAMETER_DEFAULT)
+        };
+        NicOverrides {
+            mode: self.mode.map_or(own.mode, OrDefault::own),
+            link: text(&self.link, &own.link),
+            vlan: text(&self.vlan, &own.vlan),
+        }
+    }
+
+    /// The parameters of a new interface.
+    #[must_use]
+    pub fn nicparams(&self) -> NicOverrides {
+        self.nicparams_over(&NicOverrides::default())
+    }
+
+    /// The MAC address that was asked for.
+    #[must_use]
+    pub fn own_mac(&self) -> Option<&str> {
+        self.mac.as_deref().filter(|mac| !["auto", "generate"].contains(mac))
+    }
+
+    /// The network that was asked for.
+    #[must_use]
+    pub fn own_network(&self) -> Option<&NetworkName> {
+        self.network.as_ref()?.0.as_ref()
+    }
+}
+
+/// What happens to a device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum DeviceAction {
+    Add,
+    Modify,
+    Remove,
+}
+
+/// A device of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged)]
+pub enum DeviceRef {
+    /// From 0; -1 is the last device, or the place after it for a new one.
+    Index(i64),
+    /// Its name or its id.
+    Name(String),
+}
+
+impl DeviceRef {
+    /// The end of the list.
+    pub const LAST: Self = Self::Index(-1);
+
+    /// From what was typed.
+    #[must_use]
+    pub fn new(text: &str) -> Self {
+        text.parse().map_or_else(|_| Self::Name(text.to_owned()), Self::Index)
+    }
+
+    fn read(value: &Value) -> Option<Self> {
+        value.as_i64().map(Self::Index).or_else(|| value.as_str().map(Self::new))
+    }
+}
+
+impl fmt::Display for DeviceRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Index(index) => index.fmt(f),
+            Self::Name(name) => f.pad(name),
+        }
+    }
+}
+
+/// One change of the disks or interfaces of an instance, written as `[action, device, values]`.
+/// Ganeti's older forms `["add", values]` and `[index, values]` are read, too.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct DeviceChange<V> {
+    pub action: DeviceAction,
+    pub device: DeviceRef,
+    pub values: V,
+}
+
+impl<V: Serialize> Serialize for DeviceChange<V> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (&self.action, &self.device, &self.values).serialize(to)
+    }
+}
+
+impl<'de, V: DeserializeOwned> Deserialize<'de> for DeviceChange<V> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let parts = Vec::<Value>::deserialize(from)?;
+        let (action, device, values) = match parts.as_slice() {
+            [action, device, values] => {
+                (DeviceAction::deserialize(action), DeviceRef::read(device), values)
+            }
+            [index @ Value::Number(_), values] => {
+                (Ok(DeviceAction::Modify), DeviceRef::read(index), values)
+            }
+            [action, values] => (DeviceAction::deserialize(action), Some(DeviceRef::LAST), values),
+            _ => return Err(D::Error::custom("a change has two or three elements")),
+        };
+        Ok(Self {
+            action: action.map_err(D::Error::custom)?,
+            device: device.ok_or_else(|| D::Error::custom("a device is an index, name or id"))?,
+            values: V::deserialize(values).map_err(D::Error::custom)?,
+        })
+    }
+}
+
+#[cfg(feature = "schema")]
+impl<V: schemars::JsonSchema> schemars::JsonSchema for DeviceChange<V> {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        format!("{}Change", V::schema_name()).into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        <(DeviceAction, DeviceRef, V)>::json_schema(generator)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    // covers: O117
+    #[test]
+    fn old_and_new_forms_of_a_change_mean_the_same() {
+        let read =
+            |value| serde_json::from_value::<DeviceChange<NicRequest>>(value).expect("valid");
+        let values = json!({ "link": "br1" });
+        assert_eq!(read(json!(["add", values])), read(json!(["add", -1, values])));
+        assert_eq!(read(json!([1, values])), read(json!(["modify", "1", values])));
+    }
+
+    #[test]
+    fn a_change_survives_the_log() {
+        let values = json!({ "ip": "pool", "network": "none", "mode": "default" });
+        for values in [values, json!({ "ip": "2001:db8::1", "mode": "routed" })] {
+            let change: DeviceChange<NicRequest> =
+                serde_json::from_value(json!(["modify", "dmz", values])).expect("valid");
+            let bytes = gantry_wire::encode(&change).expect("encodes");
+            assert_eq!(gantry_wire::decode(&bytes).ok(), Some(change));
+        }
+    }
+}

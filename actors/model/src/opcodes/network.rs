@@ -1,0 +1,101 @@
+//! Opcodes on networks. A network is named by its name or its id.
+
+use super::declare::opcode;
+use crate::names::{GroupName, NetworkName};
+use crate::objects::{Address, AddressRange, MacPrefix, NicMode, OrNone, Subnet};
+
+opcode! {
+    /// Creates a network (O71). Unlike in Ganeti, an IPv6 subnet alone is enough.
+    NetworkAdd(network_name) {
+        network_name: NetworkName,
+        /// The IPv4 subnet.
+        network: Option<Subnet>,
+        gateway: Option<Address>,
+        /// The IPv6 subnet.
+        network6: Option<Subnet>,
+        gateway6: Option<Address>,
+        mac_prefix: Option<MacPrefix>,
+        /// Addresses that no instance may get.
+        add_reserved_ips: Vec<AddressRange>,
+        /// Where `ip=pool` takes addresses from, if not from the whole subnet. Not in Ganeti.
+        add_pools: Vec<AddressRange>,
+        /// Reserve the addresses of the nodes and the master IP.
+        conflicts_check: bool = true,
+        tags: Vec<String>,
+    }
+}
+
+opcode! {
+    /// Removes a network that no group is connected to (O72).
+    NetworkRemove(network_name) {
+        network_name: NetworkName,
+    }
+    either {
+        force: false,
+    }
+}
+
+opcode! {
+    /// Gives a network another name (O73).
+    NetworkRename(network_name) {
+        network_name: NetworkName,
+        /// No other network may have it.
+        new_name: NetworkName,
+    }
+}
+
+opcode! {
+    /// Changes a network (O74). Absent values stay; the word `none` removes one.
+    NetworkSetParams(network_name) {
+        network_name: NetworkName,
+        gateway: Option<OrNone<Address>>,
+        network6: Option<OrNone<Subnet>>,
+        gateway6: Option<OrNone<Address>>,
+        mac_prefix: Option<OrNone<MacPrefix>>,
+        add_reserved_ips: Vec<AddressRange>,
+        remove_reserved_ips: Vec<AddressRange>,
+        /// Not in Ganeti.
+        add_pools: Vec<AddressRange>,
+        /// Not in Ganeti. Interfaces keep the addresses that they have.
+        remove_pools: Vec<AddressRange>,
+    }
+}
+
+impl NetworkSetParams {
+    /// Changes nothing yet.
+    #[must_use]
+    pub fn new(network_name: NetworkName) -> Self {
+        Self {
+            network_name,
+            gateway: None,
+            network6: None,
+            gateway6: None,
+            mac_prefix: None,
+            add_reserved_ips: Vec::new(),
+            remove_reserved_ips: Vec::new(),
+            add_pools: Vec::new(),
+            remove_pools: Vec::new(),
+        }
+    }
+}
+
+opcode! {
+    /// Lets the instances of a node group use a network (O75).
+    NetworkConnect(network_name) {
+        group_name: GroupName,
+        network_name: NetworkName,
+        network_mode: NicMode,
+        network_link: String,
+        network_vlan: String = String::new(),
+        /// Refuse if an interface of the group has one of its addresses without belonging to it.
+        conflicts_check: bool = true,
+    }
+}
+
+opcode! {
+    /// Disconnects a node group whose instances do not use the network (O76).
+    NetworkDisconnect(network_name) {
+        group_name: GroupName,
+        network_name: NetworkName,
+    }
+}

@@ -1,0 +1,45 @@
+//! `gantry cluster queue` (C24)
+
+use gantry_model::messages::ChangeQueue;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// What is wanted, as it is typed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Wanted {
+    /// Refuse new jobs.
+    Drain,
+    /// Accept them again.
+    Undrain,
+    /// Say which of the two applies.
+    Info,
+}
+
+/// Stop or resume accepting new jobs
+///
+/// While the queue is drained, commands cannot submit jobs. Jobs that are already queued still
+/// run, and the master still restarts guests that have died. `gantry filter` can hold back some
+/// jobs instead of all.
+///
+/// Example: gantry cluster queue drain
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// What to do
+    #[arg(value_name = "drain|undrain|info", hide_possible_values = true)]
+    wanted: Wanted,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    if args.wanted != Wanted::Info {
+        let drained = args.wanted == Wanted::Drain;
+        client.change_queue(&ChangeQueue::Drain(drained)).await?;
+        ctx.set_document(json!({ "drained": drained }));
+        return Ok(());
+    }
+    let drained = client.cluster().await?.cluster.settings.queue_drained;
+    ctx.set_document(json!({ "drained": drained }));
+    ctx.say(if drained { "The drain flag is set" } else { "The drain flag is unset" })
+}

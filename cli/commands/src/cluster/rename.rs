@@ -1,0 +1,35 @@
+//! `gantry cluster rename`
+
+use gantry_model::names::ClusterName;
+use gantry_model::opcodes::ClusterRename;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Rename the cluster
+///
+/// The master IP stays as it is; `gantry cluster modify --master-ip` changes it.
+///
+/// Example: gantry cluster rename berlin.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// New name
+    #[arg(value_name = "NEWNAME")]
+    name: ClusterName,
+    /// Ignored: the command interrupts nothing, so it does not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let done = format!("Cluster renamed to '{}'", args.name);
+    let request = ctx.request(ClusterRename { name: args.name }, &args.job.op());
+    match run_one(ctx, request, args.job.submit).await? {
+        Some(_) if args.job.takes_effect() => ctx.say(&done),
+        _ => Ok(()),
+    }
+}

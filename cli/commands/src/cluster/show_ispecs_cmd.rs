@@ -1,0 +1,37 @@
+//! `gantry cluster show-ispecs-cmd`
+
+use gantry_model::objects::{InstanceSpec, SpecBounds};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// Print a command that creates a cluster with the same instance sizes in its policy
+///
+/// Example: gantry cluster show-ispecs-cmd
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {}
+
+fn pairs(spec: &InstanceSpec) -> String {
+    spec.values().map(|(name, value)| format!("{name}={value}")).join(",")
+}
+
+/// The option that sets these bounds, with a space before it; empty if there are none.
+pub(crate) fn bounds_option(bounds: &[SpecBounds]) -> String {
+    let pair =
+        |SpecBounds { min, max }: &SpecBounds| format!("min:{}/max:{}", pairs(min), pairs(max));
+    let all: Vec<String> = bounds.iter().map(pair).collect();
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!(" --ipolicy-bounds-specs {}", all.join("//"))
+    }
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let (std, bounds) = (pairs(&cluster.policy.std), bounds_option(&cluster.policy.bounds));
+    let command = format!("gnt-cluster init --ipolicy-std-specs {std}{bounds} {}", cluster.name);
+    ctx.set_document(json!({ "command": command }));
+    ctx.say(&command)
+}

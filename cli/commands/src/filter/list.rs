@@ -1,0 +1,41 @@
+//! `gantry filter list`
+
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::listing::{Listing, list};
+use crate::options::{ListArgs, UnitsArgs};
+use crate::parse::filter::Wanted;
+
+pub(super) const DEFAULT_FIELDS: [&str; 6] =
+    ["uuid", "watermark", "priority", "predicates", "action", "reason_trail"];
+
+/// List job filters in the order in which they are tried
+///
+/// By default, the fields are uuid, watermark, priority, predicates, action and reason_trail.
+/// `gantry filter list-fields` shows all fields.
+///
+/// Example: gantry filter list -o uuid,action
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// UUIDs of the filters to list; the default is all
+    #[arg(value_name = "FILTER")]
+    names: Vec<String>,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let wanted = Wanted::Names(args.names);
+    let listing = Listing {
+        resource: Resource::Filter,
+        wanted,
+        only: None,
+        archived: false,
+        default_fields: &DEFAULT_FIELDS,
+        args: &args.list,
+        units: UnitsArgs::default(),
+    };
+    list(ctx, listing).await
+}

@@ -1,0 +1,51 @@
+//! `gantry group evacuate` (C54)
+
+use gantry_model::names::GroupName;
+use gantry_model::opcodes::GroupEvacuate;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_with_follow_ups;
+use crate::options::{Allocator, JobArgs, allocator_argument};
+
+/// Move all instances of a group to other groups
+///
+/// Running instances are migrated. Nothing moves unless all of them can. --plan shows where each
+/// one would go.
+///
+/// Example: gantry group evacuate --to rack2 default
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node group (name or UUID)
+    #[arg(value_name = "GROUP")]
+    group_name: GroupName,
+    /// Group that they may go to; can be repeated, and the default is all other groups
+    #[arg(long, value_name = "GROUP")]
+    to: Vec<GroupName>,
+    /// Allocator that chooses the nodes: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    /// Move one instance at a time
+    #[arg(long)]
+    sequential: bool,
+    /// Restart the instances on their new nodes instead of migrating them
+    #[arg(long)]
+    force_failover: bool,
+    /// Ignored: it only concerns replicas of disks
+    #[arg(long)]
+    early_release: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let op = GroupEvacuate {
+        group_name: args.group_name,
+        iallocator: args.iallocator.and_then(Allocator::named),
+        target_groups: args.to,
+        sequential: args.sequential,
+        force_failover: args.force_failover,
+    };
+    let request = ctx.request(op, &args.job.op());
+    run_with_follow_ups(ctx, request, args.job.submit).await
+}

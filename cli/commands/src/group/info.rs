@@ -1,0 +1,109 @@
+//! `gantry group info` (C58)
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::objects::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup};
+use gantry_model::query::Resource;
+use serde_json::{Value, json};
+
+use crate::cluster::instance_policy;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::output::info::{Info, parameters};
+use crate::records::leaf;
+
+/// Show the configuration of node groups
+///
+/// Values that a group inherits from the cluster are shown as `default (VALUE)`.
+///
+/// Example: gantry group info default
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Groups to show; the default is all
+    #[arg(value_name = "GROUP")]
+    names: Vec<String>,
+}
+
+/// The cluster, and the groups with these names or ids; all if there are none.
+pub(super) async fn groups(
+    ctx: &mut Context<'_>,
+    names: &[String],
+) -> Result<(Cluster, Vec<NodeGroup>), CommandError> {
+    ctx.typed(Resource::Group, names);
+    let mut info = ctx.client().await?.cluster().await?;
+    if names.is_empty() {
+        info.groups.sort_by(|a, b| a.name.cmp(&b.name));
+        return Ok((info.cluster, info.groups));
+    }
+    let find = |name: &String| {
+        let is_it = |it: &&NodeGroup| it.name.as_str() == name || it.uuid.to_string() == *name;
+        let unknown =
+            || Fault::new(FaultCode::UnknownEntity, format!("Group name {name} not found"));
+        info.groups.iter().find(is_it).cloned().ok_or_else(unknown)
+    };
+    let named = names.iter().map(find).collect::<Result<_, _>>()?;
+    Ok((info.cluster, named))
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (cluster, groups) = groups(ctx, &args.names).await?;
+    if ctx.json() {
+        ctx.set_document(json!(groups));
+        return Ok(());
+    }
+    ctx.print(&Info::List(groups.iter().map(|group| tree(&cluster, group)).collect()).to_text())
+}
+
+fn filled(all: &Value, own: Option<&BTreeMap<String, String>>) -> Info {
+    let rows =
+        all.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), leaf(value)));
+    match rows.collect::<Vec<_>>() {
+        rows if rows.is_empty() => Info::text(""),
+        rows => parameters(&rows, |name| own.is_some_and(|own| own.contains_key(name))),
+    }
+}
+
+fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
+    let (defaults, own) = (Defaults { cluster, group: Some(group) }, &group.settings);
+    let of_disks = DISK_PARAMETERS.iter().map(|(template, _)| {
+        (*template, filled(&defaults.disk_parameters(template), own.diskparams.get(*template)))
+    });
+    Info::map(vec![
+        ("Node group", Info::text(&group.name)),
+        ("Allocation policy", Info::text(own.alloc_policy.as_str())),
+        (
+            "Node parameters",
+            filled(&defaults.node_parameters(&BTreeMap::new()), Some(&own.ndparams)),
+        ),
+        ("Disk parameters", Info::map(of_disks.collect())),
+        ("Instance policy", policy(defaults, group)),
+    ])
+}
+
+fn policy(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
+    let (mut policy, own) = (instance_policy(&defaults.policy()), &group.settings.policy);
+    let Info::Map(entries) = &mut policy else { return policy };
+    // A group has no standard instance.
+    entries.retain(|(name, _)| name != "std");
+    for (name, value) in entries {
+        let is_own = match name.as_str() {
+            "bounds specs" => own.minmax.is_some(),
+            "allowed disk templates" => own.disk_templates.is_some(),
+            "vcpu-ratio" => own.vcpu_ratio.is_some(),
+            _ => own.spindle_ratio.is_some(),
+        };
+        if !is_own {
+            mark_as_default(value);
+        }
+    }
+    policy
+}
+
+fn mark_as_default(info: &mut Info) {
+    match info {
+        Info::Text(text) => *text = format!("default ({text})"),
+        Info::List(items) => items.iter_mut().for_each(mark_as_default),
+        Info::Map(entries) => entries.iter_mut().for_each(|(_, value)| mark_as_default(value)),
+    }
+}

@@ -1,0 +1,42 @@
+//! `gantry group list`
+
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::listing::{Listing, list};
+use crate::options::{FilterArgs, ListArgs, UnitsArgs};
+use crate::parse::filter::{NamedBy, wanted};
+
+const DEFAULT_FIELDS: [&str; 5] = ["name", "node_cnt", "pinst_cnt", "alloc_policy", "ndparams"];
+
+/// List node groups
+///
+/// By default, the fields are name, node_cnt, pinst_cnt, alloc_policy and ndparams.
+/// `gantry group list-fields` shows all fields.
+///
+/// Example: gantry group list -o name,node_list
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// What to list: names, patterns such as web*, or one filter
+    #[arg(value_name = "GROUP")]
+    names: Vec<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let wanted = wanted(&args.names, args.filter.force_filter, NamedBy::Name)?;
+    let listing = Listing {
+        resource: Resource::Group,
+        wanted,
+        only: None,
+        archived: false,
+        default_fields: &DEFAULT_FIELDS,
+        args: &args.list,
+        units: UnitsArgs::default(),
+    };
+    list(ctx, listing).await
+}

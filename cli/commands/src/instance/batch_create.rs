@@ -1,0 +1,74 @@
+//! `gantry instance batch-create` (C61)
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use gantry_model::opcodes::OpRequest;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::jobs::{follow_submitted, run_one};
+use crate::options::{Allocator, JobArgs, allocator_argument};
+use crate::records::leaf;
+
+/// Longest file: several times the largest batch.
+const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// Create the instances that a file describes
+///
+/// The file is a JSON list. Each element has the fields of Ganeti's OP_INSTANCE_CREATE, such as
+/// instance_name, disk_template, disks, nics, beparams and osparams. Either all instances name
+/// their nodes (pnode), or none does; then the allocator places them together. Each instance is
+/// created by a job of its own.
+///
+/// Example: gantry instance batch-create instances.json
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// File with the instances
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Allocator that chooses the nodes: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn read(path: &Path) -> Result<Value, CommandError> {
+    let (name, mut bytes) = (path.display().to_string(), Vec::new());
+    let file = std::fs::File::open(path);
+    file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(
+        |source| {
+            let failure =
+                Failure::File { action: "read the instances in", path: name.clone(), source };
+            CommandError::new(CommandErrorKind::Failed, failure)
+        },
+    )?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(CommandError::argument(format!(
+            "{name} is longer than {FILE_BYTES_MAX} bytes"
+        )));
+    }
+    serde_json::from_slice(&bytes)
+        .map_err(|error| CommandError::argument(format!("{name} is not valid JSON: {error}")))
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (instances, iallocator) = (read(&args.file)?, args.iallocator.and_then(Allocator::named));
+    let fields = json!({
+        "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,
+    });
+    let read = OpRequest::from_ganeti(&fields)
+        .map_err(|error| CommandError::argument(format!("{}: {error}", args.file.display())))?;
+    let request = ctx.request(read.op, &args.job.op());
+    let Some(end) = run_one(ctx, request, args.job.submit).await? else { return Ok(()) };
+    follow_submitted(ctx, &end).await?;
+    let failed = end.results.iter().filter_map(|result| result["failed"].as_array());
+    let failed: Vec<String> = failed.flatten().map(leaf).collect();
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let text = format!("Failure: there is no place for {}", failed.join(", "));
+    Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
+}

@@ -1,0 +1,43 @@
+//! `gantry instance change-group` (C81)
+
+use gantry_model::names::{GroupName, InstanceName};
+use gantry_model::opcodes::InstanceChangeGroup;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_with_follow_ups;
+use crate::options::{Allocator, JobArgs, allocator_argument};
+
+/// Move an instance to another node group
+///
+/// A running instance is migrated. All nodes must share its disks, and the new group must be
+/// connected to its networks.
+///
+/// Example: gantry instance change-group --to rack2 web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Group that it may go to; can be repeated, and the default is all other groups
+    #[arg(long, value_name = "GROUP")]
+    to: Vec<GroupName>,
+    /// Allocator that chooses the node: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    /// Ignored: it only concerns replicas of disks
+    #[arg(long)]
+    early_release: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let op = InstanceChangeGroup {
+        instance_name: args.instance_name,
+        iallocator: args.iallocator.and_then(Allocator::named),
+        target_groups: args.to,
+    };
+    let request = ctx.request(op, &args.job.op());
+    run_with_follow_ups(ctx, request, args.job.submit).await
+}

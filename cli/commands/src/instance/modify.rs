@@ -1,0 +1,155 @@
+//! `gantry instance modify` (C73)
+
+use std::collections::BTreeMap;
+
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{
+    DeviceAction, DeviceChange, DiskValues, InstanceSetParams, NicRequest, PARAMETER_DEFAULT,
+};
+use gantry_model::query::Resource;
+
+use super::add::os_parameters;
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_modify;
+use crate::options::JobArgs;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
+use crate::parse::device_change::{parse_disk_change, parse_nic_change};
+use crate::parse::keyval::KeyValue;
+use crate::parse::params::{backend_changes, hypervisor_changes};
+
+/// Change the parameters, disks or network interfaces of an instance
+///
+/// A running guest gets the changes at its next start: hotplug is not implemented yet. The value
+/// `default` restores the cluster's value of a parameter.
+///
+/// A disk or interface is named by its number, name or UUID; -1 is the last one. --disk and --net
+/// can be repeated, and are applied in order.
+///
+/// Example: gantry instance modify -B memory=2G,vcpus=2 --disk add:size=10G web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Backend parameters, for example memory=1G,vcpus=2
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    backend_parameters: Option<KeyValuesArgument>,
+    /// Hypervisor parameters, for example boot_order=cdrom
+    #[arg(short = 'H', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    hypervisor_parameters: Option<KeyValuesArgument>,
+    /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
+    ///
+    /// Keys: mode=ro|rw, name=TEXT|none, and for a new disk size=SIZE and vg=GROUP. Removing a disk
+    /// deletes its data, and needs a stopped instance.
+    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change)]
+    disk: Vec<DeviceChange<DiskValues>>,
+    /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove
+    ///
+    /// Keys: mac=ADDRESS|generate, ip=ADDRESS|pool|none, network=NAME|none, name=TEXT|none, and
+    /// without a network mode=, link= and vlan=.
+    #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_nic_change)]
+    net: Vec<DeviceChange<NicRequest>>,
+    /// Record another operating system; nothing is installed
+    #[arg(short, long, value_name = "NAME")]
+    os_type: Option<String>,
+    /// OS parameters; -KEY removes one
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    os_parameters: Option<KeyValuesArgument>,
+    /// OS parameters that are never displayed
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    os_parameters_private: Option<KeyValuesArgument>,
+    /// Mark a stopped instance offline, so that it cannot be started
+    #[arg(long)]
+    offline: bool,
+    /// Remove the offline mark
+    #[arg(long, conflicts_with = "offline")]
+    online: bool,
+    /// Record another primary node for a stopped instance whose disks you have copied there
+    #[arg(long, value_name = "NODE")]
+    new_primary: Option<NodeName>,
+    /// Do not ask for confirmation, and make the change even if the node could not run the instance
+    #[arg(short, long)]
+    force: bool,
+    /// Make the change even if it violates the instance policy
+    #[arg(long)]
+    ignore_ipolicy: bool,
+    /// Allow an IP address that is reserved, or already in use on the same link
+    #[arg(long)]
+    no_conflicts_check: bool,
+    /// Return before the replicas of new disks are in sync
+    #[arg(long)]
+    no_wait_for_sync: bool,
+    /// Ignored: hotplug is not implemented yet
+    #[arg(long)]
+    no_hotplug: bool,
+    /// Ignored: OS variants are not implemented yet
+    #[arg(long)]
+    force_variant: bool,
+    /// Refused: comes with hotplug
+    #[arg(long, hide = true)]
+    hotplug: bool,
+    /// Refused: comes with ballooning
+    #[arg(short = 'm', long, hide = true, value_name = "SIZE")]
+    runtime_memory: Option<String>,
+    /// Refused: comes with the conversion of disks
+    #[arg(short = 't', long, hide = true, value_name = "NAME")]
+    disk_template: Option<String>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+/// OS parameters, with the word for those that are removed.
+fn os_changes(given: Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError> {
+    let mut given = given.cloned().unwrap_or_default();
+    for (_, value) in given.0.iter_mut().filter(|(_, value)| *value == KeyValue::Removed) {
+        *value = KeyValue::Text(PARAMETER_DEFAULT.to_owned());
+    }
+    os_parameters(Some(&given))
+}
+
+fn opcode(args: Args) -> Result<InstanceSetParams, CommandError> {
+    let later = [
+        (args.hotplug, "--hotplug"),
+        (args.runtime_memory.is_some(), "--runtime-memory"),
+        (args.disk_template.is_some(), "--disk-template"),
+    ];
+    if let Some((_, option)) = later.iter().find(|(given, _)| *given) {
+        return Err(CommandError::argument(format!("{option} is not available yet")));
+    }
+    Ok(InstanceSetParams {
+        beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
+        hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
+        osparams: Some(os_changes(args.os_parameters.as_ref())?).filter(|all| !all.is_empty()),
+        osparams_private: os_changes(args.os_parameters_private.as_ref())?.into_iter().collect(),
+        instance_name: args.instance_name,
+        nics: args.net,
+        disks: args.disk,
+        os_name: args.os_type,
+        offline: (args.offline || args.online).then_some(args.offline),
+        pnode: args.new_primary,
+        force: args.force,
+        ignore_ipolicy: args.ignore_ipolicy,
+        conflicts_check: !args.no_conflicts_check,
+        wait_for_sync: !args.no_wait_for_sync,
+    })
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (job, name) = (args.job, args.instance_name.to_string());
+    let op = opcode(args)?;
+    if op.changes_nothing() {
+        return Err(CommandError::argument("Please give at least one of the parameters."));
+    }
+    ctx.typed(Resource::Instance, std::slice::from_ref(&name));
+    let removes = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
+    // Ganeti does not ask, so its scripts have no --force here.
+    if removes && !op.force && job.takes_effect() && ctx.io.stdin_is_terminal {
+        let question =
+            format!("This deletes a disk of instance {name} with all its data. Continue?");
+        ask(ctx, &question, "Delete the disk").await?;
+    }
+    let request = ctx.request(op, &job.op());
+    run_modify(ctx, &format!("instance {name}"), request, job.submit).await
+}

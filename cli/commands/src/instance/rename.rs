@@ -1,0 +1,45 @@
+//! `gantry instance rename` (C71)
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceRename;
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Rename a stopped instance
+///
+/// Its disk files move to a directory with the new name. The host name inside the guest does not
+/// change.
+///
+/// Example: gantry instance rename web1 web5
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// New name; no other instance may have it
+    #[arg(value_name = "NEWNAME")]
+    new_name: InstanceName,
+    /// Deprecated and ignored: Gantry never looks up the name
+    #[arg(long)]
+    no_name_check: bool,
+    /// Deprecated and ignored: Gantry never checks whether the address is in use
+    #[arg(long)]
+    no_ip_check: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, new_name, job, .. } = args;
+    ctx.typed(Resource::Instance, &[instance_name.to_string()]);
+    let done = format!("Instance '{instance_name}' renamed to '{new_name}'");
+    let request = ctx.request(InstanceRename { instance_name, new_name }, &job.op());
+    match run_one(ctx, request, job.submit).await? {
+        Some(_) if job.takes_effect() => ctx.say(&done),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,61 @@
+//! `gantry network connect` (S127)
+
+use gantry_model::names::{GroupName, NetworkName};
+use gantry_model::objects::NicMode;
+use gantry_model::opcodes::NetworkConnect;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_job;
+use crate::options::JobArgs;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
+use crate::parse::nic::nic_overrides;
+
+/// Let the instances of node groups use a network
+///
+/// Each group can reach the network in its own way, for example through another bridge.
+///
+/// Example: gantry network connect -N mode=bridged,link=br1 net1 default
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Network (name or UUID)
+    #[arg(value_name = "NETWORK")]
+    network_name: NetworkName,
+    /// Node groups; the default is all
+    #[arg(value_name = "GROUP")]
+    groups: Vec<GroupName>,
+    /// How the nodes reach the network: mode=, link=, vlan=; the defaults are the cluster's
+    #[arg(short = 'N', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    nic_parameters: Option<KeyValuesArgument>,
+    /// Connect it even if interfaces outside the network have addresses in its subnet
+    #[arg(long)]
+    no_conflicts_check: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
+    let mut given = nic_overrides(&args.nic_parameters.unwrap_or_default().0)?;
+    if given.mode == Some(NicMode::Routed) {
+        // The link is then a routing table, and the cluster's bridge would be a wrong one.
+        given.link.get_or_insert_default();
+    }
+    let info = ctx.client().await?.cluster().await?;
+    let params = given.over(&info.cluster.nicparams);
+    if args.groups.is_empty() {
+        args.groups.extend(info.groups.into_iter().map(|group| group.name));
+    }
+    let connect = |group_name| {
+        let op = NetworkConnect {
+            group_name,
+            network_name: args.network_name.clone(),
+            network_mode: params.mode,
+            network_link: params.link.clone(),
+            network_vlan: params.vlan.clone(),
+            conflicts_check: !args.no_conflicts_check,
+        };
+        ctx.request(op, &args.job.op())
+    };
+    let requests = args.groups.into_iter().map(connect).collect();
+    run_job(ctx, requests, args.job.submit).await.map(drop)
+}

@@ -1,0 +1,43 @@
+//! `gantry network list`
+
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::listing::{Listing, list};
+use crate::options::{FilterArgs, ListArgs, UnitsArgs};
+use crate::parse::filter::{NamedBy, wanted};
+
+const DEFAULT_FIELDS: [&str; 6] =
+    ["name", "network", "gateway", "mac_prefix", "group_list", "tags"];
+
+/// List networks
+///
+/// By default, the fields are name, network, gateway, mac_prefix, group_list and tags.
+/// `gantry network list-fields` shows all fields.
+///
+/// Example: gantry network list -o name,network,free_count
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// What to list: names, patterns such as web*, or one filter
+    #[arg(value_name = "NETWORK")]
+    names: Vec<String>,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let wanted = wanted(&args.names, args.filter.force_filter, NamedBy::Name)?;
+    let listing = Listing {
+        resource: Resource::Network,
+        wanted,
+        only: None,
+        archived: false,
+        default_fields: &DEFAULT_FIELDS,
+        args: &args.list,
+        units: UnitsArgs::default(),
+    };
+    list(ctx, listing).await
+}

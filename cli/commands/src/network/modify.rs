@@ -1,0 +1,66 @@
+//! `gantry network modify`
+
+use gantry_model::names::NetworkName;
+use gantry_model::objects::{Address, AddressRange, MacPrefix, OrNone, Subnet};
+use gantry_model::opcodes::NetworkSetParams;
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Change a network
+///
+/// The IPv4 subnet cannot change. Interfaces keep the addresses that they have.
+///
+/// Example: gantry network modify --add-reserved-ips 192.0.2.10-192.0.2.19 net1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Network (name or UUID)
+    #[arg(value_name = "NETWORK")]
+    network_name: NetworkName,
+    /// IPv4 address of the router
+    #[arg(long, value_name = "ADDRESS|none")]
+    gateway: Option<OrNone<Address>>,
+    /// IPv6 subnet
+    #[arg(long, value_name = "SUBNET|none")]
+    network6: Option<OrNone<Subnet>>,
+    /// IPv6 address of the router
+    #[arg(long, value_name = "ADDRESS|none")]
+    gateway6: Option<OrNone<Address>>,
+    /// First three bytes of new MAC addresses
+    #[arg(short, long, value_name = "PREFIX|none")]
+    mac_prefix: Option<OrNone<MacPrefix>>,
+    /// Addresses or ranges (FIRST-LAST) that no instance may get
+    #[arg(long, value_name = "RANGES", value_delimiter = ',')]
+    add_reserved_ips: Vec<AddressRange>,
+    /// Addresses or ranges that instances may get again
+    #[arg(long, value_name = "RANGES", value_delimiter = ',')]
+    remove_reserved_ips: Vec<AddressRange>,
+    /// Ranges from which ip=pool takes addresses
+    #[arg(long, value_name = "RANGES", value_delimiter = ',')]
+    add_pools: Vec<AddressRange>,
+    /// Ranges to take out of the pools; without any pool, the whole subnet is used
+    #[arg(long, value_name = "RANGES", value_delimiter = ',')]
+    remove_pools: Vec<AddressRange>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    ctx.typed(Resource::Network, &[args.network_name.to_string()]);
+    let op = NetworkSetParams {
+        network_name: args.network_name,
+        gateway: args.gateway,
+        network6: args.network6,
+        gateway6: args.gateway6,
+        mac_prefix: args.mac_prefix,
+        add_reserved_ips: args.add_reserved_ips,
+        remove_reserved_ips: args.remove_reserved_ips,
+        add_pools: args.add_pools,
+        remove_pools: args.remove_pools,
+    };
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

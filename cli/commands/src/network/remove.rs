@@ -1,0 +1,29 @@
+//! `gantry network remove`
+
+use gantry_model::names::NetworkName;
+use gantry_model::opcodes::NetworkRemove;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Remove a network that no node group is connected to
+///
+/// Example: gantry network remove net1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Network (name or UUID)
+    #[arg(value_name = "NETWORK")]
+    network_name: NetworkName,
+    /// Ignored: a connected network is never removed
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let request = ctx.request(NetworkRemove { network_name: args.network_name }, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

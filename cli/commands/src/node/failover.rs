@@ -1,0 +1,62 @@
+//! `gantry node failover` (C108)
+
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{InstanceFailover, SHUTDOWN_TIMEOUT};
+use serde_json::json;
+
+use super::evacuate::primary_instances;
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_many;
+use crate::options::{Allocator, JobArgs, allocator_argument};
+
+/// Stop all instances of a node and start them on other nodes
+///
+/// If the node has failed, mark it offline first. Unlike in Ganeti, the command fails if one of
+/// the failovers does.
+///
+/// Example: gantry node failover node1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node name
+    #[arg(value_name = "NODE")]
+    node_name: NodeName,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Fail over even if the target's copy of the disks is outdated
+    #[arg(long)]
+    ignore_consistency: bool,
+    /// Allocator that chooses the nodes: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
+    if names.is_empty() {
+        ctx.set_document(json!({ "jobs": [] }));
+        return ctx.say(&format!("No primary instances on node {node}."));
+    }
+    if !args.force && args.job.takes_effect() {
+        let question = format!("Fail over instance(s) {}?", names.join(", "));
+        ask(ctx, &question, &format!("Fail over the instances of node {node}")).await?;
+    }
+    let request = |instance_name: InstanceName| {
+        let name = instance_name.to_string();
+        let op = InstanceFailover {
+            instance_name,
+            shutdown_timeout: SHUTDOWN_TIMEOUT,
+            ignore_consistency: args.ignore_consistency,
+            target_node: None,
+            iallocator: args.iallocator.clone().and_then(Allocator::named),
+            ignore_ipolicy: false,
+        };
+        (name, ctx.request(op, &args.job.op()))
+    };
+    let requests = names.iter().filter_map(|name| name.parse().ok()).map(request).collect();
+    run_many(ctx, requests, args.job.submit, true).await
+}

@@ -1,0 +1,70 @@
+//! `gantry node migrate` (C109)
+
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::{MigrationMode, NodeMigrate};
+
+use super::evacuate::primary_instances;
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_with_follow_ups;
+use crate::options::{Allocator, JobArgs, allocator_argument};
+
+/// Migrate all instances that run on a node
+///
+/// Each instance gets a job of its own, so some can move even if others cannot. Stopped instances
+/// are failed over.
+///
+/// Example: gantry node migrate node1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node name
+    #[arg(value_name = "NODE")]
+    node_name: NodeName,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Pause each guest while its memory is copied
+    #[arg(long, conflicts_with = "migration_mode")]
+    non_live: bool,
+    /// Migration mode; the default is the hypervisor's setting
+    #[arg(long, value_name = "MODE", value_parser = ["live", "non-live"])]
+    migration_mode: Option<String>,
+    /// Target node for the instances whose disks all nodes share
+    #[arg(short = 'n', long, value_name = "NODE", conflicts_with = "iallocator")]
+    target_node: Option<NodeName>,
+    /// Allocator that chooses the nodes: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    /// Move instances even if this violates the instance policy
+    #[arg(long)]
+    ignore_ipolicy: bool,
+    /// Ignored: the memory size of a running guest never changes
+    #[arg(long)]
+    no_runtime_changes: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
+    if names.is_empty() {
+        ctx.say(&format!("No primary instances on node {node}."))?;
+    } else if !args.force && args.job.takes_effect() {
+        let question = format!("Migrate instance(s) {}?", names.join(", "));
+        ask(ctx, &question, &format!("Migrate the instances of node {node}")).await?;
+    }
+    let op = NodeMigrate {
+        node_name: args.node_name,
+        mode: match args.non_live {
+            true => Some(MigrationMode::NonLive),
+            false => args.migration_mode.as_deref().and_then(MigrationMode::from_word),
+        },
+        live: None,
+        target_node: args.target_node,
+        iallocator: args.iallocator.and_then(Allocator::named),
+        ignore_ipolicy: args.ignore_ipolicy,
+    };
+    let request = ctx.request(op, &args.job.op());
+    run_with_follow_ups(ctx, request, args.job.submit).await
+}
