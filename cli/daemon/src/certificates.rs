@@ -448,7 +448,7 @@ mod tests {
     #[tokio::test]
     async fn entries_from_before_the_own_certificate_do_not_change_the_authorities() {
         let (temporary, cluster) = (tempfile::tempdir().expect("made"), LinkCluster(Uuid::nil()));
-        let dir = crate::StateDir::new(temporary.path().to_owned()).identity().expect("made");
+        let dir = crate::StateDir::new(temporary.path().join("n1")).identity().expect("made");
         let [old, new] = [(); 2].map(|()| CertificateAuthority::create(cluster, 0).expect("made"));
         let new = new.at_revision(10);
         let credentials = new.issue_new(Role::Candidate, Uuid::nil(), 0).expect("issued");
