@@ -28,7 +28,7 @@ use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRenewCrypto,
     InstanceReinstall, NodeAdd, NodeModifyStorage, NodeQueryStorage, NodeQueryvols, NodeSetParams,
-    OobCommand, OpCode, RebootType, RepairNodeStorage, TagsDel, TagsSet,
+    OobCommand, OpCode, OpRequest, RebootType, RepairNodeStorage, TagsDel, TagsSet,
 };
 use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::Resource;
@@ -38,6 +38,7 @@ use gantry_runtime::simulate;
 use gantry_store::{LevelsCall, RaftCall, RaftRequest};
 use gantry_tests::{MachineNumber, SimCluster, ops};
 use gantry_wire::{Access, ActorPath, AskError, BootId, Envelope, Message, NotDelivered, Role};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// A message by its receiver, its name and the right that it takes.
@@ -294,6 +295,46 @@ fn what_was_done_past_the_master_is_heard_from_the_node_itself_alone() {
 
 /// One of every opcode, as it would be accepted from an administrator.
 pub(super) fn every_opcode() -> Vec<OpCode> {
+    let read = |(name, mut fields): (&str, Value)| {
+        fields["OP_ID"] = json!(format!("OP_{name}"));
+        OpRequest::from_ganeti(&fields).expect(name).op
+    };
+    opcodes_as_json().into_iter().map(read).chain(opcodes_as_structs()).collect()
+}
+
+fn opcodes_as_json() -> Vec<(&'static str, Value)> {
+    let node = ops::node_name(MachineNumber(2));
+    let in_group = json!({ "network_name": "net1", "group_name": "default" });
+    let mut connect = in_group.clone();
+    (connect["network_mode"], connect["network_link"]) = (json!("bridged"), json!("br1"));
+    let instance = json!({
+        "instance_name": "web2", "disk_template": "diskless", "disks": [], "nics": [],
+        "no_install": true,
+    });
+    vec![
+        ("CLUSTER_REDIST_CONF", json!({})),
+        ("CLUSTER_RENAME", json!({ "name": "new.example" })),
+        ("GROUP_ADD", json!({ "group_name": "rack2" })),
+        ("GROUP_ASSIGN_NODES", json!({ "group_name": "default", "nodes": [node] })),
+        ("GROUP_EVACUATE", json!({ "group_name": "default" })),
+        ("GROUP_REMOVE", json!({ "group_name": "default" })),
+        ("GROUP_SET_PARAMS", json!({ "group_name": "default", "alloc_policy": "last_resort" })),
+        ("INSTANCE_CHANGE_GROUP", json!({ "instance_name": "web1" })),
+        ("INSTANCE_MULTI_ALLOC", json!({ "instances": [instance] })),
+        ("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "web0" })),
+        ("INSTANCE_SET_PARAMS", json!({ "instance_name": "web1", "beparams": { "vcpus": 2 } })),
+        ("NETWORK_ADD", json!({ "network_name": "net1", "network": "10.0.0.0/29" })),
+        ("NETWORK_CONNECT", connect),
+        ("NETWORK_DISCONNECT", in_group),
+        ("NETWORK_REMOVE", json!({ "network_name": "net1" })),
+        ("NETWORK_RENAME", json!({ "network_name": "net1", "new_name": "dmz" })),
+        ("NETWORK_SET_PARAMS", json!({ "network_name": "net1", "gateway": "none" })),
+        ("NODE_EVACUATE", json!({ "node_name": node, "mode": "all" })),
+        ("NODE_MIGRATE", json!({ "node_name": node })),
+    ]
+}
+
+fn opcodes_as_structs() -> Vec<OpCode> {
     let on = MachineNumber(2);
     let (object, tags) = (TagObject::Cluster, vec!["owner:nobody".to_owned()]);
     let node_add = NodeAdd {
