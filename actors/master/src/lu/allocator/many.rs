@@ -48,7 +48,7 @@ impl Choice<'_> {
     pub(in crate::lu) fn choose_all(&self) -> Result<Places, Fault> {
         let answered = match self.allocator {
             BUILT_IN => {
-                let answer = self.run_here(&self.fit)?;
+                let answer = self.run_here()?;
                 let refusal = answer::refusal(BUILT_IN, &answer.info);
                 answer.success.then_some(answer.result).ok_or(refusal)?
             }

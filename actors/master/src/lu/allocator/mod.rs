@@ -293,17 +293,17 @@ impl Choice<'_> {
     }
 
     fn choose_here(&self) -> Result<Vec<String>, Fault> {
-        let answer = self.run_here(&self.fit)?;
+        let answer = self.run_here()?;
         match answer.result {
             Answered::Nodes(names) if answer.success => Ok(names),
             _ => Err(answer::refusal(BUILT_IN, &answer.info)),
         }
     }
 
-    fn run_here(&self, fit: &[String]) -> Result<Answer, Fault> {
+    fn run_here(&self) -> Result<Answer, Fault> {
         let policy = |group: Option<&NodeGroup>| self.policy(group);
         let mut description = describe(self.cluster, self.state, self.facts, policy);
-        let wanted = self.request(&mut description, fit)?;
+        let wanted = self.request(&mut description)?;
         let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
         let options = options(self.cluster, n_online > 1)?;
         let options = AllocateOptions { unchecked_groups: self.lone_groups(), ..options };
@@ -332,9 +332,11 @@ impl Choice<'_> {
         }
     }
 
-    fn request(&self, description: &mut Description, fit: &[String]) -> Result<Request, Fault> {
+    fn request(&self, description: &mut Description) -> Result<Request, Fault> {
         match &self.wanted {
-            Wanted::New(op) => Ok(Request::Allocate(Box::new(self.described(op, fit.to_vec())))),
+            Wanted::New(op) => {
+                Ok(Request::Allocate(Box::new(self.described(op, self.fit.clone()))))
+            }
             Wanted::Many(ops) => {
                 let all = ops.iter().map(|op| self.described(op, self.fit_for(op)));
                 Ok(Request::MultiAllocate(all.collect()))
@@ -345,7 +347,7 @@ impl Choice<'_> {
                 let from = description.instance(idx).primary;
                 // There is no other way to say that they are not fit.
                 for (at, node) in description.nodes.iter_mut().enumerate() {
-                    let is_out = NodeIdx::of(at) != from && !fit.contains(&node.name);
+                    let is_out = NodeIdx::of(at) != from && !self.fit.contains(&node.name);
                     node.is_offline |= is_out;
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })

@@ -72,7 +72,7 @@ fn change_policy(
     if let Some(allowed) = &change.disk_templates {
         check_templates(new, allowed)?;
     } else if let Some(enabled) = &op.enabled_disk_templates {
-        // Whoever enables a template wants to use it; one that was forbidden before stays so.
+        // The policy allows a newly enabled template; templates that it forbade stay forbidden.
         let is_allowed =
             |it| old.policy.disk_templates.contains(it) || !old.enabled_disk_templates.contains(it);
         let allowed: Vec<_> = enabled.iter().filter(|it| is_allowed(*it)).copied().collect();
