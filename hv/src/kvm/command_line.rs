@@ -136,7 +136,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .args(["-no-user-config", "-nodefaults"])
         .args(["-machine", &machine(params)])
         .args(["-accel", plan.accelerator.as_str()])
-        .args(["-m", &format!("size={}M", spec.memory.0)])
+        .args(["-m", &memory(plan)])
         .args(["-smp", &smp(spec, params)])
         .args(["-rtc", rtc])
         .args(["-display", "none"])
@@ -170,6 +170,18 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
     }
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
+}
+
+/// An emulated guest gets 8 KiB more than it is due. QEMU before 9.0 misses its writes during a
+/// migration if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`).
+/// Later versions get the same size, because both ends of a migration must agree on it.
+fn memory(plan: &LaunchPlan<'_>) -> String {
+    let mebibytes = plan.spec.memory.0;
+    // Huge pages cannot be divided.
+    if plan.accelerator == Accelerator::Tcg && plan.params.mem_path.is_empty() {
+        return format!("size={}K", mebibytes.saturating_mul(1024).saturating_add(8));
+    }
+    format!("size={mebibytes}M")
 }
 
 pub(super) fn machine(params: &KvmParams) -> String {

@@ -80,7 +80,7 @@ fn the_whole_line_of_a_plain_guest() {
     let expected = format!(
         "/usr/bin/qemu-system-x86_64 -name web1.example \
          -uuid 00000000-0000-0000-0000-000000000007 -no-user-config -nodefaults \
-         -machine type=pc,acpi=on -accel tcg -m size=128M -smp cpus=2 -rtc base=utc \
+         -machine type=pc,acpi=on -accel tcg -m size=131080K -smp cpus=2 -rtc base=utc \
          -display none -action reboot=reset,shutdown=poweroff -S -daemonize \
          -pidfile {dir}/pid -d strace -D {dir}/log \
          -chardev socket,id=monitor0,path={escaped}/qmp,server=on,wait=off \
@@ -89,6 +89,12 @@ fn the_whole_line_of_a_plain_guest() {
          -device isa-serial,chardev=serial0"
     );
     assert_eq!(line_of(&spec(0, KvmParams::default())), expected);
+}
+
+#[test]
+fn memory_in_huge_pages_has_its_exact_size() {
+    let params = KvmParams { mem_path: "/dev/hugepages".into(), ..KvmParams::default() };
+    assert!(line_of(&spec(0, params)).contains(" -m size=128M "));
 }
 
 #[test]

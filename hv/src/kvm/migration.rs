@@ -27,7 +27,7 @@ use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::network::Cable;
 use crate::kvm::qmp::QmpError;
 use crate::kvm::run_dir::{GuestRecord, RunDir};
-use crate::kvm::versions::fitting;
+use crate::kvm::versions::{fitting, misses_writes};
 use crate::kvm::watch::Attached;
 use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
 use crate::patience::Left;
@@ -165,6 +165,9 @@ impl KvmHypervisor {
         let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
+        if departure.live {
+            refuse_lossy(attached).await?;
+        }
         tell_changes(attached).await?;
         let limits = json!({
             "downtime-limit": departure.limits.downtime.0,
@@ -430,6 +433,20 @@ async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
         return Err(HvError::NotSent { instance, why });
     }
     tokio::time::sleep(SETTLE_PAUSE).await;
+    Ok(())
+}
+
+/// Fails if a live migration would corrupt the guest's memory.
+async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
+    let record = attached.record();
+    let major = attached.ask("query-version").await?["qemu"]["major"].as_u64().unwrap_or_default();
+    if misses_writes(major, record.accelerator, kvm_params(&record.spec)?) {
+        let why = format!(
+            "QEMU {major} would corrupt the memory of an emulated guest with mem_path; use \
+             --non-live"
+        );
+        return Err(HvError::NotSent { instance: attached.instance(), why });
+    }
     Ok(())
 }
 

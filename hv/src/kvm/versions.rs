@@ -7,6 +7,8 @@ use gantry_model::facts::FittingVersions;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 
+use crate::kvm::probe::Accelerator;
+
 /// Where a guest can go that runs under this version, such as `10.0.13`.
 pub(super) fn fitting(version: &str, spec: &GuestSpec, params: &KvmParams) -> FittingVersions {
     // Measured with 10.0.13 and 11.1.3. The first says that it has sent everything; the second then
@@ -19,6 +21,12 @@ pub(super) fn fitting(version: &str, spec: &GuestSpec, params: &KvmParams) -> Fi
         return FittingVersions::Below { major: 11, why };
     }
     FittingVersions::All
+}
+
+/// Whether QEMU of this major version would miss writes of the guest while it sends its memory.
+/// Other emulated guests are protected by the size of their memory; see `command_line::memory`.
+pub(super) fn misses_writes(major: u64, accelerator: Accelerator, params: &KvmParams) -> bool {
+    major < 9 && accelerator == Accelerator::Tcg && !params.mem_path.is_empty()
 }
 
 fn has_virtio(spec: &GuestSpec, params: &KvmParams) -> bool {
@@ -59,6 +67,15 @@ mod tests {
             networks: Default::default(),
         };
         fitting(version, &spec, &params) == FittingVersions::All
+    }
+
+    #[test]
+    fn only_an_old_emulator_misses_writes_to_huge_pages() {
+        let huge = KvmParams { mem_path: "/dev/hugepages".into(), ..KvmParams::default() };
+        assert!(misses_writes(7, Accelerator::Tcg, &huge));
+        assert!(!misses_writes(10, Accelerator::Tcg, &huge));
+        assert!(!misses_writes(7, Accelerator::Kvm, &huge));
+        assert!(!misses_writes(7, Accelerator::Tcg, &KvmParams::default()));
     }
 
     #[test]
