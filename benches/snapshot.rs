@@ -149,6 +149,7 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
     let (number, at) = (number as u128, Timestamp::default());
     let uuid = InstanceUuid(Uuid::from_u128(number));
     let disk = Disk {
+        growth: None,
         uuid: DiskUuid(Uuid::from_u128(1 << 40 | number)),
         instance: uuid,
         index: 0,

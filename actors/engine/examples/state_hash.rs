@@ -84,6 +84,7 @@ fn init() -> Result<InitCluster, Box<dyn std::error::Error>> {
 fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
     let uuid = InstanceUuid(Uuid::from_u128(0x1_0000_0000 + number));
     let disk = Disk {
+        growth: None,
         uuid: DiskUuid(Uuid::from_u128(0x2_0000_0000 + number)),
         instance: uuid,
         index: 0,

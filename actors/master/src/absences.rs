@@ -42,9 +42,14 @@ impl Absences {
 
     /// Whether a node that has no connection now has had none for long.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
-        let Some(noted) = &self.0 else { return false };
+        self.grace(node).is_some_and(|left| left.is_zero())
+    }
+
+    /// How long a node that has no connection now may still take to come back, if that is known.
+    pub(crate) fn grace(&self, node: NodeId) -> Option<Duration> {
+        let noted = self.0.as_ref()?;
         let lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        lost.get(&node).unwrap_or(&noted.began).elapsed() >= DOWN_AFTER
+        Some(DOWN_AFTER.saturating_sub(lost.get(&node).unwrap_or(&noted.began).elapsed()))
     }
 }
 
@@ -60,7 +65,7 @@ mod tests {
         tokio::time::advance(DOWN_AFTER).await;
         absences.lost(lost);
         assert!(absences.is_down(silent));
-        assert!(!absences.is_down(lost));
+        assert_eq!(absences.grace(lost), Some(DOWN_AFTER));
         tokio::time::advance(DOWN_AFTER).await;
         assert!(absences.is_down(lost));
         assert!(!Absences::default().is_down(lost), "who is no master does not know");

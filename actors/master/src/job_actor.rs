@@ -11,6 +11,7 @@ mod haste;
 mod nodes;
 mod side;
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -67,6 +68,8 @@ pub(crate) struct JobActor {
     host: Option<NodeUuid>,
     /// Whether the log has taken a placement by this actor: see [`JobMachine::confirmed`].
     is_confirmed: bool,
+    /// Whether the job has said that it waits for answers of nodes.
+    names_silent_nodes: Cell<bool>,
 }
 
 impl JobActor {
@@ -80,7 +83,18 @@ impl JobActor {
     ) -> Self {
         let (side, attempt) = (Side::Master { cluster, locks }, JobAttempt(0));
         let (machine, is_confirmed) = (None, false);
-        Self { context, side, id, trace, attempt, machine, placed_before, host, is_confirmed }
+        Self {
+            context,
+            side,
+            id,
+            trace,
+            attempt,
+            machine,
+            placed_before,
+            host,
+            is_confirmed,
+            names_silent_nodes: Cell::new(false),
+        }
     }
 
     /// For a placement that is carried out here for the master of another node.
@@ -92,7 +106,18 @@ impl JobActor {
         placed_before: Arc<AtomicBool>,
     ) -> Self {
         let (side, machine, host, is_confirmed) = (Side::Host(hosted), None, None, false);
-        Self { context, side, id, trace, attempt, machine, placed_before, host, is_confirmed }
+        Self {
+            context,
+            side,
+            id,
+            trace,
+            attempt,
+            machine,
+            placed_before,
+            host,
+            is_confirmed,
+            names_silent_nodes: Cell::new(false),
+        }
     }
 
     fn placement(&self) -> Placement {
@@ -382,7 +407,9 @@ impl JobActor {
     fn gather(&mut self, queries: Vec<(NodeUuid, FactQuery)>, ctx: &mut Context<Self>) {
         let Some(request) = self.machine.as_ref().and_then(JobMachine::op) else { return };
         let (context, op) = (self.context.clone(), request.op.clone());
+        let notice = self.name_silent_nodes_later(&queries, ctx);
         let gather = async move {
+            let _until_answered = notice;
             let asked_in = context.state();
             let mut facts = gather_facts(context.clone(), queries).await;
             let state = context.state();
@@ -394,7 +421,12 @@ impl JobActor {
             }
             gather_more(context, &op, &state, facts).await
         };
-        self.later(ctx, gather, |_, facts| JobEvent::Gathered(facts));
+        self.later(ctx, gather, |actor, facts| {
+            if actor.names_silent_nodes.replace(false) {
+                actor.tell(JobNews::Waits(None));
+            }
+            JobEvent::Gathered(facts)
+        });
     }
 
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {

@@ -14,8 +14,8 @@ use crate::job_filters::JobFilter;
 use crate::messages::NewJob;
 use crate::names::{GroupName, InstanceName};
 use crate::objects::{
-    Address, AdminState, Cluster, Disk, GroupSettings, Instance, JoinTokenRecord, MasterIpSettings,
-    Network, Nic, NicParams, Node, NodeChange, NodeGroup, OpenMigration,
+    Address, AdminState, Cluster, Disk, GroupSettings, Growth, Instance, JoinTokenRecord,
+    MasterIpSettings, Network, Nic, NicParams, Node, NodeChange, NodeGroup, OpenMigration,
 };
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
@@ -187,7 +187,7 @@ pub enum InstanceChange {
         osparams_private: PrivateParams,
     },
     /// One of its disks has another size. Refused if it has no such disk.
-    DiskSize { disk: DiskUuid, size: MiB },
+    DiskSize { disk: DiskUuid, size: MiB, growth: Option<Growth> },
     /// It has other parameters or devices. Refused if a MAC or IP address is in use.
     Hardware(Box<Hardware>),
     /// It has another name. Refused if an instance has that name.

@@ -43,6 +43,8 @@ pub enum TransitionCause {
     Started,
     /// It runs on another node, and was not seen to stop on the old one.
     Moved,
+    /// It belongs to another node and does not run there. It was not seen to stop on the old one.
+    Reassigned,
     /// It runs, and was not known to have been started or was thought to be gone.
     Adopted,
     /// It was paused.
@@ -69,7 +71,7 @@ pub struct Transition {
     /// The start that it is or was.
     pub epoch: RunEpoch,
     pub cause: TransitionCause,
-    /// The signal that ended it, if it died and that is known.
+    /// The signal that ended it, if it died or was killed and that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
     /// When the leader heard of it.

@@ -32,7 +32,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         .map_err(|error| guest_fault(&error, "look for the guest")),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
-        FactQuery::CanRun(spec) => can_run(&env, spec).await,
+        FactQuery::CanRun(spec) => can_run(&env, spec, &here).await,
         FactQuery::Mirror(disk) => {
             mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
@@ -85,7 +85,21 @@ async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
     Ok(Fact::Guests(all))
 }
 
-async fn can_run(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
+async fn can_run(env: &NodeEnv, spec: &GuestSpec, here: &[GuestReport]) -> Result<Fact, Fault> {
+    let is_namesake = |guest: &GuestReport| {
+        guest.name == spec.name && guest.instance != spec.instance && !guest.state.is_over()
+    };
+    // The list may be a moment old, and the guest gone with the instance that was just removed.
+    for guest in here.iter().filter(|guest| is_namesake(guest)) {
+        let Ok(hypervisor) = env.hypervisors.get(guest.hypervisor) else { continue };
+        if hypervisor.query(guest.instance).await.is_ok_and(|found| found.is_some()) {
+            return Ok(no(format!(
+                "another guest named {0} runs here, and the cluster does not know it; choose \
+                 another name, or run `gantry local stop --force {0}` on this node",
+                spec.name
+            )));
+        }
+    }
     let kind = spec.hvparams.kind();
     let attempted = format!("check whether instance {} can run here", spec.name);
     let refused = |error| guest_fault(&error, &attempted);
@@ -103,12 +117,9 @@ async fn can_run(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {
             // It may be larger: a storage may round up.
             Some(found) if found.size_bytes < disk.size.bytes() => {
                 let (found, expected) = (found.size_bytes, disk.size.bytes());
-                let (index, name, size) = (disk.index, &spec.name, disk.size.0);
+                let index = disk.index;
                 return Ok(no(format!(
-                    "disk {index} has {found} bytes, not {expected}; if it did not finish growing, \
-                     `gnt-instance grow-disk --absolute {name} {index} {size}m` finishes it. \
-                     If its node is offline, first run `gnt-instance shutdown --ignore-offline \
-                     {name}` and fail it over"
+                    "disk {index} has only {found} bytes instead of {expected}"
                 )));
             }
             Some(_) => {}

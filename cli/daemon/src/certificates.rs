@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_engine::state::ClusterState;
 use gantry_link::Link;
 use gantry_link::identity::{
     ClusterUuid as LinkCluster, Credentials, Fingerprint, IdentityDir, IdentityError, NodeKey,
     Trust,
 };
 use gantry_link::quic::{LinkIdentity, QuicLink};
+use gantry_master::CertificateSigner;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid, Revision};
 use gantry_model::messages::{
@@ -26,6 +28,7 @@ use gantry_model::messages::{
 use gantry_model::trust::ClusterTrust;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, Platform, System};
+use gantry_store::Store;
 use gantry_wire::{NodeId, Role};
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -312,6 +315,34 @@ impl Certificates {
         self.on_disk("store a certificate", move || dir.save_credentials(&credentials)).await
     }
 
+    /// Replaces an expired certificate without the master, which would refuse the connection. False
+    /// if this node's own state gives it no right to. The state may be old, but the certificate
+    /// names its revision, so a later demotion revokes it.
+    async fn sign_own(
+        self: &Arc<Self>,
+        keys: &dyn CertificateSigner,
+        state: &ClusterState,
+    ) -> Result<bool, Fault> {
+        let node = state.nodes.get(&NodeUuid(self.node));
+        let is_older = state.revision.0 < self.own_revision.load(Ordering::Relaxed);
+        if is_older || !node.is_some_and(|node| node.master_candidate) {
+            return Ok(false);
+        }
+        let attempted = "replace the expired certificate of this node";
+        let failed = |error: IdentityError| identity_fault(attempted, &error);
+        let key = NodeKey::generate().map_err(failed)?;
+        let chain =
+            keys.sign(state, Role::Candidate, self.node, &key.request().map_err(failed)?).map_err(
+                |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error),
+            )?;
+        let (credentials, dir) = (key.certified(chain).map_err(failed)?, self.dir.clone());
+        let _changing = self.changing.lock().await;
+        self.on_disk(attempted, move || dir.save_credentials(&credentials)).await?;
+        self.put_into_link().await?;
+        tracing::warn!("replaced the expired certificate of this node; check its clock");
+        Ok(true)
+    }
+
     /// The link finds that node there from now on.
     pub(crate) async fn know(&self, node: NodeUuid, address: &str) {
         let Some(ends) = self.ends.get().filter(|_| node.0 != self.node) else { return };
@@ -423,15 +454,28 @@ fn identity_fault(attempted: &str, error: &IdentityError) -> Fault {
 }
 
 /// The renewer of a node that runs.
-pub(crate) struct NodeRenewer(pub(crate) Arc<Certificates>);
+pub(crate) struct NodeRenewer {
+    pub(crate) certificates: Arc<Certificates>,
+    /// The keys and the log, on a master candidate.
+    pub(crate) own_authority: Option<(Arc<Keyring>, Store)>,
+}
 
 impl Renewer for NodeRenewer {
     fn look(&self) -> BoxFuture<'_, Result<Looked, Fault>> {
-        self.0.look_once().boxed()
+        async {
+            let own = self.own_authority.as_ref().filter(|_| self.remaining().is_zero());
+            if let Some((keyring, store)) = own
+                && self.certificates.sign_own(keyring.as_ref(), &store.snapshot()).await?
+            {
+                return Ok(Looked::Changed);
+            }
+            self.certificates.look_once().await
+        }
+        .boxed()
     }
 
     fn remaining(&self) -> Duration {
-        let certificates = &self.0;
+        let certificates = &self.certificates;
         let now = certificates.platform.clock().wall().as_secs();
         let own_ends = certificates.own_ends_unix_s.load(Ordering::Relaxed);
         Duration::from_secs(own_ends.saturating_sub(now))

@@ -27,6 +27,10 @@ const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// and came back before the master; lower is noise in the log.
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
+/// How often a daemon checks whether its certificate has expired, as it can when the clock jumps.
+/// Higher keeps the node out of the cluster for longer.
+const EXPIRY_CHECK: Duration = Duration::from_secs(20);
+
 /// From this remaining life on, a certificate that cannot be renewed is warned about. It is due
 /// four months before its end: half of them have passed without success then.
 pub(crate) const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -115,7 +119,18 @@ pub(crate) async fn keep_fresh(
             // What failed before may succeed now, or in a moment.
             () = nudge.notified() => pause = RETRY_FIRST,
             () = platform.clock().sleep(jittered(wait, platform)) => {}
+            () = expires(renewer, platform) => {}
         }
+    }
+}
+
+/// Ends when a certificate that is valid now has expired.
+async fn expires(renewer: &dyn Renewer, platform: &Platform) {
+    if renewer.remaining().is_zero() {
+        return std::future::pending().await;
+    }
+    while !renewer.remaining().is_zero() {
+        platform.clock().sleep(EXPIRY_CHECK).await;
     }
 }
 

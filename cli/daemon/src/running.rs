@@ -375,6 +375,7 @@ fn keep_certificates(
     platform: &Platform,
 ) -> watch::Sender<bool> {
     let (ends, stop) = watch::channel(false);
+    let own_authority = keyring.clone().zip(assembly.store().cloned());
     if let (Some(store), Some(keyring)) = (assembly.store(), keyring) {
         let following = follow_trust(certificates.clone(), store.clone(), stop.clone());
         drop(assembly.system().spawn_task(following));
@@ -383,9 +384,10 @@ fn keep_certificates(
     }
     let nudging = nudge_when_connected(link.events(), certificates.clone(), stop.clone());
     drop(assembly.system().spawn_task(nudging));
-    let (renewer, platform) = (NodeRenewer(certificates.clone()), platform.clone());
+    let renewer = NodeRenewer { certificates: certificates.clone(), own_authority };
+    let platform = platform.clone();
     drop(assembly.system().spawn_task(async move {
-        keep_fresh(&renewer, &platform, &renewer.0.nudge, stop).await;
+        keep_fresh(&renewer, &platform, &renewer.certificates.nudge, stop).await;
     }));
     ends
 }

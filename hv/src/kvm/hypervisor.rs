@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, CommandRunner, ImagePaths, PathList, Pool, RealRunner, run_blocking};
 use gantry_model::ids::InstanceUuid;
+use gantry_model::names::InstanceName;
 use gantry_model::node_calls::Recovery;
 use gantry_model::objects::{GuestSpec, Nic};
 use gantry_model::params::{HypervisorKind, KvmParams};
@@ -204,18 +205,11 @@ impl KvmHypervisor {
             Found::Alive { record, process } => {
                 *slot = Some(self.adopt(dir, *record, process).await);
             }
-            Found::Died { event, nics } => {
+            Found::Died { event, name, nics } => {
                 if let Err(error) = self.taps().remove(&nics).await {
-                    tracing::warn!(
-                        instance = %dir.instance(),
-                        %error,
-                        "could not remove a tap interface"
-                    );
+                    tracing::warn!(instance = %name, %error, "could not remove a tap interface");
                 }
-                tracing::info!(
-                    instance = %dir.instance(),
-                    "a guest stopped while the daemon was down"
-                );
+                tracing::info!(instance = %name, "a guest stopped while the daemon was down");
                 self.push(event);
             }
         }
@@ -412,7 +406,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
 
 enum Found {
     Alive { record: Box<super::GuestRecord>, process: gantry_host::ProcessIdentity },
-    Died { event: HvEvent, nics: Vec<Nic> },
+    Died { event: HvEvent, name: InstanceName, nics: Vec<Nic> },
 }
 
 /// What a run directory and the process table say of a guest. Notes the end of one that died.
@@ -449,8 +443,9 @@ fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
             let signal = signal_in(&detail);
             let change = GuestChange::Exited { detail, signal };
             let event = HvEvent { instance: dir.instance(), epoch, change };
+            let GuestSpec { name, nics, .. } = record.spec;
             // One that never executed was never announced.
-            Ok(ended.executed.then_some(Found::Died { event, nics: record.spec.nics }))
+            Ok(ended.executed.then_some(Found::Died { event, name, nics }))
         }
     }
 }

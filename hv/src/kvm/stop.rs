@@ -70,7 +70,7 @@ impl KvmHypervisor {
         }
         attached.note_asked();
         if let Err(error) = attached.execute("system_powerdown").await {
-            let instance = attached.instance();
+            let instance = &attached.record().spec.name;
             tracing::warn!(%instance, %error, "could not press a guest's power button");
         }
         true
@@ -79,16 +79,16 @@ impl KvmHypervisor {
     /// Ends the process and waits until its end is noted and told.
     pub(super) async fn end(&self, attached: &Attached) -> Result<(), HvError> {
         let instance = attached.instance();
-        let process = attached.process();
+        let (process, name) = (attached.process(), &attached.record().spec.name);
         let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.note_asked();
         process.terminate().map_err(failed("terminate"))?;
         if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {
-            tracing::warn!(%instance, pid = process.pid, "qemu did not exit, killing it");
+            tracing::warn!(instance = %name, pid = process.pid, "qemu did not exit, killing it");
             self.kill_process(instance, process).await?;
         }
         if !attached.wait_ended().await {
-            tracing::error!(%instance, "the exit of a guest was not recorded in time");
+            tracing::error!(instance = %name, "the exit of a guest was not recorded in time");
         }
         Ok(())
     }

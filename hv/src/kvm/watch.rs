@@ -82,6 +82,7 @@ impl KvmHypervisor {
         let monitor = match QmpClient::connect(&dir.qmp(), MONITOR_TIME_MAX).await {
             Ok(monitor) => Some(monitor),
             Err(error) => {
+                let instance = &record.spec.name;
                 tracing::warn!(%instance, %error, "could not talk to an adopted guest");
                 None
             }
@@ -252,7 +253,7 @@ struct Watcher {
 
 impl Watcher {
     async fn run(mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
-        let instance = self.shared.dir.instance();
+        let instance = self.shared.record.spec.name.clone();
         loop {
             if let Some(mut events) = monitor_events.take() {
                 while let Some(event) = events.recv().await {
@@ -288,7 +289,7 @@ impl Watcher {
         let path = self.shared.dir.console();
         let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
         if let Ok(Err(error)) = write.await {
-            let instance = self.shared.dir.instance();
+            let instance = &self.shared.record.spec.name;
             tracing::warn!(%instance, %error, "could not save the last console output");
         }
     }
@@ -328,7 +329,7 @@ impl Watcher {
             }
             "MIGRATION" => return self.shared.migration.notify_one(),
             name => {
-                tracing::debug!(instance = %self.shared.dir.instance(), name, "event of a guest");
+                tracing::debug!(instance = %self.shared.record.spec.name, name, "event of a guest");
                 return;
             }
         };
@@ -347,7 +348,7 @@ impl Watcher {
         if let Err(error) = taps.remove(&self.shared.record.spec.nics).await {
             // The next start of the guest removes them.
             tracing::warn!(
-                instance = %self.shared.dir.instance(),
+                instance = %self.shared.record.spec.name,
                 %error,
                 "could not remove a tap interface"
             );
@@ -360,7 +361,7 @@ impl Watcher {
         let detail = noted.await.unwrap_or_else(|error| {
             // The next who looks finds no process and notes it then.
             tracing::warn!(
-                instance = %self.shared.dir.instance(),
+                instance = %self.shared.record.spec.name,
                 %error,
                 "could not record the exit of a guest"
             );

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::messages::Report;
+use gantry_model::messages::{LocalActKind, Report};
 use gantry_model::node_calls::NodeCall;
 use gantry_model::objects::AdminState;
 use gantry_model::report::ReportEvent;
@@ -125,11 +125,18 @@ fn look(
     (id, end): (InstanceUuid, Option<GuestEnd>),
     at: Timestamp,
 ) -> Option<GuestSeen> {
-    let node = state.instances.get(&id)?.primary;
+    let instance = state.instances.get(&id)?;
+    let node = instance.primary;
     let known = picture.node(node).filter(|known| known.connected)?;
     if known.unreadable.contains_key(&id) {
         return None;
     }
     let guest = known.guests.get(&id).map(|guest| (guest.state, guest.epoch));
+    let is_stopped_locally = guest.is_none()
+        && picture.last_local_act(id).is_some_and(|(_, act)| {
+            act.kind == LocalActKind::Stop && act.epoch >= instance.run_epoch
+        });
+    let ordered = GuestEnd { signal: end.and_then(|end| end.signal), is_ordered: true };
+    let end = if is_stopped_locally { Some(ordered) } else { end };
     Some(GuestSeen { node_booted: known.info.booted, instance: id, node, guest, end, at })
 }

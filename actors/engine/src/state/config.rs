@@ -344,13 +344,13 @@ impl ClusterState {
                 instance.osparams.clone_from(osparams);
                 instance.osparams_private.clone_from(osparams_private);
             }
-            InstanceChange::DiskSize { disk, size } => {
+            InstanceChange::DiskSize { disk, size, growth } => {
                 let Some(found) = instance.disks.iter_mut().find(|found| found.uuid == *disk)
                 else {
                     let text = format!("instance {} has no disk {disk}", instance.name);
                     return refuse(FaultCode::UnknownEntity, text);
                 };
-                found.size = *size;
+                (found.size, found.growth) = (*size, *growth);
             }
             InstanceChange::Hardware(hardware) => {
                 let Hardware { hvparams, beparams, disks, nics } = hardware.as_ref().clone();

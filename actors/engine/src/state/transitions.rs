@@ -45,7 +45,8 @@ impl ClusterState {
         };
         let (node, since, revision) = (seen.node, seen.at, self.revision);
         let signal = seen.end.and_then(|end| end.signal);
-        let signal = signal.filter(|_| cause == TransitionCause::Died);
+        let signal =
+            signal.filter(|_| matches!(cause, TransitionCause::Died | TransitionCause::Stopped));
         Some(Transition { node, state, epoch, cause, signal, since, revision })
     }
 
@@ -122,6 +123,9 @@ fn cause_of_end(
 ) -> Option<TransitionCause> {
     match (last.state, instance.admin_state) {
         (None, _) | (Some(GuestState::Shutdown), AdminState::Up) => None,
+        (Some(_), _) if seen.end.is_none() && last.node != seen.node => {
+            Some(TransitionCause::Reassigned)
+        }
         (Some(_), AdminState::Up) if seen.end.is_none() && seen.node_booted > last.since => {
             Some(TransitionCause::NodeDown)
         }

@@ -1,6 +1,6 @@
 //! What a job asks of nodes: facts, calls, and whether they are there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gantry_engine::jobs::CallEnd;
@@ -11,10 +11,10 @@ use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
-use gantry_runtime::AskOptions;
+use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
-use super::NODE_ANSWER;
+use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
 use crate::lu;
 
@@ -34,6 +34,31 @@ const MANY: usize = 3;
 /// How often it is looked whether a node that is at work is marked offline by force. Lower looks
 /// through all jobs more often for each call, higher makes whoever does that wait.
 const FORCED_LOOK: Duration = Duration::from_secs(10);
+
+/// When a job says which nodes it waits for. It must be before a command shows why a job waits;
+/// lower names nodes whose daemon is only restarting.
+const NOTICE_AFTER: Duration = Duration::from_secs(2);
+
+impl JobActor {
+    /// Unless the timer is dropped before, tells those who watch the job which nodes it waits for.
+    pub(super) fn name_silent_nodes_later(
+        &self,
+        queries: &[(NodeUuid, FactQuery)],
+        ctx: &mut Context<Self>,
+    ) -> TimerHandle {
+        let asked: BTreeSet<NodeUuid> = queries.iter().map(|(node, _)| *node).collect();
+        ctx.after(NOTICE_AFTER, move |actor, _| {
+            let state = actor.context.state();
+            let silent = asked.iter().filter(|node| is_silent(&actor.context, **node));
+            let what = match lu::some_names(silent.map(|node| state.name_of_node(*node))) {
+                Some(names) => format!("an answer from {names}"),
+                None => "an answer from its nodes".to_owned(),
+            };
+            actor.names_silent_nodes.set(true);
+            actor.tell(JobNews::Waits(Some(what)));
+        })
+    }
+}
 
 /// Asks for what an opcode wants to know when it has these facts, as things are in `state`.
 pub(crate) async fn gather_more(
@@ -76,11 +101,19 @@ pub(crate) async fn gather_facts(
     }
     let gone = if by_node.len() < MANY { GONE_ANSWER } else { GONE_ANSWER_OF_MANY };
     let asked = by_node.into_iter().map(|(node, queries)| {
-        // Each job that waits for a dead node would otherwise keep its locks for that long.
-        let patience = if is_gone(&context, node) { gone } else { patience(&queries) };
         let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
+        let context = &context;
         async move {
-            let ask = || asked.ask(GatherFacts { queries: queries.clone() }, patience);
+            let ask = || async {
+                // Each job that waits for a dead node would otherwise keep its locks for that long.
+                let patience = if is_gone(context, node) { gone } else { patience(&queries) };
+                let within = |time| asked.ask(GatherFacts { queries: queries.clone() }, time);
+                tokio::select! {
+                    biased;
+                    answer = within(patience) => answer,
+                    () = goes_down(context, node) => within(gone).await,
+                }
+            };
             let mut answer = ask().await;
             // A node that has just started may end its first connections for a newer certificate.
             let may_repeat = !queries.contains(&FactQuery::DelaySocket);
@@ -102,6 +135,23 @@ pub(crate) async fn gather_facts(
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
     Facts { now: context.now(), seed: context.system.platform().random_u64(), answers }
+}
+
+/// Ends when a node that has just lost its connection counts as down; never if it comes back.
+async fn goes_down(context: &MasterContext, node: NodeUuid) {
+    let grace = context.absences.grace(node.into()).filter(|grace| !grace.is_zero());
+    if let Some(grace) = grace.filter(|_| is_silent(context, node)) {
+        tokio::time::sleep(grace).await;
+        if is_gone(context, node) {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Whether another node has no connection to this one.
+pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
+    node != context.config.node && !connected(context, node.into())
 }
 
 /// How long the answers may take.
@@ -247,8 +297,7 @@ pub(super) fn is_off(context: &MasterContext, node: NodeUuid) -> bool {
 /// Whether a node is not connected, and there is no reason to wait for it.
 fn is_gone(context: &MasterContext, node: NodeUuid) -> bool {
     let is_offline = || context.state().nodes.get(&node).is_some_and(|node| node.offline);
-    node != context.config.node
-        && !connected(context, node.into())
+    is_silent(context, node)
         && (is_off(context, node) || is_offline() || context.absences.is_down(node.into()))
 }
 

@@ -372,7 +372,7 @@ fn wrong_state(why: impl ToString) -> Fault {
 const NAMED_MAX: usize = 20;
 
 /// Names for a message; `None` if there are none.
-fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
+pub(crate) fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Option<String> {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     names.sort_unstable();
     let n_more = names.len().saturating_sub(NAMED_MAX);

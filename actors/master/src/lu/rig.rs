@@ -70,6 +70,7 @@ pub(super) fn instance_id() -> InstanceUuid {
 /// `web1` on node 2, stopped, with two disks.
 pub(super) fn instance() -> Instance {
     let disk = |index: u32| Disk {
+        growth: None,
         uuid: DiskUuid(Uuid::from_u128(0x60_00 + u128::from(index))),
         instance: instance_id(),
         index,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::disks::{DiskLocation, DiskTemplate};
-use crate::ids::{DiskUuid, InstanceUuid};
+use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::units::MiB;
 
 /// Most disks of an instance (row H146): Ganeti's limit (constant MAX_DISKS), on which names such
@@ -88,6 +88,19 @@ pub struct Disk {
     /// A name given by the user.
     pub name: Option<String>,
     pub location: DiskLocation,
+    /// Set from the beginning of a growth until the disk has its size and is wiped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub growth: Option<Growth>,
+}
+
+/// A growth that has not finished. The real size is between `from` and [`Disk::size`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Growth {
+    /// The size before.
+    pub from: MiB,
+    /// The last run of the instance when it began. A later run may have used the new space.
+    pub epoch: RunEpoch,
 }
 
 impl Disk {

@@ -107,10 +107,11 @@ impl Instance {
         std::iter::once(self.primary).chain(self.secondary)
     }
 
-    /// What `node` is told about a disk of this instance.
+    /// What `node` is told about a disk of this instance. During a growth it has the old size.
     #[must_use]
     pub fn volume(&self, disk: &Disk, node: NodeUuid) -> Volume {
-        let Disk { uuid, instance, index, size, mode, .. } = *disk;
+        let Disk { uuid, instance, index, mode, .. } = *disk;
+        let size = disk.growth.map_or(disk.size, |growth| growth.from);
         let replica = if node == self.primary { Replica::Primary } else { Replica::Secondary };
         let replica = disk.template().is_mirrored().then_some(replica);
         Volume { uuid, instance, index, size, mode, replica, location: disk.location.clone() }

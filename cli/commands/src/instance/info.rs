@@ -215,7 +215,10 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
     let line = |event: &Value| {
         let at = event.get("at").and_then(Value::as_u64).unwrap_or_default();
         let word = |field: &str| event.get(field).and_then(Value::as_str).unwrap_or_default();
+        let signal = event.get("signal").and_then(Value::as_u64);
         let what = match word("event") {
+            "stopped" if signal.is_some() => "stopped by force",
+            "reassigned" => "moved, not running",
             "started" => "started",
             "moved" => "moved, now running",
             "adopted" => "found running",
@@ -227,9 +230,10 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
             "user-down" => "shut down from inside",
             other => other,
         };
-        let signal = event.get("signal").and_then(Value::as_u64);
+        let signal = signal.filter(|_| word("event") == "died");
         let signal = signal.map(|signal| format!(" (signal {signal})")).unwrap_or_default();
-        let (at, node) = (format_time(Timestamp(at), zone), word("node"));
+        let node = event.get("node").and_then(Value::as_str).unwrap_or("a node that was removed");
+        let at = format_time(Timestamp(at), zone);
         Info::text(format!("{at} {what} on {node}{signal}"))
     };
     Info::List(instance.items("events").iter().map(line).collect())

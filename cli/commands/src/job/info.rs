@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{is_unknown, job_argument};
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::jobs::progress::blocker;
 use crate::output::info::Info;
 use crate::output::json::{fault_document, log_document};
 use crate::output::time::format_time_exact;
@@ -38,8 +39,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     let zone = (ctx.io.time_zone)();
+    // The holder of a lock is only a detail: without it the jobs are shown all the same.
+    let is_unfinished = jobs.iter().flatten().any(|job| !job.status().is_final());
+    let locks = if is_unfinished { client.locks().await.unwrap_or_default() } else { Vec::new() };
     let trees = jobs.iter().map(|found| match found {
-        Ok(job) => tree(job, &zone),
+        Ok(job) => tree(job, blocker(&locks, job.id), &zone),
         Err(unknown) => Info::Text(format!("Job ID {unknown} not found")),
     });
     ctx.print(&Info::List(trees.collect()).to_text())
@@ -77,7 +81,7 @@ fn moment(title: &str, value: &str) -> (String, Info) {
     (title.to_owned(), Info::Text(format!("{padding}{value}")))
 }
 
-fn tree(job: &JobRecord, zone: &TimeZone) -> Info {
+fn tree(job: &JobRecord, waits_for: Option<String>, zone: &TimeZone) -> Info {
     let at = |at: Option<Timestamp>, before: Option<Timestamp>| match (at, before) {
         (Some(at), Some(before)) => {
             let time = format_time_exact(at, zone);
@@ -91,7 +95,7 @@ fn tree(job: &JobRecord, zone: &TimeZone) -> Info {
         None => "N/A".to_owned(),
     };
     let ops = job.ops.iter().zip(job.inputs()).map(|(op, input)| op_tree(op, &input, zone));
-    Info::Map(vec![
+    let mut lines = vec![
         ("Job ID".to_owned(), Info::text(job.id)),
         ("Status".to_owned(), Info::text(job.status())),
         moment("Received", &at(Some(job.received), None)),
@@ -99,7 +103,9 @@ fn tree(job: &JobRecord, zone: &TimeZone) -> Info {
         moment("Processing end", &at(job.end, job.start)),
         ("Total processing time".to_owned(), Info::Text(total)),
         ("Opcodes".to_owned(), Info::List(ops.collect())),
-    ])
+    ];
+    lines.splice(2..2, waits_for.map(|what| ("Waiting for".to_owned(), Info::Text(what))));
+    Info::Map(lines)
 }
 
 fn seconds(micros: u64) -> String {

@@ -3,7 +3,7 @@
 mod many;
 mod one;
 mod plan;
-mod progress;
+pub(crate) mod progress;
 mod status_line;
 
 pub(crate) use many::{Submitted, end_many, follow_submitted, run_many, run_with_follow_ups};

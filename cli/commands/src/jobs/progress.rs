@@ -87,7 +87,7 @@ pub(crate) fn failure_of(end: JobEnd) -> String {
 }
 
 /// A job that holds a lock for which `job` is waiting.
-fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
+pub(crate) fn blocker(locks: &[LockRow], job: JobId) -> Option<String> {
     let wanted =
         locks.iter().filter(|lock| lock.pending.iter().any(|(_, jobs)| jobs.contains(&job)));
     let holder = wanted.flat_map(|lock| &lock.owners).find(|owner| **owner != job)?;
@@ -203,7 +203,10 @@ impl Notices {
         }
         if change.status == JobStatus::Waiting && !self.waiting {
             self.waiting = true;
-            lines.push(format!("Job {job} is trying to acquire all necessary locks"));
+            // Ganeti's line, unless the job has its locks.
+            if !change.waits_for.as_ref().is_some_and(|what| what.starts_with("an answer from")) {
+                lines.push(format!("Job {job} is trying to acquire all necessary locks"));
+            }
             if let Some(what) = &change.waits_for {
                 lines.push(format!("Job {job} is waiting for {what}"));
             }

@@ -205,7 +205,8 @@ fn events(state: &ClusterState, instance: &Instance) -> Cell {
         json!({
             "at": event.since,
             "event": event.cause,
-            "node": state.name_of_node(event.node),
+            // None if the node has been removed.
+            "node": state.nodes.get(&event.node).map(|node| &node.name),
             "epoch": event.epoch,
             "signal": event.signal,
         })

@@ -98,3 +98,18 @@ fn a_full_report_tells_of_everybody_at_home_there() {
     bench.picture.disconnected(node_id(1));
     assert_eq!(bench.take(), [], "what a node said before it went away is old");
 }
+
+#[test]
+fn a_guest_that_was_stopped_on_its_node_has_not_died() {
+    use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
+    let mut bench = Bench::new();
+    bench.say(ReportEvent::Guest(running()));
+    let GuestReport { instance, name, epoch, .. } = running();
+    let (kind, end, at) = (LocalActKind::Stop, LocalActEnd::Done, Timestamp(1));
+    bench.write();
+    let act = LocalAct { number: 1, at, kind, instance, name, epoch, forced: false, end };
+    bench.picture.acted(node_id(1), vec![act]);
+    bench.say(full(Vec::new(), Vec::new()));
+    let seen = bench.sightings.take(&bench.log.state, &bench.picture, Timestamp(5));
+    assert_eq!(seen[0].end.map(|end| end.is_ordered), Some(true));
+}

@@ -261,7 +261,7 @@ fn a_change_of_an_instance_that_is_not_there_is_refused() {
 fn a_disk_gets_another_size_if_the_instance_has_it() {
     let mut log = with_instance();
     let disk = first(&log).disks[0].uuid;
-    let size = |disk| change(None, InstanceChange::DiskSize { disk, size: MiB(7) });
+    let size = |disk| change(None, InstanceChange::DiskSize { disk, size: MiB(7), growth: None });
     log.config(vec![size(disk)]);
     assert_eq!(first(&log).disks[0].size, MiB(7));
     let serial = first(&log).serial;

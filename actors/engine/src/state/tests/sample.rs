@@ -83,6 +83,7 @@ pub(crate) fn node(number: u8) -> Node {
 /// A disk of [`instance`] of the same number.
 pub(crate) fn disk(instance: u8, index: u32) -> Disk {
     Disk {
+        growth: None,
         uuid: DiskUuid(Uuid::from_u128(0x60_0000 + u128::from(instance) * 256 + u128::from(index))),
         instance: instance_id(instance),
         index,

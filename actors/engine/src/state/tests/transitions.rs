@@ -149,3 +149,23 @@ fn a_guest_that_is_missing_after_a_boot_went_down_with_its_node() {
     let missing = GuestSeen { node_booted: Timestamp(78), ..seen(None) };
     assert_eq!(tell(&mut log, vec![missing]), Some(TransitionCause::NodeDown));
 }
+
+#[test]
+fn a_guest_that_was_killed_on_request_keeps_its_signal() {
+    let mut log = with_instance(AdminState::Down);
+    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    assert_eq!(tell(&mut log, vec![ended(true)]), Some(TransitionCause::Stopped));
+    assert_eq!(log.state.guests[&instance_id(1)].last.signal, Some(15));
+}
+
+#[test]
+fn a_guest_has_not_died_on_a_node_where_it_never_ran() {
+    let mut log = with_instance(AdminState::Up);
+    tell(&mut log, vec![seen(Some((Running, 1)))]);
+    let (primary, epoch) = (node_id(2), RunEpoch(2));
+    let change = InstanceChange::Move { primary, secondary: None, epoch, stopped: false };
+    let instance = instance_id(1);
+    log.config(vec![ConfigDelta::InstanceChange { instance, expected: None, change }]);
+    let missing = GuestSeen { node: primary, ..seen(None) };
+    assert_eq!(tell(&mut log, vec![missing]), Some(TransitionCause::Reassigned));
+}

@@ -94,8 +94,8 @@ impl LogicalUnit for InstanceFailover {
             .flag("FAILOVER_CLEANUP", false)
     }
 
-    fn steps(&self, plan: &Failover, _done: &[StepRecord]) -> Vec<Step> {
-        moving::steps(plan, self.shutdown_timeout.0)
+    fn steps(&self, plan: &Failover, done: &[StepRecord]) -> Vec<Step> {
+        moving::steps(plan, self.shutdown_timeout.0, done)
     }
 }
 

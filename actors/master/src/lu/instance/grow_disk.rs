@@ -1,8 +1,8 @@
 //! OP_INSTANCE_GROW_DISK (rows O49, C80, I21).
 //!
 //! The new size is recorded first, so the configuration never says less than what is on disk. If
-//! the first replica cannot grow, the record is rolled back. Once one has grown, the record stays,
-//! and the same command finishes the job: amounts count from the size that the nodes report.
+//! the first replica cannot grow, the record is rolled back. Once one may have grown, the record
+//! stays, marked as unfinished. The same command or the next start (`growth`) finishes the job.
 //!
 //! Where the cluster wipes new disks, what is added is wiped too before the guest sees it, unless
 //! the storage says that it reads as zeros.
@@ -16,13 +16,14 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{DiskGrow, InstanceResizeDisk};
-use gantry_model::objects::{DISKS_MAX, Defaults, Disk, Instance};
+use gantry_model::objects::{DISKS_MAX, Defaults, Disk, Growth, Instance};
 use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use super::create::{DISK_SIZE_MAX, reads_as_zeros, wipe_parts};
+use super::growth;
 use super::policy::check_change;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
@@ -32,13 +33,13 @@ use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 pub struct Plan {
     /// The instance as it was.
     instance: Instance,
-    /// The disk with its new size.
+    /// The disk with its new size, and the growth to it unless there is nothing to add.
     disk: Disk,
-    /// The size on record.
-    recorded: MiB,
+    /// The disk on record.
+    recorded: Disk,
     /// Which nodes have a part of it, the primary one first.
     nodes: Vec<(NodeUuid, NodeName)>,
-    /// The size on the primary node. What is beyond it is new.
+    /// Where the space begins that no guest has used.
     present: MiB,
     /// Whether the cluster wipes new disks.
     wipes: bool,
@@ -108,11 +109,14 @@ impl LogicalUnit for InstanceGrowDisk {
         let warning =
             check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
         let present = parts.first().map_or(disk.size, |part| part.size);
+        let present = growth::unused_from(instance, disk).unwrap_or(present);
+        let begun = Growth { from: present, epoch: instance.last_epoch() };
+        let growth = disk.growth.or((size > disk.size).then_some(begun));
         let nodes = [primary].into_iter().chain(secondary);
         Ok(Plan {
             instance: instance.as_ref().clone(),
-            disk: Disk { size, ..disk.clone() },
-            recorded: disk.size,
+            disk: Disk { size, growth, ..disk.clone() },
+            recorded: disk.clone(),
             nodes: nodes.map(|node| (node.uuid, node.name.clone())).collect(),
             present,
             wipes: cluster.settings.prealloc_wipe_disks,
@@ -137,13 +141,14 @@ impl LogicalUnit for InstanceGrowDisk {
         let Plan { disk, instance, .. } = plan;
         let mut steps: Vec<Step> = record(plan).into_iter().collect();
         steps.extend(plan.nodes.iter().map(|(node, name)| {
-            let grow = Act::call(*node, DiskGrow { disk: instance.volume(disk, *node) });
+            let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));
-        let on_primary = instance.volume(disk, instance.primary);
+        let on_primary = growth::grown(instance, disk, instance.primary);
         if plan.wipes && !reads_as_zeros(disk, done) {
             steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
         }
+        steps.extend(disk.growth.map(|_| growth::finished(disk)));
         // From here on the disk has grown. A failure is a warning: the same command, given again
         // after a failed job, would add the amount once more.
         if plan.runs {
@@ -152,8 +157,8 @@ impl LogicalUnit for InstanceGrowDisk {
             steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());
         }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
-            let sync =
-                Replicas::among(vec![instance.volume(disk, secondary)], secondary).await_sync();
+            let replica = growth::grown(instance, disk, secondary);
+            let sync = Replicas::among(vec![replica], secondary).await_sync();
             steps.extend(sync.into_iter().map(|step| step.may_fail().keeps(kept_locks(instance))));
         }
         if let Some(first) = steps.first_mut() {
@@ -171,11 +176,11 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
     })
 }
 
-/// An amount counts from the smallest part: if an earlier growth has not finished, the same command
-/// means the same size again. No part shrinks, and neither does the size on record.
+/// If an earlier growth has not finished, an amount counts from the size before it, so the same
+/// command means the same size again. No part shrinks, and neither does the size on record.
 fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<MiB, Fault> {
     let sizes = || parts.iter().map(|part| part.size);
-    let smallest = sizes().min().unwrap_or(disk.size);
+    let smallest = disk.growth.map(|growth| growth.from).or(sizes().min()).unwrap_or(disk.size);
     let largest = sizes().max().unwrap_or(disk.size).max(disk.size);
     if op.absolute && op.amount < largest {
         let text = format!("disk {} is {largest} and cannot shrink to {}", disk.index, op.amount);
@@ -217,11 +222,12 @@ fn check_policy(
 /// Records the new size, unless an earlier growth has.
 fn record(plan: &Plan) -> Option<Step> {
     let Plan { instance, disk, recorded, .. } = plan;
-    let size = |size| InstanceChange::DiskSize { disk: disk.uuid, size };
+    let size =
+        |of: &Disk| InstanceChange::DiskSize { disk: of.uuid, size: of.size, growth: of.growth };
     let (uuid, expected) = (instance.uuid, None);
-    let undo = ConfigDelta::InstanceChange { instance: uuid, expected, change: size(*recorded) };
-    (disk.size != *recorded).then(|| {
-        let act = guest::change(uuid, instance.serial, size(disk.size));
+    let undo = ConfigDelta::InstanceChange { instance: uuid, expected, change: size(recorded) };
+    (disk != recorded).then(|| {
+        let act = guest::change(uuid, instance.serial, size(disk));
         let name = format!("record the new size of disk {}", disk.index);
         Step::new(name, act).undone_by(Act::change(undo))
     })

@@ -161,7 +161,7 @@ impl LogicalUnit for InstanceMigrate {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         match plan {
             Plan::Live(plan) => live::steps(plan, done),
-            Plan::Failover(plan) => moving::steps(plan, SHUTDOWN_TIMEOUT.0),
+            Plan::Failover(plan) => moving::steps(plan, SHUTDOWN_TIMEOUT.0, done),
             Plan::CleanUp(plan) => cleanup::steps(plan),
         }
     }

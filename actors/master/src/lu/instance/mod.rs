@@ -6,6 +6,7 @@ mod choosing;
 mod create;
 mod failover;
 mod grow_disk;
+mod growth;
 mod migrate;
 mod modify;
 mod moving;

@@ -17,11 +17,12 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{DiskSetRole, InstanceStop};
 use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, MirrorRole, Node};
-use gantry_model::steps::{Act, Step};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::choosing;
+use super::growth::Unfinished;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, locks_of_chosen};
 use crate::lu::mirror::Replicas;
@@ -170,6 +171,7 @@ pub struct Failover {
     /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
+    growths: Unfinished,
     /// Lines for the job's log, said first.
     pub(super) notes: Vec<String>,
     /// Whether its new node was chosen among all.
@@ -248,6 +250,7 @@ pub(super) fn check(
         forced = lacks_something(facts, instance, source, target, ignored.consistency)?;
     }
     let left = left_over(facts, instance, target)?;
+    let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
     let (instance, chosen) = (instance.clone(), false);
     Ok(Failover {
@@ -259,6 +262,7 @@ pub(super) fn check(
         forced,
         left,
         asleep,
+        growths,
         notes,
         chosen,
     })
@@ -378,7 +382,7 @@ impl Script {
 
 /// All its steps. Once the instance belongs to its new node it stays there, whatever becomes of its
 /// start.
-pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
+pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
     let mut script = Script::saying(plan.notes.clone());
@@ -406,6 +410,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis) -> Vec<Step> {
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     script.say("* deactivating the instance's disks on source node");
     script.add(give(instance, source, target, spec.epoch, *source_answers));
+    script.add_all(plan.growths.steps(done));
     if plan.forced {
         script.add_all(Replicas::of(instance, target.uuid).iter().map(|disk| {
             let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };

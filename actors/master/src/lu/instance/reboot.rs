@@ -15,6 +15,7 @@ use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::growth::check_finished;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, last_stage};
 
@@ -101,6 +102,7 @@ impl LogicalUnit for InstanceReboot {
         if !is_reset(self, before) {
             // The guest must not be stopped if it could not be started again.
             guest::check_parameters(cluster, instance)?;
+            check_finished(instance)?;
             guest::not_elsewhere(state, facts, instance, None)?;
             guest::not_newer(report, instance, node, spec.epoch)?;
             guest::can_run(state, facts, node, &spec)?;

@@ -87,6 +87,7 @@ impl LogicalUnit for InstanceReinstall {
             let text = format!("Instance {name} is running, cannot reinstall");
             return Err(Fault::new(FaultCode::WrongState, text));
         }
+        super::growth::check_finished(instance)?;
         let osparams = osparams(self, instance);
         let Some(image) = osparams.get(OS_IMAGE).cloned() else {
             let text = format!(

@@ -2,7 +2,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::deltas::InstanceChange;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, Serial};
@@ -10,10 +10,11 @@ use gantry_model::objects::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
 use gantry_model::report::GuestState;
-use gantry_model::steps::{Step, StepRecord};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use super::growth::Unfinished;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest};
 
@@ -39,6 +40,7 @@ pub struct Plan {
     secondary: Option<Replicas>,
     /// Steps that remove what a migration left on other nodes.
     leftovers: Vec<Step>,
+    growths: Unfinished,
 }
 
 impl Plan {
@@ -55,6 +57,7 @@ impl Plan {
             offline: false,
             secondary: None,
             leftovers: Vec::new(),
+            growths: Unfinished::default(),
         }
     }
 }
@@ -131,6 +134,7 @@ impl LogicalUnit for InstanceStartup {
             secondary: guest::online_secondary(state, instance)
                 .map(|node| Replicas::of(instance, node.uuid)),
             leftovers: leftovers.map(|it| guest::stop_stray(instance, it, Millis(0))).collect(),
+            growths: Unfinished::of(state, instance, node.uuid),
             ..Plan::only_in_the_log(spec, instance, node)
         })
     }
@@ -143,7 +147,7 @@ impl LogicalUnit for InstanceStartup {
         states.instance(&self.instance_name).flag("FORCE", self.force)
     }
 
-    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let remember = !self.no_remember;
         let change = |change, name: &str| {
             Step::new(name, guest::change(plan.spec.instance, plan.serial, change))
@@ -165,7 +169,15 @@ impl LogicalUnit for InstanceStartup {
         if plan.ended {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
-        steps.push(change(start, "begin a new run of the instance"));
+        // Before the new epoch, which would say that a guest may have used the new space.
+        let growths = plan.growths.steps(done);
+        let begin = ConfigDelta::InstanceChange {
+            instance: plan.spec.instance,
+            expected: growths.is_empty().then_some(plan.serial),
+            change: start,
+        };
+        steps.extend(growths);
+        steps.push(Step::new("begin a new run of the instance", Act::change(begin)));
         if let Some(secondary) = plan.secondary.as_ref() {
             let follow = secondary.follow().into_iter();
             steps.extend(follow.map(|step| step.may_fail_if(self.force)));

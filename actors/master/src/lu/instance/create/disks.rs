@@ -220,7 +220,7 @@ pub(super) fn new_disks(
             defaults,
         });
         let (size, mode, name) = (request.size, request.mode, request.name.clone());
-        Disk { uuid, instance, index, size, mode, name, location }
+        Disk { uuid, instance, index, size, mode, name, location, growth: None }
     };
     (0..).zip(&op.disks).map(disk).collect()
 }

@@ -1,14 +1,15 @@
 //! Tests of OP_INSTANCE_GROW_DISK.
 
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::FaultCode;
 use gantry_model::objects::{AdminState, Disk, DiskTemplate, InstancePolicy};
-use gantry_model::opcodes::InstanceGrowDisk;
+use gantry_model::opcodes::{InstanceGrowDisk, OpCode, RebootType};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
 use crate::lu;
 use crate::lu::rig::{Rig, all_steps, instance, node_id};
-use crate::lu::samples::{grow, with_mirrored};
+use crate::lu::samples::{grow, reboot, startup, with_mirrored};
 
 /// Disk 1 of `web1`, which has 1024 MiB where it is not mirrored.
 fn disk(rig: &Rig) -> &Disk {
@@ -55,7 +56,7 @@ fn a_disk_grows_by_an_amount_or_to_a_size() {
 fn only_a_running_guest_is_told() {
     let last = |rig: &Rig| steps(rig, grow()).pop().expect("one").name;
     assert_eq!(last(&Rig::with_running()), "notify the guest of the new size of disk 1");
-    assert_eq!(last(&Rig::with_instance()), "grow disk 1 on node node2");
+    assert_eq!(last(&Rig::with_instance()), "record that disk 1 has grown");
 }
 
 /// Otherwise the same command would add the amount once more.
@@ -63,7 +64,7 @@ fn only_a_running_guest_is_told() {
 fn once_the_disk_has_grown_the_job_does_not_fail() {
     let may_fail: Vec<bool> =
         steps(&with_mirrored(), grow()).iter().map(|step| step.may_fail).collect();
-    assert_eq!(may_fail, [false, false, false, true, true]);
+    assert_eq!(may_fail, [false, false, false, false, true, true]);
 }
 
 // covers: I21 L47
@@ -75,12 +76,13 @@ fn both_replicas_grow_before_the_guest_is_told_and_are_waited_for_unless_told_no
         "record the new size of disk 1",
         "grow disk 1 on node node2",
         "grow disk 1 on node node3",
+        "record that disk 1 has grown",
         "notify the guest of the new size of disk 1",
         "wait until disk 1 is in sync",
     ];
     assert_eq!(names, expected);
     let at_once = rig.step_names(InstanceGrowDisk { wait_for_sync: false, ..grow() });
-    assert_eq!(at_once, expected[..4]);
+    assert_eq!(at_once, expected[..5]);
 }
 
 /// The configuration may say more than what is on disk, never less.
@@ -121,7 +123,7 @@ fn the_same_command_finishes_what_has_failed_halfway() {
     complete.run(grow());
     let size = disk(&complete).size;
     for again in [grow(), to(size.0)] {
-        for n_done in 1..=2 {
+        for n_done in 1..=3 {
             let mut rig = with_mirrored();
             for step in &steps(&rig, grow())[..n_done] {
                 rig.act(&step.act).expect("it can be done");
@@ -235,6 +237,56 @@ fn what_is_added_is_wiped_before_the_guest_sees_it() {
     rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let names: Vec<String> = steps(&rig, to(1029)).into_iter().map(|step| step.name).collect();
     let wipes = (1024..1029).map(|offset| format!("wipe disk 1 from offset {offset} MiB"));
-    let last = "notify the guest of the new size of disk 1".to_owned();
-    assert_eq!(names[2..], wipes.chain([last]).collect::<Vec<_>>());
+    let last = ["record that disk 1 has grown", "notify the guest of the new size of disk 1"];
+    assert_eq!(names[2..], wipes.chain(last.map(String::from)).collect::<Vec<_>>());
+}
+
+/// A growth of disk 1 from 1024 to 1026 MiB that was interrupted after `n_done` steps.
+fn interrupted(mut rig: Rig, n_done: usize) -> Rig {
+    rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
+    for step in &steps(&rig, to(1026))[..n_done] {
+        rig.act(&step.act).expect("it can be done");
+    }
+    rig
+}
+
+fn wiped(rig: &Rig, op: impl Into<OpCode>) -> Vec<String> {
+    let names = rig.step_names(op).into_iter();
+    names.filter_map(|name| Some(name.strip_prefix("wipe disk 1 from offset ")?.into())).collect()
+}
+
+#[test]
+fn the_same_command_wipes_what_an_interrupted_growth_has_added() {
+    let rig = interrupted(Rig::with_instance(), 2);
+    assert_eq!(
+        wiped(&rig, InstanceGrowDisk { amount: MiB(2), ..grow() }),
+        ["1024 MiB", "1025 MiB"]
+    );
+}
+
+#[test]
+fn the_next_start_finishes_an_interrupted_growth() {
+    for n_done in 1..=3 {
+        let mut rig = interrupted(Rig::with_instance(), n_done);
+        assert_eq!(wiped(&rig, startup()), ["1024 MiB", "1025 MiB"]);
+        rig.run(startup());
+        assert_eq!(disk(&rig).growth, None);
+        assert_eq!(rig.nodes.sizes[&(node_id(2), disk(&rig).uuid)], MiB(1026));
+    }
+}
+
+#[test]
+fn space_that_a_guest_may_have_used_is_never_wiped() {
+    let mut rig = interrupted(Rig::with_instance(), 2);
+    let change = InstanceChange::Start { epoch: rig.instance().run_epoch.next(), remember: false };
+    let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
+    rig.act(&Act::change(start)).expect("recorded");
+    assert_eq!(wiped(&rig, to(1026)), [""; 0]);
+    assert_eq!(wiped(&rig, startup()), [""; 0]);
+}
+
+#[test]
+fn a_reboot_waits_for_the_end_of_a_growth() {
+    let refusal = interrupted(Rig::with_running(), 2).refusal(reboot(RebootType::Hard));
+    assert!(refusal.1.ends_with("`gnt-instance grow-disk --absolute web1 1 1026m`"), "{refusal:?}");
 }

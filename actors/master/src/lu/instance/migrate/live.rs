@@ -66,6 +66,7 @@ pub(super) fn check(
 ) -> Result<Migration, Fault> {
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
+    crate::lu::instance::growth::check_finished(instance)?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;

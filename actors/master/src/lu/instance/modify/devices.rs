@@ -213,6 +213,7 @@ fn new_disk(
     let new = NewDisk { uuid, index, instance: &instance.name, pool, directory, defaults };
     let location = (instance.disk_template.rules().locate)(&new);
     Ok(Disk {
+        growth: None,
         uuid,
         instance: instance.uuid,
         index,
