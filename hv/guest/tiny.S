@@ -9,6 +9,7 @@
 #   IGNORE <0|1>               whether it ignores the power button from now on
 #   DISK-ERROR                 the disk could not be read or written
 # It obeys single characters: q powers off, r resets, i toggles IGNORE.
+# It releases PCI devices on request (machine type pc), unless it ignores the power button.
 #
 # Rebuild tiny.img with build.sh after every change.
 
@@ -20,6 +21,8 @@
 	.set	PM1_STS, 0x600
 	.set	PM1_EN, 0x602
 	.set	PM1_CNT, 0x604
+	.set	PCI_DOWN, 0xae04	# slots whose devices are to be released
+	.set	PCI_EJECT, 0xae08
 	.set	BIOS_TICKS, 0x46c	# counts up 18.2 times a second
 
 _start:
@@ -56,6 +59,16 @@ _start:
 idle:
 	hlt				# the timer wakes us 18 times a second
 
+	movw	$PCI_DOWN, %dx
+	inl	%dx, %eax
+	cmpl	$-1, %eax		# no such port
+	je	button
+	cmpb	$0, ignoring
+	jne	button
+	movw	$PCI_EJECT, %dx
+	outl	%eax, %dx
+
+button:
 	movw	$PM1_STS, %dx
 	inw	%dx, %ax
 	cmpw	$0xffff, %ax		# no such port: a machine without ACPI

@@ -120,8 +120,8 @@ pub trait Balloon: Send + Sync {
 pub enum NewDevice {
     /// A disk that is attached to the node.
     Disk(Volume, Device),
-    /// A network interface with all parameters filled in.
-    Nic(Nic),
+    /// A network interface with all parameters filled in, and the variables of its network.
+    Nic(Nic, std::collections::BTreeMap<String, String>),
 }
 
 /// A device of a running guest.

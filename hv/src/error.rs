@@ -51,6 +51,21 @@ pub enum HvError {
         /// What was asked.
         what: &'static str,
     },
+    /// The devices of this guest cannot change while it runs.
+    #[error("hotplug is not possible {why}")]
+    NoHotplug {
+        /// Such as `with disk_type=ide`.
+        why: String,
+    },
+    /// The guest was asked to release a device, and has not.
+    #[error(
+        "the guest did not release the device within {seconds} s. It may still do so; stop using \
+         the device in the guest and try again, or shut the instance down"
+    )]
+    NotReleased {
+        /// How long it had.
+        seconds: u64,
+    },
     /// The guest is not there.
     #[error("instance {instance} is not running here")]
     NotRunning { instance: InstanceUuid },
@@ -280,6 +295,8 @@ impl HvError {
             Self::Invalid { .. } | Self::Unsupported { .. } => FaultCode::WrongInput,
             Self::StillRuns { .. } | Self::Stays { .. } => FaultCode::Canceled,
             Self::NotRunning { .. }
+            | Self::NoHotplug { .. }
+            | Self::NotReleased { .. }
             | Self::EndsOnReset { .. }
             | Self::Changed { .. }
             | Self::OtherEpochRuns { .. }

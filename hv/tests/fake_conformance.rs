@@ -62,6 +62,7 @@ impl Bench for FakeBench {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
+            places: Default::default(),
         };
         (spec, vec![Device::Record])
     }

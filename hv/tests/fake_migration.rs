@@ -33,6 +33,7 @@ fn spec(epoch: u64) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     }
 }
 

@@ -29,6 +29,7 @@ fn guest(epoch: u64) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     }
 }
 

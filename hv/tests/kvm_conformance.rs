@@ -6,4 +6,4 @@ mod kvm_bench;
 
 use kvm_bench::KvmBench;
 
-gantry_hv::conformance_tests!(KvmBench::new; console reset pause);
+gantry_hv::conformance_tests!(KvmBench::new; console reset pause hotplug);

@@ -115,6 +115,9 @@ impl CallOutcome {
         if let Some(CallAnswer::Denials(denials)) = &mut self.answer {
             room.failures(denials);
         }
+        if let Some(CallAnswer::Ran(ran)) = &mut self.answer {
+            cut(&mut ran.output, ANSWER_BYTES_MAX);
+        }
         room.texts(&mut self.warnings);
         room.texts(&mut self.notes);
         if let Some(CallAnswer::Oob(OobAnswer::Health(items))) = &mut self.answer {
@@ -190,6 +193,7 @@ impl Fact {
             }
             Self::No { reason } | Self::Unreachable { reason } => room.text(reason),
             Self::Guest(None)
+            | Self::BootId(_)
             | Self::Movable(None)
             | Self::Mirror(_)
             | Self::DiskRoom(_)

@@ -23,6 +23,8 @@ pub const ALLOCATOR_TIME: Duration = Duration::from_secs(15 * 60);
 pub enum FactQuery {
     /// Its resources.
     Node,
+    /// The id of its machine's present boot. Needs no disk.
+    BootId,
     /// Whether this guest runs there, asked of the hypervisor now.
     Guest { instance: InstanceUuid, hypervisor: HypervisorKind },
     /// The same, if its hypervisor can move it while it runs, and where it can go. It cannot if it
@@ -84,6 +86,8 @@ pub enum FactQuery {
 pub enum Fact {
     /// Resources of the node.
     Node(NodeInfo),
+    /// What the kernel calls this boot.
+    BootId(uuid::Uuid),
     /// The guest, if the hypervisor has it.
     Guest(Option<GuestReport>),
     /// The guest can move, if there is one.
@@ -182,6 +186,8 @@ questions! {
     /// [`FactQuery::Guest`].
     guest(instance: InstanceUuid, hypervisor: HypervisorKind) -> Option<GuestReport>
         = FactQuery::Guest { instance, hypervisor }, Fact::Guest(report) => report;
+    /// [`FactQuery::BootId`].
+    boot_id() -> uuid::Uuid = FactQuery::BootId, Fact::BootId(id) => id;
     /// [`FactQuery::Movable`].
     movable(spec: GuestSpec) -> Option<Box<MovableGuest>>
         = FactQuery::Movable(Box::new(spec)), Fact::Movable(guest) => guest;
@@ -243,6 +249,8 @@ pub struct MovableGuest {
     pub version: String,
     /// Where it can go.
     pub fits: FittingVersions,
+    /// Its [`GuestSpec::places`], which the other node must use too.
+    pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
 }
 
 /// The versions of a hypervisor that can take a running guest.

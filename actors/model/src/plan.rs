@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::ids::Revision;
 use crate::locks::LockMode;
+use crate::messages::NewJob;
 
 /// What a job would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +33,8 @@ pub struct OpPlan {
     pub steps: Vec<PlannedStep>,
     /// What would be different in the configuration.
     pub changes: Vec<PlannedChange>,
+    /// The jobs that it would submit, without hidden parameters.
+    pub submits: Vec<NewJob>,
 }
 
 /// A lock.

@@ -27,6 +27,10 @@ pub const HOOKS_SEARCH_PATH: [&str; 2] = ["/etc/ganeti/hooks", "/etc/gantry/hook
 pub const IALLOCATOR_SEARCH_PATH: [&str; 3] =
     ["/etc/gantry/iallocators", "/usr/local/lib/ganeti/iallocators", "/usr/lib/ganeti/iallocators"];
 
+/// Programs that `gnt-node restricted-command` may run (X202): the first of that name is run.
+pub const RESTRICTED_SEARCH_PATH: [&str; 2] =
+    ["/etc/gantry/restricted-commands", "/etc/ganeti/restricted-commands"];
+
 /// Longest name of a program: no file has a longer one.
 const PROGRAM_BYTES_MAX: usize = 255;
 

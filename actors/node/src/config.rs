@@ -100,6 +100,14 @@ pub trait Machine: Send + Sync + 'static {
 
     /// Memory that a process occupies; none if it has ended.
     fn occupied_bytes(&self, pid: u32) -> Option<u64>;
+
+    /// The file that resets the machine at once when `b` is written to it.
+    ///
+    /// # Errors
+    /// When it cannot be opened, or the machine is not a real one.
+    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// The machine that this runs on.
@@ -113,6 +121,10 @@ impl Machine for ThisMachine {
 
     fn occupied_bytes(&self, pid: u32) -> Option<u64> {
         occupied_memory_bytes(pid)
+    }
+
+    fn reset_switch(&self) -> std::io::Result<std::fs::File> {
+        std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
     }
 }
 

@@ -149,6 +149,15 @@ impl NodeEnv {
         self.blocking(BlockingClass::Quick, name, QUICK_WAIT, work).await
     }
 
+    /// Work that writes and flushes a file.
+    pub(crate) async fn on_disk<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, BlockingError> {
+        self.blocking(BlockingClass::Disk, name, JOURNAL_WAIT, work).await
+    }
+
     async fn blocking<T: Send + 'static>(
         &self,
         class: BlockingClass,

@@ -30,6 +30,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
             Err(error) => Err(error),
         }
         .map_err(|error| guest_fault(&error, "look for the guest")),
+        FactQuery::BootId => crate::calls::boot_id(&env).await.map(Fact::BootId),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec, &here).await,

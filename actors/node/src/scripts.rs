@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,13 +16,16 @@ use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, Output, RealRunner, may_execute,
 };
 use gantry_model::search_paths::{
-    DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, is_program_name,
+    DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, RESTRICTED_SEARCH_PATH,
+    is_program_name,
 };
 
 /// Below the state directory of a daemon that is not the machine's own.
 const OWN_DIRECTORY: &str = "hooks";
 /// The same for those that choose nodes.
 const OWN_ALLOCATORS: &str = "iallocators";
+/// The same for restricted commands.
+const OWN_RESTRICTED: &str = "restricted-commands";
 
 /// A script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +44,14 @@ pub trait Scripts: Send + Sync + 'static {
     /// Where the program of this name is that chooses nodes. Called on a blocking thread.
     fn allocator(&self, name: &str) -> Option<PathBuf>;
 
+    /// Where the restricted command of this name is (X202). Called on a blocking thread.
+    ///
+    /// # Errors
+    /// Why there is none that may be run, for people.
+    fn restricted(&self, name: &str) -> Result<PathBuf, String> {
+        Err(format!("there is no restricted command {name}"))
+    }
+
     /// Runs one to its end.
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>>;
 }
@@ -49,6 +61,7 @@ pub trait Scripts: Send + Sync + 'static {
 pub struct ScriptDirectories {
     places: Vec<PathBuf>,
     allocators: Vec<PathBuf>,
+    restricted: Vec<PathBuf>,
 }
 
 impl ScriptDirectories {
@@ -57,11 +70,16 @@ impl ScriptDirectories {
     pub fn of(state_dir: &Path) -> Self {
         if state_dir != Path::new(DEFAULT_STATE_DIR) {
             let own = |directory| vec![state_dir.join(directory)];
-            return Self { places: own(OWN_DIRECTORY), allocators: own(OWN_ALLOCATORS) };
+            return Self {
+                places: own(OWN_DIRECTORY),
+                allocators: own(OWN_ALLOCATORS),
+                restricted: own(OWN_RESTRICTED),
+            };
         }
         Self {
             places: HOOKS_SEARCH_PATH.map(PathBuf::from).to_vec(),
             allocators: IALLOCATOR_SEARCH_PATH.map(PathBuf::from).to_vec(),
+            restricted: RESTRICTED_SEARCH_PATH.map(PathBuf::from).to_vec(),
         }
     }
 }
@@ -78,6 +96,24 @@ impl Scripts for ScriptDirectories {
     fn allocator(&self, name: &str) -> Option<PathBuf> {
         let mut places = self.allocators.iter().map(|place| place.join(name));
         places.find(|path| is_program_name(name) && may_execute(path))
+    }
+
+    fn restricted(&self, name: &str) -> Result<PathBuf, String> {
+        let mut places = self.restricted.iter();
+        let Some(dir) = places.find(|dir| is_program_name(name) && may_execute(&dir.join(name)))
+        else {
+            let dir = self.restricted.first().map(|dir| dir.display().to_string());
+            return Err(format!("there is no executable {name} in {}", dir.unwrap_or_default()));
+        };
+        let is_safe = |about: std::fs::Metadata| {
+            [0, gantry_host::accounts::own_uid()].contains(&about.uid()) && about.mode() & 0o22 == 0
+        };
+        let path = dir.join(name);
+        let unsafe_one = [dir, &path].into_iter().find(|it| !it.metadata().is_ok_and(is_safe));
+        match unsafe_one.cloned() {
+            None => Ok(path),
+            Some(it) => Err(format!("{} may be changed by other users than root", it.display())),
+        }
     }
 
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
@@ -196,7 +232,8 @@ mod tests {
     fn what_can_be_run_is_found_in_the_order_of_names() {
         let dir = tempfile::tempdir().expect("a directory");
         let places = [dir.path().join("a"), dir.path().join("b")];
-        let scripts = ScriptDirectories { places: places.to_vec(), allocators: Vec::new() };
+        let scripts =
+            ScriptDirectories { places: places.to_vec(), ..ScriptDirectories::of(dir.path()) };
         assert_eq!(names(&scripts), [""; 0], "nothing is there");
         for name in ["20-log", "10_A", "5-late", "script.sh", ".hidden", "copy~"] {
             put(&places[0].join("x-pre.d").join(name), 0o755);
@@ -213,7 +250,7 @@ mod tests {
     fn an_allocator_is_the_first_of_its_name_and_only_in_its_directories() {
         let dir = tempfile::tempdir().expect("a directory");
         let allocators = vec![dir.path().join("a"), dir.path().join("b")];
-        let scripts = ScriptDirectories { places: Vec::new(), allocators };
+        let scripts = ScriptDirectories { allocators, ..ScriptDirectories::of(dir.path()) };
         put(&dir.path().join("elsewhere"), 0o755);
         put(&dir.path().join("a/ours"), 0o644);
         for there in ["a/both", "b/both", "b/ours"] {
@@ -224,6 +261,24 @@ mod tests {
         for name in ["elsewhere", "../elsewhere", "", "a"] {
             assert_eq!(scripts.allocator(name), None, "{name:?}");
         }
+    }
+
+    // covers: X202
+    #[test]
+    fn a_restricted_command_is_in_its_directory_and_only_its_owner_can_change_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (scripts, own) = (ScriptDirectories::of(dir.path()), dir.path().join(OWN_RESTRICTED));
+        for (name, mode) in [("good", 0o755), ("open", 0o775), ("../outside", 0o755)] {
+            put(&own.join(name), mode);
+        }
+        let set = |mode| std::fs::set_permissions(&own, Permissions::from_mode(mode)).expect("set");
+        set(0o755);
+        assert_eq!(scripts.restricted("good"), Ok(own.join("good")));
+        for name in ["open", "../outside", "missing"] {
+            scripts.restricted(name).expect_err(name);
+        }
+        set(0o777);
+        scripts.restricted("good").expect_err("anybody can replace it");
     }
 
     #[test]

@@ -140,14 +140,17 @@ pub const HISTORY_CHUNK_BYTES: usize = 1024 * 1024;
 /// as silent, which keeps the level where it is until it is asked again; higher delays that.
 pub const LEVELS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long records of the history are kept (row S229: archived jobs are removed after 21 days),
-/// counted from when they were archived, in the time of the log. Lower forgets what people still
-/// ask for, higher costs disk.
-pub const HISTORY_KEPT: Duration = Duration::from_secs(21 * 24 * 3600);
+/// How long records of the history are kept at least, in the time of the log. Ganeti keeps archived
+/// jobs for 21 days (row S229). Lower forgets what people still ask for, higher costs disk.
+pub const HISTORY_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Most records of the history, whatever their age: about 1 GiB. Lower forgets the jobs of a busy
+/// Changes of the configuration that are kept whatever their age. Lower ends `--at` earlier in a
+/// quiet cluster, higher costs disk.
+pub const HISTORY_CHANGES_KEPT: u64 = 100_000;
+
+/// Most records of the history, whatever their age: about 2 GiB. Lower forgets the jobs of a busy
 /// cluster early, higher costs disk on every holder of the log.
-pub const HISTORY_RECORDS_MAX: u64 = 500_000;
+pub const HISTORY_RECORDS_MAX: u64 = 1_000_000;
 
 /// How long a holder may take to send a piece of its history; it reads a segment for it.
 pub const HISTORY_FETCH_TIMEOUT: Duration = Duration::from_secs(10);

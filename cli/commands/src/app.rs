@@ -25,7 +25,9 @@ use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
 use crate::state::StateCommand;
-use crate::top::{complete, completion, daemon, demo, doctor, install, join, uninstall};
+use crate::top::{
+    complete, completion, daemon, demo, doctor, history, install, join, monitor, uninstall,
+};
 use crate::usage_list::usage_list;
 
 /// The names of links that make this program behave as a Ganeti command.
@@ -94,6 +96,8 @@ pub(crate) enum GantryCommand {
     /// Back up the cluster's state, and restore it after a disaster
     #[command(subcommand)]
     State(StateCommand),
+    Monitor(monitor::Args),
+    History(history::Args),
     Daemon(daemon::Args),
     Join(join::Args),
     Demo(demo::Args),
@@ -124,6 +128,8 @@ impl GantryCommand {
             Self::Placement(command) => command.run(ctx).await,
             Self::Local(command) => command.run(ctx).await,
             Self::State(command) => command.run(ctx).await,
+            Self::Monitor(args) => monitor::run(ctx, args).await,
+            Self::History(args) => history::run(ctx, args).await,
             Self::Daemon(args) => daemon::run(ctx, args).await,
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
@@ -164,6 +170,8 @@ impl GantryCommand {
             Self::Placement(_) => PLACEMENT,
             Self::Local(_) => "local",
             Self::State(_) => "state",
+            Self::Monitor(_) => "monitor",
+            Self::History(_) => "history",
             Self::Daemon(_) => "daemon",
             Self::Join(_) => "join",
             Self::Demo(_) => "demo",

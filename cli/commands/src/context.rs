@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_client::{Client, ClientError};
+use gantry_model::ids::Revision;
+use gantry_model::messages::USER_SOURCE;
 use gantry_model::opcodes::{OpCommon, OpRequest, Reason};
 use gantry_model::query::Resource;
 use serde_json::Value;
@@ -126,6 +128,15 @@ impl<'a> Context<'a> {
         Ok(self.client.insert(client).clone())
     }
 
+    /// From now on the cluster is shown as it was before this change.
+    ///
+    /// # Errors
+    /// When no daemon can be reached.
+    pub(crate) async fn look_back(&mut self, revision: Revision) -> Result<Client, CommandError> {
+        let client = self.client().await?.at(Some(revision));
+        Ok(self.client.insert(client).clone())
+    }
+
     /// Noun and verb as Ganeti writes them in front of what a command says: `gnt-instance add`.
     #[must_use]
     pub(crate) fn command_name(&self) -> String {
@@ -159,6 +170,10 @@ impl<'a> Context<'a> {
         }
         let source = format!("gnt:client:gnt-{}", self.noun);
         reason.push(Reason { source, text: self.verb.clone(), at_ns });
+        if let Some(user) = self.io.var("SUDO_USER").or(self.io.var("USER")) {
+            let text = user.to_string_lossy().into_owned();
+            reason.push(Reason { source: USER_SOURCE.into(), text, at_ns });
+        }
         reason
     }
 

@@ -5,11 +5,8 @@ const NOUNS: [&str; 3] = ["backup", "os", "storage"];
 
 /// Verbs that come later, by noun.
 const VERBS: [(&str, &[&str]); 4] = [
-    (
-        "cluster",
-        &["command", "copyfile", "epo", "repair-disk-sizes", "upgrade", "verify", "verify-disks"],
-    ),
-    ("node", &["list-drbd", "powercycle", "restricted-command"]),
+    ("cluster", &["repair-disk-sizes", "upgrade", "verify", "verify-disks"]),
+    ("node", &["list-drbd"]),
     (
         "instance",
         &[

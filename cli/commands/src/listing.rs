@@ -4,6 +4,7 @@ use gantry_model::messages::QueryTable;
 use gantry_model::query::{FieldDef, FieldKind, Filter, Resource, Table};
 use serde_json::{Value, json};
 
+use crate::columns;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::shortened;
@@ -49,8 +50,10 @@ pub(crate) async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<
     if archived && !fields.is_empty() && !fields.iter().any(|field| field == ARCHIVED) {
         fields.push(ARCHIVED.to_owned());
     }
-    let asked = QueryTable { resource, fields, names, archived, filter, from: None };
-    let table = ctx.client().await?.table(&asked).await?;
+    let (shown, fields) = (&fields, columns::asked(&fields));
+    let asked = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
+    let mut table = ctx.client().await?.table(&asked).await?;
+    columns::shape(&mut table, shown);
     show(ctx, &table, args, units)
 }
 

@@ -145,6 +145,9 @@ pub(crate) struct ListArgs {
     #[arg(long, value_name = "TEXT")]
     pub separator: Option<String>,
     /// Fields to show; with + in front, they are added to the default fields
+    ///
+    /// In lists of the cluster's objects, FIELD=TEXT gives a column another heading, and tag/KEY
+    /// shows the values of tags of the form KEY:VALUE.
     #[arg(short = 'o', long, value_name = "FIELDS")]
     pub output: Option<String>,
     /// Print words instead of symbols for missing values

@@ -103,6 +103,7 @@ mod tests {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
+            places: Default::default(),
         }
     }
 

@@ -28,7 +28,7 @@ pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Ben
 /// A repeated change has no further effect, and the other devices stay.
 pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     let instance = running(bench).await.instance();
-    let ((mut other, mut attached), id) = (bench.guest(), Uuid::from_u128(0x407));
+    let ((mut other, mut attached), id) = (bench.guest(), Uuid::from_u128(0x407 << 96));
     let disk = Volume { uuid: DiskUuid(id), instance, index: 1, ..other.disks.remove(0) };
     let (mac, nicparams) = ("aa:00:00:00:04:07".to_owned(), NicOverrides::default());
     let nic = Nic { network: None, uuid: NicUuid(id), mac, ip: None, name: None, nicparams };
@@ -37,7 +37,7 @@ pub async fn devices_come_and_go_once(bench: &mut dyn Bench) {
     let before = hotplug.devices(instance).await.expect("asks");
     for (id, device) in [
         (DeviceId::Disk(disk.uuid), NewDevice::Disk(disk, attached.remove(0))),
-        (DeviceId::Nic(nic.uuid), NewDevice::Nic(nic)),
+        (DeviceId::Nic(nic.uuid), NewDevice::Nic(nic, Default::default())),
     ] {
         for _ in 0..2 {
             hotplug.plug(instance, device.clone()).await.expect("added");

@@ -58,10 +58,10 @@ impl Hotplug for FakeHypervisor {
             NewDevice::Disk(disk, _) if spec.disks.iter().all(|it| it.uuid != disk.uuid) => {
                 spec.disks.push(disk);
             }
-            NewDevice::Nic(nic) if spec.nics.iter().all(|it| it.uuid != nic.uuid) => {
+            NewDevice::Nic(nic, _) if spec.nics.iter().all(|it| it.uuid != nic.uuid) => {
                 spec.nics.push(nic);
             }
-            NewDevice::Disk(..) | NewDevice::Nic(_) => {}
+            NewDevice::Disk(..) | NewDevice::Nic(..) => {}
         }))
     }
 

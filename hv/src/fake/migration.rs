@@ -124,6 +124,7 @@ impl LiveMigration for FakeHypervisor {
                 return Err(HvError::Changed { instance: configured.instance });
             }
             Ok(guest.map(|guest| MovableGuest {
+                places: Default::default(),
                 report: report(&guest),
                 machine: None,
                 version: VERSION.to_owned(),

@@ -50,6 +50,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
 use gantry_host::Command;
-use gantry_model::objects::{DiskMode, Volume};
+use gantry_model::objects::{DiskMode, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
 
@@ -119,8 +119,12 @@ pub(super) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
             &format!("{},id=scsi", scsi_controller(&params.scsi_controller_type)),
         ]);
     }
-    for (disk, path) in plan.spec.disks.iter().zip(plan.disks) {
-        command = with_disk(command, plan, disk, path);
+    let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
+    disks.sort_by_key(|((place, _), _)| *place);
+    for ((place, disk), path) in disks {
+        command = command
+            .args(["-blockdev", &blockdev(params, disk, path, place).to_string()])
+            .args(["-device", &disk_device(params, disk, place)]);
     }
     command = with_cdroms(command, params);
     if !params.floppy_image_path.is_empty() {
@@ -157,15 +161,25 @@ pub(super) fn boot_index(params: &KvmParams, order: &str, first: bool) -> &'stat
     if boots { ",bootindex=1" } else { "" }
 }
 
-/// What QEMU calls the image of a disk.
-pub(super) fn disk_node(disk: &Volume) -> String {
-    format!("node-disk{}", disk.index)
+/// The disks of a guest, each with its place on its bus.
+pub(super) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
+    let place = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
+    spec.disks.iter().map(move |disk| (place(disk) as usize, disk))
 }
 
-fn with_disk(command: Command, plan: &LaunchPlan<'_>, disk: &Volume, at: &DiskPath) -> Command {
-    let params = plan.params;
-    let node = disk_node(disk);
-    let disk_idx = disk.index as usize;
+/// The PCI slot of the disk at a place; `None` if it is on a controller.
+pub(super) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
+    (bus(&params.disk_type) == Bus::Virtio).then_some(FIRST_SLOT + place)
+}
+
+/// What QEMU calls the image of the disk at a place.
+pub(super) fn disk_node(place: usize) -> String {
+    format!("node-disk{place}")
+}
+
+/// A disk as `-device` takes it.
+pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
+    let node = disk_node(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
     let place = match bus(&params.disk_type) {
         Bus::Ide if is_q35(params) => {
@@ -183,12 +197,12 @@ fn with_disk(command: Command, plan: &LaunchPlan<'_>, disk: &Volume, at: &DiskPa
         "none" | "writeback" => ",write-cache=on",
         _ => "",
     };
-    command
-        .args(["-blockdev", &blockdev(params, disk, at, &node).to_string()])
-        .args(["-device", &format!("{place},drive={node},id={id}{write_cache}{boot}")])
+    format!("{place},drive={node},id={id}{write_cache}{boot}")
 }
 
-fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, node: &str) -> Value {
+/// Its image, as `-blockdev` and `blockdev-add` take it.
+pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Value {
+    let node = disk_node(place);
     let driver = if at.block_device { "host_device" } else { "file" };
     let mut file = json!({ "driver": driver, "filename": at.path.to_string_lossy() });
     let mut format = json!({

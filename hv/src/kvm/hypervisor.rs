@@ -472,7 +472,7 @@ impl Hypervisor for KvmHypervisor {
             reset: Some(self),
             pause: Some(self),
             balloon: None,
-            hotplug: None,
+            hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
         }

@@ -23,13 +23,12 @@ fn record(n: u128) -> GuestRecord {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     };
-    let (disks, notes) = (Vec::new(), Vec::new());
     GuestRecord {
         spec,
-        disks,
         accelerator: Accelerator::Tcg,
-        notes,
+        notes: Vec::new(),
         paused: false,
         incoming: false,
         mark: Uuid::nil(),

@@ -69,7 +69,7 @@ impl KvmHypervisor {
         let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
             return Ok(None);
         };
-        if !is_same_machine(attached.record(), configured, &self.dir(instance))? {
+        if !is_same_machine(&attached.record(), configured, &self.dir(instance))? {
             return Err(HvError::Changed { instance });
         }
         let type_of = json!({ "path": "/machine", "property": "type" });
@@ -82,7 +82,7 @@ impl KvmHypervisor {
         let fits = fitting(&version, spec, kvm_params(spec)?);
         let machine = machine.map(str::to_owned);
         let Some(report) = self.report(attached).await? else { return Ok(None) };
-        Ok(Some(MovableGuest { report, machine, version, fits }))
+        Ok(Some(MovableGuest { report, machine, version, fits, places: spec.places.clone() }))
     }
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
@@ -423,7 +423,8 @@ fn is_same_machine(
         };
         command(&plan).line()
     };
-    Ok(line(&record.spec, started) == line(configured, &params))
+    let configured = GuestSpec { places: record.spec.places.clone(), ..configured.clone() };
+    Ok(line(&record.spec, started) == line(&configured, &params))
 }
 
 /// Pauses while QEMU ends a migration, and fails when that has taken too long since `begun`.

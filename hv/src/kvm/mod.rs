@@ -12,6 +12,7 @@
 mod command_line;
 mod devices;
 mod display;
+mod hotplug;
 mod hypervisor;
 mod migration;
 mod network;

@@ -1,7 +1,7 @@
 //! The network interfaces of a guest on QEMU's command line.
 
 use gantry_host::Command;
-use gantry_model::objects::{Nic, NicMode};
+use gantry_model::objects::{GuestSpec, Nic, NicMode};
 use gantry_model::params::KvmParams;
 use serde::{Deserialize, Serialize};
 
@@ -104,40 +104,57 @@ fn place(params: &KvmParams, nic_idx: usize) -> String {
         let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
         return format!("iobase={port:#x},irq={interrupt}");
     }
+    format!("addr={:#x}", nic_slot(params, nic_idx))
+}
+
+/// The PCI slot of the interface at a place.
+pub(super) fn nic_slot(params: &KvmParams, place: usize) -> usize {
     let slots = if is_q35(params) { SLOTS_Q35 } else { SLOTS };
     let last_of_disks = FIRST_SLOT + DISKS_MAX - 1;
-    let slot = slots.get(nic_idx).copied();
-    let slot = slot.unwrap_or_else(|| last_of_disks - (nic_idx - slots.len()));
-    format!("addr={slot:#x}")
+    slots.get(place).copied().unwrap_or_else(|| last_of_disks.saturating_sub(place - slots.len()))
+}
+
+/// The interfaces of a guest, each with its place.
+pub(super) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
+    let placed = |(index, nic): (usize, &Nic)| {
+        spec.places.get(&nic.uuid.0).map_or(index, |place| *place as usize)
+    };
+    spec.nics.iter().enumerate().map(placed).zip(&spec.nics)
 }
 
 /// Adds all interfaces.
 pub(super) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
-    let params = plan.params;
-    let queues = n_queues(params);
-    for (nic_idx, (nic, cable)) in plan.spec.nics.iter().zip(plan.cables).enumerate() {
-        let id = device_id("nic", &nic.uuid.to_string());
-        let netdev = match cable {
-            // A hub with nothing else on it: a cable that leads nowhere.
-            Cable::Nowhere => format!("hubport,id=net-{id},hubid={nic_idx}"),
-            Cable::User => format!("user,id=net-{id}"),
-            Cable::Tap { vhost } => tap(nic, &id, queues, *vhost, params),
-        };
-        let mut card = format!("{},{}", device(&params.nic_type), place(params, nic_idx));
-        if queues > 1 && matches!(cable, Cable::Tap { .. }) {
-            // Two for each queue, one for the configuration, one for control.
-            card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
-        }
-        let boot = boot_index(params, "network", nic_idx == 0);
-        let mac = &nic.mac;
+    let mut nics: Vec<_> = placed_nics(plan.spec).zip(plan.cables).collect();
+    nics.sort_by_key(|((place, _), _)| *place);
+    for ((place, nic), cable) in nics {
         command = command
-            .args(["-netdev", &netdev])
-            .args(["-device", &format!("{card},netdev=net-{id},mac={mac},id={id}{boot}")]);
+            .args(["-netdev", &netdev(plan.params, nic, *cable, place)])
+            .args(["-device", &nic_device(plan.params, nic, *cable, place)]);
     }
     command
 }
 
-fn tap(nic: &Nic, id: &str, queues: u32, vhost: bool, params: &KvmParams) -> String {
+/// An interface as `-device` takes it.
+pub(super) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
+    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let mut card = format!("{},{}", device(&params.nic_type), place(params, nic_idx));
+    if queues > 1 && matches!(cable, Cable::Tap { .. }) {
+        // Two for each queue, one for the configuration, one for control.
+        card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
+    }
+    let boot = boot_index(params, "network", nic_idx == 0);
+    format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)
+}
+
+/// What it is connected to, as `-netdev` takes it.
+pub(super) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) -> String {
+    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let vhost = match cable {
+        // A hub with nothing else on it: a cable that leads nowhere.
+        Cable::Nowhere => return format!("hubport,id=net-{id},hubid={place}"),
+        Cable::User => return format!("user,id=net-{id}"),
+        Cable::Tap { vhost } => vhost,
+    };
     let mut text = format!("tap,id=net-{id},ifname={},script=no,downscript=no", tap_name(nic));
     if queues > 1 {
         text.push_str(&format!(",queues={queues}"));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::capabilities::DiskResize;
 use crate::error::HvError;
-use crate::kvm::devices::disk_node;
+use crate::kvm::devices::{disk_node, placed_disks};
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::QmpError;
 use crate::kvm::watch::Attached;
@@ -35,8 +35,9 @@ impl DiskResize for KvmHypervisor {
 async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvError> {
     let (instance, disk) = (disk.instance, disk.uuid);
     // Its place among the disks may have changed since the start.
-    let known = guest.record().spec.disks.iter().find(|known| known.uuid == disk);
-    let node = disk_node(known.ok_or(HvError::NoSuchDisk { instance, disk })?);
+    let spec = &guest.record().spec;
+    let known = placed_disks(spec).find(|(_, known)| known.uuid == disk);
+    let node = disk_node(known.ok_or(HvError::NoSuchDisk { instance, disk })?.0);
     let nodes = guest.tell(QUERY, Some(json!({ "flat": true }))).await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {
         instance,

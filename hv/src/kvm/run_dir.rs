@@ -52,8 +52,6 @@ pub(super) const MARK: &str = "GANTRY_GUEST";
 pub struct GuestRecord {
     /// What was to be started.
     pub spec: GuestSpec,
-    /// Its disks, attached.
-    pub disks: Vec<PathBuf>,
     /// How it executes.
     pub accelerator: Accelerator,
     /// What was said at its start.
@@ -251,6 +249,11 @@ impl RunDir {
         self.write(&self.spec(), record)?;
         let ended = self.ended_path();
         durable::remove(&ended).map_err(io_error("remove", &ended))
+    }
+
+    /// Replaces the record of a running guest whose devices change.
+    pub(super) fn rewrite(&self, record: &GuestRecord) -> Result<(), HvError> {
+        self.write(&self.spec(), record)
     }
 
     /// The start on record.

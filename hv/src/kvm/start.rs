@@ -1,7 +1,6 @@
 //! Starting a guest: refuse what must not be, write down, run, begin.
 
 use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
 use std::time::Duration;
 
 use gantry_host::{CommandError, ProcessIdentity, run_blocking};
@@ -313,7 +312,6 @@ impl Prepared {
         let Ready { probed, planned, .. } = &self.ready;
         GuestRecord {
             spec: spec.clone(),
-            disks: self.disks.iter().map(|disk| disk.path.clone()).collect(),
             accelerator: probed.accelerator,
             notes: probed.note.iter().chain(&planned.notes).cloned().collect(),
             paused: false,
@@ -364,14 +362,13 @@ fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvErr
         let accepted = format!("{}, the number of disks of the guest", spec.disks.len());
         return Err(invalid("number of attached disks", disks.len(), &accepted));
     }
-    let path = |source: &Device| match source {
-        Device::Path(path) => disk_path(path),
-        Device::Record => Err(invalid("disk", "a fake disk", "a file or block device")),
-    };
-    disks.iter().map(path).collect()
+    disks.iter().map(disk_path).collect()
 }
 
-fn disk_path(path: &Path) -> Result<DiskPath, HvError> {
+pub(super) fn disk_path(device: &Device) -> Result<DiskPath, HvError> {
+    let Device::Path(path) = device else {
+        return Err(invalid("disk", "a fake disk", "a file or block device"));
+    };
     let kind = std::fs::metadata(path).map_err(io_error("use disk", path))?.file_type();
     if !path.is_absolute() || !(kind.is_file() || kind.is_block_device()) {
         let accepted = "the absolute path of a file or block device";

@@ -131,18 +131,29 @@ impl Taps<'_> {
         params: &KvmParams,
         cables: &[Cable],
     ) -> Result<(), HvError> {
-        for (nic_idx, (nic, cable)) in spec.nics.iter().zip(cables).enumerate() {
-            if !matches!(cable, Cable::Tap { .. }) {
-                continue;
-            }
-            self.remove_one(nic).await?;
-            self.add(nic, params).await?;
-            match self.script {
-                Some(script) => self.run_script(script, spec, nic_idx, nic).await?,
-                None => self.connect(nic).await?,
-            }
+        for (nic, cable) in spec.nics.iter().enumerate().zip(cables) {
+            self.make_one(spec, params, nic, *cable).await?;
         }
         Ok(())
+    }
+
+    /// The same for one interface.
+    pub(super) async fn make_one(
+        &self,
+        spec: &GuestSpec,
+        params: &KvmParams,
+        (nic_idx, nic): (usize, &Nic),
+        cable: Cable,
+    ) -> Result<(), HvError> {
+        if !matches!(cable, Cable::Tap { .. }) {
+            return Ok(());
+        }
+        self.remove_one(nic).await?;
+        self.add(nic, params).await?;
+        match self.script {
+            Some(script) => self.run_script(script, spec, nic_idx, nic).await,
+            None => self.connect(nic).await,
+        }
     }
 
     /// Removes the taps of a guest that has ended. Those that are not there are removed.

@@ -65,6 +65,7 @@ mod tests {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
+            places: Default::default(),
         };
         fitting(version, &spec, &params) == FittingVersions::All
     }

@@ -44,7 +44,7 @@ pub(super) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
 
 /// What the owner and the tasks of a guest share.
 struct Shared {
-    record: GuestRecord,
+    record: Mutex<Arc<GuestRecord>>,
     process: ProcessIdentity,
     dir: RunDir,
     monitor: Mutex<Option<QmpClient>>,
@@ -55,6 +55,12 @@ struct Shared {
     migration: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
     ended: watch::Sender<bool>,
+}
+
+impl Shared {
+    fn record(&self) -> Arc<GuestRecord> {
+        Arc::clone(&self.record.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 /// A guest that we are attached to. Dropping it detaches; the guest goes on.
@@ -120,7 +126,7 @@ impl KvmHypervisor {
             super::command_line::kvm_params(&record.spec).is_ok_and(|params| params.serial_console);
         let (client, monitor_events) = monitor.unzip();
         let shared = Arc::new(Shared {
-            record,
+            record: Mutex::new(Arc::new(record)),
             process,
             dir: dir.clone(),
             monitor: Mutex::new(client),
@@ -151,8 +157,13 @@ impl Attached {
         self.shared.dir.instance()
     }
 
-    pub(super) fn record(&self) -> &GuestRecord {
-        &self.shared.record
+    pub(super) fn record(&self) -> Arc<GuestRecord> {
+        self.shared.record()
+    }
+
+    /// Its devices have changed.
+    pub(super) fn set_record(&self, record: GuestRecord) {
+        *self.shared.record.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(record);
     }
 
     pub(super) fn process(&self) -> &ProcessIdentity {
@@ -232,7 +243,7 @@ impl Attached {
     }
 
     pub(super) fn report(&self, state: GuestState) -> GuestReport {
-        self.shared.record.report(self.shared.process.pid, state)
+        self.shared.record().report(self.shared.process.pid, state)
     }
 
     fn monitor(&self) -> Result<QmpClient, QmpError> {
@@ -253,7 +264,7 @@ struct Watcher {
 
 impl Watcher {
     async fn run(mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
-        let instance = self.shared.record.spec.name.clone();
+        let instance = self.shared.record().spec.name.clone();
         loop {
             if let Some(mut events) = monitor_events.take() {
                 while let Some(event) = events.recv().await {
@@ -289,7 +300,7 @@ impl Watcher {
         let path = self.shared.dir.console();
         let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
         if let Ok(Err(error)) = write.await {
-            let instance = &self.shared.record.spec.name;
+            let instance = &self.shared.record().spec.name;
             tracing::warn!(%instance, %error, "could not save the last console output");
         }
     }
@@ -329,7 +340,7 @@ impl Watcher {
             }
             "MIGRATION" => return self.shared.migration.notify_one(),
             name => {
-                tracing::debug!(instance = %self.shared.record.spec.name, name, "event of a guest");
+                tracing::debug!(instance = %self.shared.dir.instance(), name, "event of a guest");
                 return;
             }
         };
@@ -338,22 +349,22 @@ impl Watcher {
 
     fn push(&self, change: GuestChange) {
         let instance = self.shared.dir.instance();
-        let epoch = self.shared.record.spec.epoch;
+        let epoch = self.shared.record().spec.epoch;
         // Without a receiver there is nobody to tell.
         let _nobody = self.shared.events.send(HvEvent { instance, epoch, change });
     }
 
     async fn finish(self) {
         let taps = Taps { runner: &*self.runner, script: None };
-        if let Err(error) = taps.remove(&self.shared.record.spec.nics).await {
+        if let Err(error) = taps.remove(&self.shared.record().spec.nics).await {
             // The next start of the guest removes them.
             tracing::warn!(
-                instance = %self.shared.record.spec.name,
+                instance = %self.shared.record().spec.name,
                 %error,
                 "could not remove a tap interface"
             );
         }
-        let epoch = self.shared.record.spec.epoch;
+        let epoch = self.shared.record().spec.epoch;
         let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
             let detail = dir.log_tail();
             dir.mark_ended(epoch).map(|_| detail)
@@ -361,7 +372,7 @@ impl Watcher {
         let detail = noted.await.unwrap_or_else(|error| {
             // The next who looks finds no process and notes it then.
             tracing::warn!(
-                instance = %self.shared.record.spec.name,
+                instance = %self.shared.record().spec.name,
                 %error,
                 "could not record the exit of a guest"
             );

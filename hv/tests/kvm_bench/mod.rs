@@ -93,6 +93,7 @@ impl Bench for KvmBench {
             tags: Vec::new(),
             uid_pool: Vec::new(),
             networks: Default::default(),
+            places: Default::default(),
         };
         (spec, vec![Device::Path(path)])
     }

@@ -16,11 +16,11 @@ use gantry_model::messages::{
     CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
     ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp,
     InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, PauseWatcher, PlanJob,
-    QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight,
-    QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryTable, QueryTrust, ReadConsole,
-    ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, SearchTags, StartLocally,
-    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path,
-    job_path, local_path, locks_path, master_ip_path,
+    PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight,
+    QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryNews, QueryTable,
+    QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report, ReportLocal,
+    RunShell, SearchTags, StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole,
+    WriteLocalConsole, cluster_path, job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -108,6 +108,10 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryActors>(&node),
         entry::<QueryFlight>(&node),
         entry::<QueryLinks>(&node),
+        entry::<RunShell>(&node),
+        entry::<PutFile>(&node),
+        entry::<QueryHistory>(&to),
+        entry::<QueryNews>(&to),
         entry::<ReadConsole>(&guest),
         entry::<WriteConsole>(&guest),
         entry::<QueryLocalGuests>(&local_path()),
@@ -313,6 +317,8 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
     });
     vec![
         ("CLUSTER_REDIST_CONF", json!({})),
+        ("NODE_POWERCYCLE", json!({ "node_name": node })),
+        ("RESTRICTED_COMMAND", json!({ "nodes": [node], "command": "df" })),
         ("CLUSTER_RENAME", json!({ "name": "new.example" })),
         ("GROUP_ADD", json!({ "group_name": "rack2" })),
         ("GROUP_ASSIGN_NODES", json!({ "group_name": "default", "nodes": [node] })),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_model::errors::Fault;
 use gantry_model::facts::ALLOCATOR_TIME;
-use gantry_model::ids::{InstanceUuid, JobId, NodeUuid};
+use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{
@@ -75,6 +75,8 @@ pub struct Client {
     transport: Arc<dyn Transport>,
     requests: Arc<Requests>,
     on_delay: Option<OnDelay>,
+    /// Tables and the cluster are shown as they were before this entry.
+    pub(crate) at: Option<Revision>,
 }
 
 /// Is told why no master can be asked, and how long the request still waits for one.
@@ -122,7 +124,12 @@ impl Client {
     /// A client over any transport.
     #[must_use]
     pub fn over(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, requests: Requests::new(Arc::new(Uuid::new_v4)), on_delay: None }
+        Self {
+            transport,
+            requests: Requests::new(Arc::new(Uuid::new_v4)),
+            on_delay: None,
+            at: None,
+        }
     }
 
     /// The same client, which tells when a request has to wait for a master.
@@ -217,7 +224,7 @@ impl Client {
         }
     }
 
-    async fn read<M, T>(&self, to: &ActorPath, message: &M) -> Result<T, ClientError>
+    pub(crate) async fn read<M, T>(&self, to: &ActorPath, message: &M) -> Result<T, ClientError>
     where
         M: Message<Reply = Result<T, Fault>>,
     {
@@ -278,7 +285,7 @@ impl Client {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
         let names = names.to_vec();
         let (archived, filter, from) = (false, None, None);
-        self.table(&QueryTable { resource, fields, names, archived, filter, from }).await
+        self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
     /// As [`Client::query`] for jobs, with the newest of those that were archived.
@@ -293,7 +300,7 @@ impl Client {
         let fields = fields.iter().map(|field| (*field).to_owned()).collect();
         let (resource, names) = (Resource::Job, names.to_vec());
         let (archived, filter, from) = (true, None, None);
-        self.table(&QueryTable { resource, fields, names, archived, filter, from }).await
+        self.table(&QueryTable { resource, fields, names, archived, filter, from, at: None }).await
     }
 
     /// Asks for a table, with all that can be said of it. A long one comes in several answers:
@@ -302,6 +309,7 @@ impl Client {
     /// # Errors
     /// When a row does not exist, the filter cannot be applied, or there is no answer.
     pub async fn table(&self, message: &QueryTable) -> Result<Table, ClientError> {
+        let message = &QueryTable { at: message.at.or(self.at), ..message.clone() };
         let mut table = self.part(message).await?;
         while let Some(from) = table.rest.take() {
             let next = QueryTable { from: Some(from), ..message.clone() };
@@ -345,7 +353,7 @@ impl Client {
     /// # Errors
     /// When there is no answer.
     pub async fn cluster(&self) -> Result<ClusterInfo, ClientError> {
-        self.read(&cluster_path(), &QueryCluster {}).await
+        self.read(&cluster_path(), &QueryCluster { at: self.at }).await
     }
 
     /// Looks for a pattern in the tags of everything.

@@ -24,9 +24,11 @@ mod error;
 mod in_process;
 mod issue;
 mod local;
+mod past;
 mod past_master;
 mod patience;
 mod quic;
+mod shell;
 mod transport;
 mod watch;
 

@@ -38,9 +38,22 @@ pub struct Picture {
     places: BTreeMap<InstanceUuid, Vec<NodeUuid>>,
     /// Whether nodes may still send their first report to a new master.
     is_new: bool,
+    /// Whether it goes with an earlier configuration.
+    is_past: bool,
 }
 
 impl Picture {
+    /// For an earlier configuration: nothing is known of nodes and guests, not even that they were
+    /// down.
+    #[must_use]
+    pub fn past() -> Self {
+        Self { is_past: true, ..Self::default() }
+    }
+
+    pub(super) fn is_past(&self) -> bool {
+        self.is_past
+    }
+
     /// Sets whether nodes may still send their first report. Afterwards the silent ones are down.
     pub fn expect_reports(&mut self, is_new: bool) {
         self.is_new = is_new;

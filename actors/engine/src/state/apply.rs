@@ -13,8 +13,8 @@ use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 
 use super::{
-    Applied, BATCH_MAX, ClusterState, Command, Emitted, Entry, InitCluster, REQUESTS_MAX,
-    UNFINISHED_JOBS_MAX,
+    Applied, BATCH_MAX, ClusterState, Command, Emitted, Entry, HistoryEvent, InitCluster, JobEntry,
+    REQUESTS_MAX, UNFINISHED_JOBS_MAX,
 };
 
 impl ClusterState {
@@ -40,7 +40,9 @@ impl ClusterState {
         }
         let outcome = match &entry.command {
             Command::Init(init) => self.init(init),
-            Command::TakeOver { node } => self.take_over(*node),
+            Command::TakeOver { node } => {
+                self.noting_changes(None, entry.at, out, |state| state.take_over(*node))
+            }
             Command::Submit { reign, request, jobs, secrets } => self
                 .check_reign(*reign)
                 .and_then(|()| self.submit(*request, (jobs, secrets), entry.at, out)),
@@ -49,7 +51,7 @@ impl ClusterState {
             }
             Command::Job(job_entry) => self
                 .check_reign(job_entry.reign)
-                .and_then(|()| self.journal(job_entry, entry.at))
+                .and_then(|()| self.journal_noting(job_entry, entry.at, out))
                 .map(|()| Applied::Done),
             Command::Place { reign, job } => self.check_reign(*reign).map(|()| {
                 // Its end may have been on its way when it was asked for; an end is for ever.
@@ -60,7 +62,10 @@ impl ClusterState {
             }),
             Command::Config { reign, deltas } => self
                 .check_reign(*reign)
-                .and_then(|()| self.change_config(deltas, entry.at))
+                .and_then(|()| {
+                    let change = |state: &mut Self| state.change_config(deltas, entry.at);
+                    self.noting_changes(None, entry.at, out, change)
+                })
                 .map(|()| Applied::Done),
             Command::Transitions { reign, seen } => self
                 .check_reign(*reign)
@@ -90,6 +95,31 @@ impl ClusterState {
                 .map(|()| Applied::Done),
         };
         outcome.unwrap_or_else(Applied::Refused)
+    }
+
+    /// Applies `change`, and gives the old values of the objects that it replaces to the history.
+    fn noting_changes<T>(
+        &mut self,
+        job: Option<JobId>,
+        at: Timestamp,
+        out: &mut Vec<Emitted>,
+        change: impl FnOnce(&mut Self) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let before = self.clone();
+        let done = change(self)?;
+        if let Some(change) = self.change_since(&before, job) {
+            self.emit(HistoryEvent::Change(Box::new(change)), at, out);
+        }
+        Ok(done)
+    }
+
+    fn journal_noting(
+        &mut self,
+        entry: &JobEntry,
+        at: Timestamp,
+        out: &mut Vec<Emitted>,
+    ) -> Result<(), Fault> {
+        self.noting_changes(Some(entry.job), at, out, |state| state.journal(entry, at))
     }
 
     fn check_reign(&self, reign: ReignId) -> Result<(), Fault> {

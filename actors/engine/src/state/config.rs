@@ -275,7 +275,7 @@ impl ClusterState {
 
     /// What an instance has for itself alone. Two that were decided at the same time may have
     /// chosen the same; the second is refused.
-    fn reserve(&mut self, instance: &Instance) -> Result<(), Fault> {
+    pub(super) fn reserve(&mut self, instance: &Instance) -> Result<(), Fault> {
         for nic in &instance.nics {
             if self.macs.insert(nic.mac.clone(), instance.uuid).is_some() {
                 let text = format!("MAC address {} already in use in cluster", nic.mac);
@@ -291,7 +291,7 @@ impl ClusterState {
         self.take_addresses(instance.uuid, instance.addresses())
     }
 
-    fn release(&mut self, instance: &Instance) {
+    pub(super) fn release(&mut self, instance: &Instance) {
         for nic in &instance.nics {
             self.macs.remove(&nic.mac);
         }

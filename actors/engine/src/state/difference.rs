@@ -3,15 +3,20 @@
 //! Who may call it: whoever shows what would change. Deliberately absent: jobs, locks, tokens,
 //! secrets, and what only counts changes (serial numbers, times).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gantry_model::objects::{Instance, Network, Node, NodeGroup};
 use gantry_model::params::REDACTED;
 use gantry_model::plan::PlannedChange;
 use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::ClusterState;
+use super::{Change, ClusterState};
+
+/// Fields that jobs keep for themselves. The history leaves them out.
+const BOOKKEEPING: [&str; 3] = ["run_epoch", "open_migration", "unstopped"];
 
 /// Fields that say only that something has changed.
 const COUNTERS: [&str; 2] = ["serial", "mtime"];
@@ -33,17 +38,93 @@ impl ClusterState {
         }
         let cluster = |_: &_| "the cluster".to_owned();
         compare(self.cluster.as_ref(), later.cluster.as_ref(), cluster, &mut changes)?;
-        let group = |group: &gantry_model::objects::NodeGroup| format!("node group {}", group.name);
+        let group = |group: &NodeGroup| format!("node group {}", group.name);
         compare_all(&self.groups, &later.groups, group, &mut changes)?;
-        let network = |net: &gantry_model::objects::Network| format!("network {}", net.name);
+        let network = |net: &Network| format!("network {}", net.name);
         compare_all(&self.networks, &later.networks, network, &mut changes)?;
-        let node = |node: &gantry_model::objects::Node| format!("node {}", node.name);
+        let node = |node: &Node| format!("node {}", node.name);
         compare_all(&self.nodes, &later.nodes, node, &mut changes)?;
-        let instance =
-            |instance: &gantry_model::objects::Instance| format!("instance {}", instance.name);
+        let instance = |instance: &Instance| format!("instance {}", instance.name);
         compare_all(&self.instances, &later.instances, instance, &mut changes)?;
         changes.iter_mut().for_each(redact);
         Ok(changes)
+    }
+}
+
+impl ClusterState {
+    /// What a change did that led to this state, with names instead of ids.
+    ///
+    /// # Errors
+    /// As [`ClusterState::differences`].
+    pub fn describe(&self, change: &Change) -> Result<Vec<PlannedChange>, serde_json::Error> {
+        let mut all = Vec::new();
+        let cluster = || "the cluster".to_owned();
+        if let (Some(old), Some(new)) = (change.master, self.master) {
+            let (before, after) = (self.name_of_node(old).into(), self.name_of_node(new).into());
+            all.push(PlannedChange { object: cluster(), field: "master".into(), before, after });
+        }
+        if let Some(old) = &change.cluster {
+            compare(Some(old), self.cluster.as_ref(), |_| cluster(), &mut all)?;
+        }
+        for (id, old) in &change.groups {
+            let name = |it: &NodeGroup| format!("node group {}", it.name);
+            compare(old.as_ref(), self.groups.get(id), name, &mut all)?;
+        }
+        for (id, old) in &change.networks {
+            let name = |it: &Network| format!("network {}", it.name);
+            compare(old.as_ref(), self.networks.get(id), name, &mut all)?;
+        }
+        for (id, old) in &change.nodes {
+            let name = |it: &Node| format!("node {}", it.name);
+            compare(old.as_ref(), self.nodes.get(id), name, &mut all)?;
+        }
+        for (id, old) in &change.instances {
+            let name = |it: &Instance| format!("instance {}", it.name);
+            compare(old.as_ref(), self.instances.get(id), name, &mut all)?;
+        }
+        all.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
+        all.iter_mut().for_each(redact);
+        let mut details = Vec::new();
+        all.into_iter().for_each(|change| split(change, &mut details));
+        for change in &mut details {
+            [&mut change.before, &mut change.after].into_iter().for_each(|it| self.name_ids(it));
+        }
+        Ok(details)
+    }
+
+    /// Replaces a value that is the id of an object, or a list of such, by names.
+    pub fn name_ids(&self, value: &mut Value) {
+        if let Value::Array(items) = value {
+            items.iter_mut().for_each(|item| self.name_ids(item));
+        } else if let Some(name) = value.as_str().and_then(|id| self.name_of(id.parse().ok()?)) {
+            *value = name.into();
+        }
+    }
+}
+
+/// One change for each value that differs inside a structure, such as `beparams.maxmem`.
+fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
+    let keys: BTreeSet<String> = match (&change.before, &change.after) {
+        _ if change.before == change.after => BTreeSet::new(),
+        (Value::Object(old), Value::Object(new)) => old.keys().chain(new.keys()).cloned().collect(),
+        (Value::Array(old), Value::Array(new)) if old.iter().chain(new).all(Value::is_object) => {
+            (0..old.len().max(new.len())).map(|index| index.to_string()).collect()
+        }
+        _ => BTreeSet::new(),
+    };
+    for key in &keys {
+        let part = |of: &Value| {
+            let part = of.get(key).or_else(|| of.get(key.parse::<usize>().ok()?));
+            part.cloned().unwrap_or_default()
+        };
+        let (before, after) = (part(&change.before), part(&change.after));
+        if before != after {
+            let (object, field) = (change.object.clone(), format!("{}.{key}", change.field));
+            split(PlannedChange { object, field, before, after }, details);
+        }
+    }
+    if keys.is_empty() {
+        details.push(change);
     }
 }
 

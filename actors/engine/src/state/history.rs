@@ -1,4 +1,5 @@
-//! What leaves the state for the history: finished jobs, and what became of guests.
+//! What leaves the state for the history: finished jobs, what became of guests, and the old values
+//! of objects that have changed.
 //!
 //! The state keeps only how many records have left it and a hash over all of them
 //! ([`HistoryHead`]). Both are part of the state's hash, so replicas that compare their states also
@@ -17,7 +18,7 @@ use gantry_wire::CodecError;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Applied, BATCH_MAX, ClusterState, FINISHED_JOBS_MAX};
+use super::{Applied, BATCH_MAX, Change, ClusterState, FINISHED_JOBS_MAX};
 
 /// Bytes of one encoded record that are kept whole. A larger job loses the log lines of its
 /// opcodes, then their results: it must still fit a message to another replica (16 MiB). The input
@@ -78,6 +79,8 @@ pub enum HistoryEvent {
     },
     /// The guest of an instance changed.
     Guest { instance: InstanceUuid, transition: Transition },
+    /// The configuration changed.
+    Change(Box<Change>),
 }
 
 impl HistoryRecord {
@@ -86,7 +89,7 @@ impl HistoryRecord {
     pub fn job(&self) -> Option<&JobRecord> {
         match &self.event {
             HistoryEvent::Job { job, .. } => Some(job),
-            HistoryEvent::Guest { .. } => None,
+            HistoryEvent::Guest { .. } | HistoryEvent::Change(_) => None,
         }
     }
 

@@ -21,6 +21,7 @@ mod holders;
 mod journal;
 pub mod level;
 mod networks;
+mod past;
 mod pool;
 mod recovery;
 mod tags;
@@ -39,6 +40,7 @@ pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};
 #[cfg(feature = "next-version")]
 pub use level::{NEXT_LEVEL, NEXT_LEVELS};
 pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
+pub use past::{Change, author_of};
 pub use pool::PoolStanding;
 pub use recovery::{NUMBERS_SKIPPED, next_generation};
 pub use transitions::TRANSITIONS_MAX;

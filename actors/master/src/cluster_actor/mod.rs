@@ -7,6 +7,7 @@
 
 pub(crate) mod archive;
 mod certificates;
+mod events;
 mod export;
 mod failover;
 mod join;
@@ -36,8 +37,8 @@ use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, Join,
     MasterFailover, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
-    QueryDistrust, QueryFields, QueryJobs, QueryTable, QueryTrust, Report, ReportLocal, SearchTags,
-    SubmitJobs, TokenIssue, WaitJob, job_path,
+    QueryDistrust, QueryFields, QueryHistory, QueryJobs, QueryNews, QueryTable, QueryTrust, Report,
+    ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob, job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -229,6 +230,8 @@ impl Actor for ClusterActor {
             .on::<ArchiveJobs>()
             .on::<AutoArchiveJobs>()
             .on::<QueryCluster>()
+            .on::<QueryHistory>()
+            .on::<QueryNews>()
             .on::<SearchTags>()
             .on::<QueryActors>()
             .on::<WaitJob>()

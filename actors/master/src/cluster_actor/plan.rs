@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
@@ -15,7 +16,6 @@ use gantry_model::plan::{JobPlan, OpPlan, PlannedLock, PlannedStep};
 use gantry_model::steps::{Act, Step};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_store::Snapshot;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::ClusterActor;
@@ -161,24 +161,25 @@ fn decide(
         Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
     })?;
     for value in changes.iter_mut().flat_map(|change| [&mut change.before, &mut change.after]) {
-        name_ids(value, before);
+        before.name_ids(value);
     }
+    let submits = steps.iter().flat_map(|step| match step.act.redacted() {
+        Act::Config(deltas) => deltas,
+        _ => Vec::new(),
+    });
+    let submits = submits.flat_map(|delta| match delta {
+        ConfigDelta::JobsSubmit(jobs) => jobs,
+        _ => Vec::new(),
+    });
     let plan = OpPlan {
         summary: op.summary(),
         locks,
         nodes: nodes.into_iter().map(|node| before.name_of_node(node)).collect(),
         steps: steps.iter().map(|step| planned(step, before)).collect(),
         changes,
+        submits: submits.collect(),
     };
     Ok((plan, after))
-}
-
-fn name_ids(value: &mut Value, state: &ClusterState) {
-    if let Value::Array(items) = value {
-        items.iter_mut().for_each(|item| name_ids(item, state));
-    } else if let Some(name) = value.as_str().and_then(|id| state.name_of(id.parse().ok()?)) {
-        *value = name.into();
-    }
 }
 
 type Queries = Vec<(NodeUuid, FactQuery)>;
@@ -209,6 +210,7 @@ fn check_queries(queries: &Queries, now: &ClusterState, may_submit: bool) -> Res
 fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
     match query {
         FactQuery::Node
+        | FactQuery::BootId
         | FactQuery::Guest { .. }
         | FactQuery::Movable { .. }
         | FactQuery::Guests

@@ -83,6 +83,7 @@ impl ClusterActor {
             _ => None,
         };
         let looks_elsewhere = match message.resource {
+            _ if message.at.is_some() => true,
             Resource::Lock => true,
             Resource::Job => wants_history(&message, &state),
             Resource::Instance | Resource::Node | Resource::Cluster => false,
@@ -96,8 +97,16 @@ impl ClusterActor {
         let shows_nodes = matches!(message.resource, Resource::Instance | Resource::Node);
         let caveat = shows_nodes.then(|| self.caveat(&state)).flatten();
         let picture = Arc::clone(&self.picture);
-        let view =
-            View { caveat, state, picture, jobs, cluster, archived: Vec::new(), locks: Vec::new() };
+        let view = View {
+            caveat,
+            state,
+            past: None,
+            picture,
+            jobs,
+            cluster,
+            archived: Vec::new(),
+            locks: Vec::new(),
+        };
         if is_quick {
             return reply.send(view.table(&message));
         }
@@ -115,6 +124,8 @@ impl ClusterActor {
 struct View {
     caveat: Option<String>,
     state: Snapshot,
+    /// The earlier configuration that is shown instead.
+    past: Option<ClusterState>,
     picture: Arc<Picture>,
     jobs: BTreeMap<JobId, JobStatus>,
     cluster: Option<ClusterInfo>,
@@ -130,6 +141,16 @@ impl View {
         locks: &LocalRef<LockActor>,
         message: &QueryTable,
     ) -> Result<Self, Fault> {
+        if let Some(revision) = message.at {
+            if matches!(message.resource, Resource::Job | Resource::Lock | Resource::Filter) {
+                let text = format!("earlier {}s are not recorded", message.resource.as_str());
+                return Err(Fault::new(FaultCode::WrongInput, text));
+            }
+            let (past, note) = super::events::before(context, &self.state, revision).await?;
+            self.cluster = self.cluster.map(|info| as_it_was(info, &past));
+            (self.past, self.caveat) = (Some(past), Some(note));
+            self.picture = Arc::new(Picture::past());
+        }
         match message.resource {
             Resource::Job => self.archived = archived_jobs(context, message).await?,
             Resource::Lock => {
@@ -152,7 +173,19 @@ impl View {
             cluster: self.cluster.as_ref(),
             homes: &Homes::default(),
         };
-        Ok(Table { caveat: self.caveat.clone(), ..table(&self.state, live, asked(message))? })
+        let state = self.past.as_ref().unwrap_or(&self.state);
+        Ok(Table { caveat: self.caveat.clone(), ..table(state, live, asked(message))? })
+    }
+}
+
+/// With the settings, groups and master of an earlier configuration.
+fn as_it_was(info: ClusterInfo, past: &ClusterState) -> ClusterInfo {
+    let master = past.master.and_then(|master| past.nodes.get(&master));
+    ClusterInfo {
+        cluster: past.cluster.as_deref().cloned().unwrap_or(info.cluster),
+        master: master.map_or(info.master, |master| Node::clone(master)),
+        groups: past.groups.values().map(|group| group.as_ref().clone()).collect(),
+        ..info
     }
 }
 
@@ -278,7 +311,7 @@ impl ClusterActor {
 }
 
 fn asked(message: &QueryTable) -> Asked<'_> {
-    let QueryTable { resource, fields, names, filter, archived: _, from } = message;
+    let QueryTable { resource, fields, names, filter, from, .. } = message;
     let (filter, from) = (filter.as_ref(), from.as_ref());
     Asked { resource: *resource, fields, names, filter, from }
 }
@@ -350,11 +383,18 @@ async fn archived_jobs(
 impl Handler<QueryCluster> for ClusterActor {
     fn handle(
         &mut self,
-        _: QueryCluster,
+        message: QueryCluster,
         reply: Reply<Result<ClusterInfo, Fault>>,
-        _ctx: &mut Context<Self>,
+        ctx: &mut Context<Self>,
     ) {
-        reply.send(self.info());
+        let info = self.info();
+        let Some(revision) = message.at else { return reply.send(info) };
+        let (context, delivery) = (self.context.clone(), ctx.delivery().clone());
+        let reading = async move {
+            let (past, _) = super::events::before(&context, &context.state(), revision).await?;
+            Ok(as_it_was(info?, &past))
+        };
+        self.answer_in_turn(("read the history", reading), Ok, reply, (&delivery, ctx));
     }
 }
 

@@ -177,6 +177,7 @@ fn spec_at(
         disks: instance.volumes(node),
         nics: instance.nics.iter().map(|nic| defaults.filled(nic)).collect(),
         networks: networks.map(|network| (network.uuid, network.variables())).collect(),
+        places: Default::default(),
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),

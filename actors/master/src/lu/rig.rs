@@ -333,6 +333,7 @@ impl Rig {
                 info.memory_guests.extend(here.map(|guest| (guest.instance, guest.memory)));
                 Fact::Node(info)
             }
+            FactQuery::BootId => Fact::BootId(self.info.boot_id),
             FactQuery::Movable { .. } if !self.movable => {
                 Fact::No { reason: "kvm cannot move running guests".into() }
             }
@@ -343,7 +344,13 @@ impl Rig {
                 let found = self.nodes.guest(node, spec.instance).cloned();
                 Fact::Movable(found.map(|report| {
                     let (version, fits) = ("1.0".to_owned(), FittingVersions::Same);
-                    Box::new(MovableGuest { report, machine: None, version, fits })
+                    Box::new(MovableGuest {
+                        report,
+                        machine: None,
+                        version,
+                        fits,
+                        places: BTreeMap::new(),
+                    })
                 }))
             }
             FactQuery::Guests => {

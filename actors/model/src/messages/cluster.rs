@@ -62,6 +62,8 @@ pub struct QueryTable {
     pub filter: Option<Filter>,
     /// Where to begin, if an earlier answer was only a part ([`Table::rest`]).
     pub from: Option<TablePlace>,
+    /// The configuration as it was before this entry of the log. Live values are missing then.
+    pub at: Option<Revision>,
 }
 
 /// Asks for what can be asked for. Answered for each name, also for those that do not exist.
@@ -276,7 +278,10 @@ pub struct JobTouched {}
 
 /// Asks for the cluster itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueryCluster {}
+pub struct QueryCluster {
+    /// Its settings as they were before this entry of the log.
+    pub at: Option<Revision>,
+}
 
 /// The cluster itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

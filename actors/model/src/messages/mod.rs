@@ -2,10 +2,12 @@
 //! `/instance/<uuid>`.
 
 mod cluster;
+mod events;
 mod inspect;
 mod local;
 mod locks;
 mod node;
+mod shell;
 mod trust;
 
 pub use cluster::{
@@ -15,6 +17,9 @@ pub use cluster::{
     PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryJobs,
     QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
     Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
+};
+pub use events::{
+    Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews, USER_SOURCE,
 };
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
@@ -30,6 +35,7 @@ pub use node::{
     HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, ReadConsole, ReignInstalled,
     ReleaseMasterIp, StallRow, WriteConsole,
 };
+pub use shell::{FILE_PIECE_BYTES, PutFile, RunShell};
 pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
     CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,

@@ -1,10 +1,12 @@
 //! Calls to instance actors.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::ids::{InstanceUuid, NodeUuid, RunEpoch};
-use crate::objects::{GuestSpec, Volume};
+use crate::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
+use crate::objects::{GuestSpec, Nic, Volume};
 use crate::params::{HvParams, HypervisorKind, KvmParams};
 use crate::units::{MiB, Millis};
 
@@ -125,4 +127,34 @@ pub struct InstanceResizeDisk {
     pub hypervisor: HypervisorKind,
     /// The disk, with its new size.
     pub disk: Volume,
+}
+
+/// Changes the devices of a running guest. Done again, it changes nothing. If the guest does not
+/// run, there is nothing to change.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceHotplug {
+    pub instance: InstanceUuid,
+    pub hypervisor: HypervisorKind,
+    pub change: Hotplug,
+}
+
+/// One change of a running guest. A removal ends when the guest has released the device.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Hotplug {
+    /// The disk is attached to the node and given to the guest.
+    AddDisk(Volume),
+    /// The disk is taken from the guest and detached.
+    RemoveDisk(Volume),
+    /// The guest gets an interface.
+    AddNic {
+        /// With all parameters filled in.
+        nic: Nic,
+        /// The variables of its network, for network scripts.
+        variables: BTreeMap<String, String>,
+    },
+    /// The guest loses an interface.
+    RemoveNic(NicUuid),
 }

@@ -18,10 +18,13 @@ pub use disk::{
 };
 pub use hooks::NodeRunHooks;
 pub use instance::{
-    InstanceAccept, InstanceMigrate, InstanceReboot, InstanceResizeDisk, InstanceResume,
-    InstanceStart, InstanceStop, MigrationLimits,
+    Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
+    InstanceResume, InstanceStart, InstanceStop, MigrationLimits,
 };
-pub use node::{DelaySocket, NodeDelay, NodeLeave, NodeRenewCertificate, NodeTrust};
+pub use node::{
+    DelaySocket, NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunRestricted,
+    NodeTrust, Ran,
+};
 pub use oob::NodeOob;
 pub use storage::{StorageModify, StorageRepair};
 
@@ -185,6 +188,8 @@ node_calls! {
         => Unfinished(u64);
     /// Tells a running guest the new size of a disk.
     InstanceResizeDisk = "instance.resize-disk", Normal, |call| Instance(call.disk.instance);
+    /// Adds a device to a running guest, or removes one.
+    InstanceHotplug = "instance.hotplug", Normal, |call| Instance(call.instance);
     /// Lets a guest execute after a migration.
     InstanceResume = "instance.resume", Normal, |call| Instance(call.instance);
     /// Waits.
@@ -199,6 +204,10 @@ node_calls! {
     NodeOob = "node.oob", Urgent + timeout, |_| Node => Oob(OobAnswer);
     /// Runs scripts of operators.
     NodeRunHooks = "node.run-hooks", Urgent + time, |_| Node => Denials(Vec<HookFailure>);
+    /// Runs one of the node's restricted commands.
+    NodeRunRestricted = "node.run-restricted", Urgent + timeout, |_| Node => Ran(Ran);
+    /// Resets the node's machine.
+    NodePowerCycle = "node.power-cycle", Urgent, |_| Node;
     /// Lets LVM put new data on a device, or not.
     StorageModify = "storage.modify", Normal, |_| Node;
     /// Removes missing devices from a volume group.
@@ -282,6 +291,8 @@ pub enum CallAnswer {
     Oob(OobAnswer),
     /// Scripts that do not allow what is to be done.
     Denials(Vec<HookFailure>),
+    /// How a program ended.
+    Ran(Ran),
 }
 
 impl CallOutcome {

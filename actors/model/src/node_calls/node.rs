@@ -54,3 +54,32 @@ impl NodeDelay {
         Self { duration, socket: None }
     }
 }
+
+/// Runs a program from the node's directory of restricted commands (X202), at most once.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeRunRestricted {
+    /// The name of its file.
+    pub command: String,
+    /// After this time it is killed.
+    pub timeout: Millis,
+}
+
+/// How a program on a node ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Ran {
+    /// As in a shell: its exit code, or 128 plus the number of the signal that ended it.
+    pub status: u8,
+    /// Standard output and standard error, in the order in which they were written.
+    pub output: String,
+}
+
+/// Resets the machine a moment after the answer, without shutting anything down (H143). This call
+/// is not journalled, so it also works on a node whose disk has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodePowerCycle {
+    /// The boot that is to end. If the machine has booted since, nothing happens.
+    pub boot: uuid::Uuid,
+}

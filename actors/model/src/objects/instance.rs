@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
@@ -166,4 +167,7 @@ pub struct GuestSpec {
     pub uid_pool: Vec<(u32, u32)>,
     /// The variables of the networks that its interfaces belong to, for network scripts.
     pub networks: BTreeMap<NetworkUuid, BTreeMap<String, String>>,
+    /// The places of disks and interfaces on their buses, by id. Empty until hotplug has changed
+    /// the guest: the order of the devices decides then.
+    pub places: BTreeMap<Uuid, u32>,
 }

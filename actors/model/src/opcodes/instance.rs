@@ -374,6 +374,8 @@ opcode! {
         conflicts_check: bool = true,
         /// Wait until the replicas of new disks are in sync.
         wait_for_sync: bool = true,
+        /// Change the disks and interfaces of the running guest, too.
+        hotplug: bool = true,
     }
     only {
         disk_template: (),
@@ -388,7 +390,6 @@ opcode! {
     }
     either {
         force_variant: false,
-        hotplug: false,
     }
 }
 
@@ -411,15 +412,16 @@ impl InstanceSetParams {
             ignore_ipolicy: false,
             conflicts_check: true,
             wait_for_sync: true,
+            hotplug: true,
         }
     }
 
     /// Whether it has only options that say how to change something.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
-        let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, .. } = *self;
+        let Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, .. } = *self;
         let none = Self::new(self.instance_name.clone());
-        *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, ..none }
+        *self == Self { force, ignore_ipolicy, conflicts_check, wait_for_sync, hotplug, ..none }
     }
 }
 
@@ -462,3 +464,7 @@ opcode! {
         opportunistic_locking: false,
     }
 }
+
+/// The name of the last pair in the answer of [`InstanceSetParams`], if the running guest lacks
+/// some changes until its next start. Its value lists their names, separated by commas.
+pub const NEEDS_RESTART: &str = "needs_restart";

@@ -31,15 +31,16 @@ pub use group::{
 pub use instance::{
     InstanceChangeGroup, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
     InstanceMultiAlloc, InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename,
-    InstanceSetParams, InstanceShutdown, InstanceStartup, MigrationMode, RebootType,
+    InstanceSetParams, InstanceShutdown, InstanceStartup, MigrationMode, NEEDS_RESTART, RebootType,
     SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
 };
 pub use node::{
-    EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodeQueryStorage,
-    NodeQueryvols, NodeRemove, NodeSetParams, PARAMETER_DEFAULT, RepairNodeStorage,
+    EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodePowercycle,
+    NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams, PARAMETER_DEFAULT,
+    RepairNodeStorage, RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
 pub use tags::{TagsDel, TagsSet};
@@ -235,6 +236,10 @@ opcodes! {
     NodeModifyStorage = "OP_NODE_MODIFY_STORAGE", "node/modify_storage";
     /// Removes missing devices from a volume group.
     RepairNodeStorage = "OP_REPAIR_NODE_STORAGE", "node/repair_storage";
+    /// Resets a machine.
+    NodePowercycle = "OP_NODE_POWERCYCLE", "node/powercycle";
+    /// Runs an allowed program on nodes.
+    RestrictedCommand = "OP_RESTRICTED_COMMAND", "node/restricted_command";
     /// Switches machines, or asks how they are.
     OobCommand = "OP_OOB_COMMAND", "node/power";
     /// Makes an instance.

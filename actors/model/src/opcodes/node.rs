@@ -210,3 +210,24 @@ opcode! {
         early_release: false,
     }
 }
+
+opcode! {
+    /// Resets the machine of a node at once, like its reset button (O28).
+    NodePowercycle(node_name) {
+        node_name: NodeName as Existing,
+        /// Also if it is the master.
+        force: bool,
+    }
+}
+
+opcode! {
+    /// Runs a program from the directory of restricted commands on nodes (O20). The answer has a
+    /// pair for each node: whether the program succeeded, and its output or the error.
+    RestrictedCommand {
+        nodes: Vec<NodeName> as Existing,
+        /// The name of its file.
+        command: String,
+        /// Lock the nodes exclusively, so that no other job uses them meanwhile.
+        use_locking: bool,
+    }
+}

@@ -233,6 +233,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceAccept(accept) => accept.spec.hvparams.kind(),
             NodeCall::InstanceMigrate(migrate) => migrate.hypervisor,
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
+            NodeCall::InstanceHotplug(hotplug) => hotplug.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
             _ => return,
         };

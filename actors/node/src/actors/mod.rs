@@ -14,6 +14,7 @@ mod local;
 mod master_ip;
 mod node;
 mod reports;
+pub(crate) mod shell;
 mod stopping;
 
 pub(crate) use activate::{activate, activator};

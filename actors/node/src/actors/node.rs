@@ -9,8 +9,8 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::Fact;
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{
-    ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, QueryActors,
-    QueryFlight, QueryLinks, ReignInstalled, StallRow,
+    ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, PutFile,
+    QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunShell, StallRow,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -182,6 +182,8 @@ impl Actor for NodeActor {
             .on::<QueryActors>()
             .on::<QueryFlight>()
             .on::<QueryLinks>()
+            .on::<RunShell>()
+            .on::<PutFile>()
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {
@@ -216,7 +218,13 @@ impl CallActor for NodeActor {
 
 impl Handler<CallNode> for NodeActor {
     fn handle(&mut self, message: CallNode, reply: Reply<Answer>, ctx: &mut Context<Self>) {
-        take_call(self, message, reply, ctx);
+        if !matches!(message.call, NodeCall::NodePowerCycle(_)) {
+            return take_call(self, message, reply, ctx);
+        }
+        // It is for a node that hangs, so it waits neither for other calls nor for the journal.
+        let env = Arc::clone(&self.env);
+        let acting = async move { crate::calls::handler(&message.call).act(&env).await };
+        ctx.spawn_then(acting, |_, answer, _| reply.send(answer));
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) async fn find_guest(
     Ok(None)
 }
 
-async fn attach(env: &NodeEnv, disk: &Volume) -> Result<Device, StorageError> {
+pub(super) async fn attach(env: &NodeEnv, disk: &Volume) -> Result<Device, StorageError> {
     env.storage.get(disk.template())?.attach(disk).await
 }
 

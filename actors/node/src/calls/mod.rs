@@ -10,7 +10,9 @@ mod disk;
 mod flow;
 mod grow;
 mod hooks;
+mod hotplug;
 mod instance;
+mod machine;
 mod migration;
 mod mirror;
 mod node;
@@ -23,6 +25,7 @@ pub(crate) use disk::fault as disk_fault;
 pub(crate) use grow::room as disk_room;
 pub(crate) use hooks::{hooks_there, run_as_master};
 pub(crate) use instance::{fault as guest_fault, find_guest};
+pub(crate) use machine::boot_id;
 pub(crate) use migration::cannot_move;
 pub(crate) use mirror::state as mirror_state;
 pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open};
@@ -46,6 +49,6 @@ pub(crate) trait CallHandler {
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery>;
 }
 
-fn handler(call: &NodeCall) -> &dyn CallHandler {
+pub(crate) fn handler(call: &NodeCall) -> &dyn CallHandler {
     gantry_model::call_parameters!(call)
 }

@@ -23,9 +23,10 @@ use gantry_model::messages::{
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{
     CallOutcome, DiskAwaitSync, DiskGrow, DiskRemove, DiskRename, DiskSetRole, DiskWipe,
-    DiskWriteImage, InstanceAccept, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
-    InstanceResume, InstanceStart, InstanceStop, MigrationLimits, NodeCall, NodeDelay, NodeLeave,
-    NodeRenewCertificate, NodeRunHooks, NodeTrust, StorageModify, StorageRepair,
+    DiskWriteImage, Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot,
+    InstanceResizeDisk, InstanceResume, InstanceStart, InstanceStop, MigrationLimits, NodeCall,
+    NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunHooks, NodeRunRestricted,
+    NodeTrust, StorageModify, StorageRepair,
 };
 use gantry_model::objects::{
     DiskLocation, DiskMode, DiskTemplate, GuestSpec, MirrorRole, Replica, Volume,
@@ -492,6 +493,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     }
 }
 
@@ -562,6 +564,12 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         InstanceAccept { spec: spec(2), from: NODE }.into(),
         migrate().into(),
         InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk: grown(bench) }.into(),
+        InstanceHotplug {
+            instance: WEB1,
+            hypervisor: HypervisorKind::Fake,
+            change: Hotplug::AddDisk(disk(bench)),
+        }
+        .into(),
         InstanceResume { instance: WEB1, hypervisor: HypervisorKind::Fake, epoch: RunEpoch(1) }
             .into(),
         NodeDelay::of(Millis(500)).into(),
@@ -570,6 +578,8 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         NodeRenewCertificate { authority: AUTHORITY.into(), issued_from: Timestamp(1) }.into(),
         oob(OobAction::PowerOff).into(),
         hooks(HookPhase::Post).into(),
+        NodeRunRestricted { command: "df".into(), timeout: Millis(1_000) }.into(),
+        NodePowerCycle { boot: Uuid::max() }.into(),
         StorageModify { name: "/dev/sdb".into(), allocatable: false }.into(),
         StorageRepair { group: "vg0".into(), remove_volumes: false }.into(),
     ];

@@ -53,6 +53,10 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         }
         // Its disk has grown since it was started.
         NodeCall::InstanceResizeDisk(call) => start_and_grow(bench, &node, &call.disk).await,
+        NodeCall::InstanceHotplug(_) => {
+            node.done(&message(0, new_disk(&disk(bench)))).await;
+            node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
+        }
         // The replica of a disk that has another on another node.
         NodeCall::DiskSetRole(_) | NodeCall::DiskAwaitSync(_) => {
             FakeStorage::mirrored(&bench.store, "node2")
@@ -91,6 +95,8 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodeTrust(_)
         | NodeCall::NodeRenewCertificate(_)
         | NodeCall::NodeOob(_)
+        | NodeCall::NodeRunRestricted(_)
+        | NodeCall::NodePowerCycle(_)
         | NodeCall::StorageModify(_)
         | NodeCall::StorageRepair(_) => {}
         NodeCall::NodeRunHooks(_) => bench.scripts.put("instance-start-post.d", "10-log", None),
@@ -115,6 +121,13 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         NodeCall::InstanceResizeDisk(call) => {
             let guests = bench.world.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [call.disk.size]);
+        }
+        NodeCall::InstanceHotplug(_) => {
+            let guests = bench.world.running().await.expect("readable");
+            assert_eq!(guests[0].disk_sizes, [disk(bench).size]);
+        }
+        NodeCall::NodeRunRestricted(_) | NodeCall::NodePowerCycle(_) => {
+            unreachable!("they have no effect here")
         }
         NodeCall::InstanceStop(_) => assert_eq!(bench.running().await, []),
         NodeCall::InstanceAccept(_) => assert_eq!(executing(bench).await, [("node1", false)]),
@@ -184,6 +197,11 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     let call = every_call(&bench).swap_remove(call);
     prepare(&bench, &call).await;
     let first = message(1, call.clone());
+    if matches!(call, NodeCall::NodePowerCycle(_)) {
+        // It has no journal. Its boot is over, as after the reset, so nothing happens.
+        let answer = bench.boot().await.call(&first).await.expect("answered");
+        return assert_eq!(answer.expect("done").notes, ["the machine has booted since"]);
+    }
     let spec = CrashSpec { call: call.wire_name(), at };
 
     let node = bench.boot_with(|sim| CrashPoints::at(spec, move || sim.crash())).await;
@@ -201,6 +219,9 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
         assert_eq!(code, FaultCode::OutcomeUnknown);
         let n_runs = bench.scripts.runs().len();
         assert_eq!(n_runs, usize::from(at == CrashAt::AfterEffect));
+    } else if matches!(call, NodeCall::NodeRunRestricted(_)) {
+        let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::Forbidden };
+        assert_eq!(answer.clone().expect_err("there is no such command").code, expected);
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
         let fault = answer.clone().expect_err("there is no LVM here");
         assert_eq!(fault.code, FaultCode::EnvironmentError);
@@ -264,6 +285,7 @@ crash_tests! {
     instance_accept = "instance.accept";
     instance_migrate = "instance.migrate";
     instance_resize_disk = "instance.resize-disk";
+    instance_hotplug = "instance.hotplug";
     instance_resume = "instance.resume";
     node_delay = "node.delay";
     node_leave = "node.leave";
@@ -271,6 +293,8 @@ crash_tests! {
     node_renew_certificate = "node.renew-certificate";
     node_oob = "node.oob";
     node_run_hooks = "node.run-hooks";
+    node_run_restricted = "node.run-restricted";
+    node_power_cycle = "node.power-cycle";
     storage_modify = "storage.modify";
     storage_repair = "storage.repair";
 }

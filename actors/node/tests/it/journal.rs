@@ -46,6 +46,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         tags: Vec::new(),
         uid_pool: Vec::new(),
         networks: Default::default(),
+        places: Default::default(),
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

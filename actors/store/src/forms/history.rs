@@ -26,4 +26,6 @@ pub struct SegmentSeal {
     pub newest: Timestamp,
     /// The lowest and the highest job in it, if there is one.
     pub jobs: Option<(JobId, JobId)>,
+    /// How many of its records are changes of the configuration.
+    pub changes: u64,
 }

@@ -20,7 +20,7 @@ use super::{Inner, Store};
 use crate::config::{ELECTION_MAX, PROPOSE_RETRY};
 use crate::disk::DiskError;
 use crate::error::StoreError;
-use crate::history::{Archived, ArchivedJobs};
+use crate::history::{Archived, ArchivedJobs, Earlier};
 use crate::leadership::Leadership;
 use crate::offline::KeptLog;
 use crate::raft::runtime::NodeInstant;
@@ -113,6 +113,15 @@ impl Store {
     pub async fn archived_jobs(&self, max: usize) -> Result<ArchivedJobs, StoreError> {
         let history = self.inner.history.clone();
         self.read_history(move || history.newest_jobs(max)).await
+    }
+
+    /// The last few records of the history among these positions.
+    ///
+    /// # Errors
+    /// When the files of the history cannot be read, or are corrupt.
+    pub async fn history(&self, positions: std::ops::Range<u64>) -> Result<Earlier, StoreError> {
+        let history = self.inner.history.clone();
+        self.read_history(move || history.earlier(positions.start, positions.end)).await
     }
 
     async fn read_history<T: Send + 'static>(

@@ -11,7 +11,9 @@ use openraft::async_runtime::WatchReceiver;
 use super::damage::Pieces;
 use super::segment::{Summary, file_name, sealed_segment};
 use super::{Gap, History, is_too_old};
-use crate::config::{HISTORY_FETCH_RETRY, HISTORY_FETCH_TIMEOUT, RaftTransport};
+use crate::config::{
+    HISTORY_CHANGES_KEPT, HISTORY_FETCH_RETRY, HISTORY_FETCH_TIMEOUT, RaftTransport,
+};
 use crate::disk::DiskError;
 use crate::forms::{HistoryAnswer, HistoryCall, RaftAnswer, RaftCall, RaftRequest};
 use crate::raft::context::NodeContext;
@@ -177,7 +179,8 @@ impl History {
     fn keep_filled(&self, summary: Summary, bytes: &[u8]) -> Result<(), DiskError> {
         let first = summary.before.count;
         let now = self.inner().newest();
-        if is_too_old(summary.newest, now) {
+        let has_enough = self.inner().n_changes() >= HISTORY_CHANGES_KEPT;
+        if is_too_old(summary.newest, now) && has_enough {
             self.inner().floor = summary.after.count;
             return Ok(());
         }

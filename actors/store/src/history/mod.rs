@@ -22,7 +22,7 @@ mod segment;
 mod tests;
 
 pub(crate) use fetch::Fetcher;
-pub use reading::{Archived, ArchivedJobs};
+pub use reading::{Archived, ArchivedJobs, Earlier};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,8 @@ use segment::{Summary, file_name, head_bytes, push_record};
 use tokio::sync::Notify;
 
 use crate::config::{
-    HISTORY_FLUSH_BYTES, HISTORY_KEPT, HISTORY_RECORDS_MAX, SEGMENT_BYTES_MAX, SEGMENT_RECORDS,
+    HISTORY_CHANGES_KEPT, HISTORY_FLUSH_BYTES, HISTORY_KEPT, HISTORY_RECORDS_MAX,
+    SEGMENT_BYTES_MAX, SEGMENT_RECORDS,
 };
 use crate::disk::{DiskError, HistoryFiles};
 
@@ -218,7 +219,10 @@ impl Inner {
         let newest = self.newest();
         let n_records: u64 = self.segments.values().map(Summary::count).sum();
         let (first, oldest) = self.segments.first_key_value()?;
-        let goes = n_records > HISTORY_RECORDS_MAX || is_too_old(oldest.newest, newest);
+        let is_needed =
+            oldest.changes > 0 && self.n_changes() - oldest.changes < HISTORY_CHANGES_KEPT;
+        let goes =
+            n_records > HISTORY_RECORDS_MAX || (is_too_old(oldest.newest, newest) && !is_needed);
         if self.segments.len() < 2 || !goes {
             return None;
         }
@@ -227,6 +231,10 @@ impl Inner {
         self.damaged.remove(&first);
         self.floor = self.floor.max(oldest.after.count);
         Some(oldest)
+    }
+
+    fn n_changes(&self) -> u64 {
+        self.segments.values().map(|summary| summary.changes).sum()
     }
 
     /// The time that ages are counted from: that of the log, not of a clock.

@@ -9,7 +9,7 @@ use gantry_wire::ErrorChain;
 use super::History;
 use super::opening::read;
 use super::segment::{Found, Frames, Summary, corrupt, file_name, record_at};
-use crate::config::HISTORY_CHUNK_BYTES;
+use crate::config::{HISTORY_CHUNK_BYTES, SEGMENT_RECORDS};
 use crate::disk::DiskError;
 use crate::forms::HistoryAnswer;
 
@@ -34,6 +34,17 @@ pub struct ArchivedJobs {
     pub being_fetched: bool,
     /// Parts that are damaged and that no other replica has: what is wrong with each.
     pub damaged: Vec<String>,
+}
+
+/// The records before a position of the history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Earlier {
+    /// The next few, newest first, without a gap. Never empty.
+    Records(Vec<HistoryRecord>),
+    /// They are missing or damaged here, and are being fetched from another replica.
+    BeingFetched,
+    /// There are none, or they were removed for their age.
+    Gone,
 }
 
 /// What was left out while segments were read.
@@ -127,6 +138,35 @@ impl History {
         }
         let damaged = unread.damaged.iter().map(|error| ErrorChain(error).to_string()).collect();
         Ok(ArchivedJobs { jobs, being_fetched: unread.being_fetched, damaged })
+    }
+
+    /// Some records from `lowest` up to, but without, `before`. Blocks.
+    pub(crate) fn earlier(&self, lowest: u64, before: u64) -> Result<Earlier, DiskError> {
+        let summary = {
+            let inner = self.inner();
+            let waiting = inner.pending.iter().rev().map(|one| &one.record);
+            let waiting = waiting.filter(|record| (lowest..before).contains(&record.position));
+            let waiting: Vec<_> = waiting.take(SEGMENT_RECORDS as usize).cloned().collect();
+            if !waiting.is_empty() {
+                return Ok(Earlier::Records(waiting));
+            }
+            let below = inner.segments.range(..before).next_back().map(|(_, summary)| summary);
+            match below.filter(|summary| before > lowest && summary.holds(before - 1)) {
+                Some(summary) => summary.clone(),
+                None if before > lowest.max(inner.floor) && inner.gap().is_some() => {
+                    return Ok(Earlier::BeingFetched);
+                }
+                None => return Ok(Earlier::Gone),
+            }
+        };
+        let records = match self.records(&summary) {
+            Ok(Some(records)) => records,
+            Ok(None) => return Ok(Earlier::Gone),
+            Err(error) if self.note_damage(&summary, &error) => return Ok(Earlier::BeingFetched),
+            Err(error) => return Err(error),
+        };
+        let positions = (lowest.max(records.first)..before).rev();
+        positions.map(|at| records.get(at)).collect::<Result<_, _>>().map(Earlier::Records)
     }
 
     /// The records before a position, for another replica: some of them, from one segment. Blocks.

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use gantry_engine::state::{HistoryHead, HistoryRecord};
+use gantry_engine::state::{HistoryEvent, HistoryHead, HistoryRecord};
 use gantry_model::ids::JobId;
 use gantry_model::units::Timestamp;
 use serde::Serialize;
@@ -81,6 +81,8 @@ pub(super) struct Summary {
     pub(super) after: HistoryHead,
     pub(super) newest: Timestamp,
     pub(super) jobs: Option<(JobId, JobId)>,
+    /// How many of its records are changes of the configuration.
+    pub(super) changes: u64,
     pub(super) is_sealed: bool,
     /// Bytes of the file that are meant.
     pub(super) len: u64,
@@ -91,7 +93,7 @@ impl Summary {
     pub(super) fn empty(before: HistoryHead, len: u64) -> Self {
         let after = before.clone();
         let newest = Timestamp::default();
-        Self { before, after, newest, jobs: None, is_sealed: false, len }
+        Self { before, after, newest, jobs: None, changes: 0, is_sealed: false, len }
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -106,6 +108,7 @@ impl Summary {
     pub(super) fn add(&mut self, record: &HistoryRecord, encoded: &[u8]) {
         self.after = self.after.after(encoded);
         self.newest = self.newest.max(record.at);
+        self.changes += u64::from(matches!(record.event, HistoryEvent::Change(_)));
         if let Some(job) = record.job() {
             let (low, high) = self.jobs.unwrap_or((job.id, job.id));
             self.jobs = Some((low.min(job.id), high.max(job.id)));
@@ -119,6 +122,7 @@ impl Summary {
             chain: self.after.chain.clone(),
             newest: self.newest,
             jobs: self.jobs,
+            changes: self.changes,
         };
         let mut bytes = Vec::new();
         frame(&mut bytes, SEAL, self.after.count, &encoded("a segment's seal", &form)?);
@@ -170,6 +174,7 @@ pub(super) fn summary_of(
         before: head,
         newest: form.newest,
         jobs: form.jobs,
+        changes: form.changes,
         is_sealed: true,
         len,
     })

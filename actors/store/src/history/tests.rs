@@ -8,8 +8,8 @@ use gantry_wire::ErrorChain;
 
 use super::damage::Pieces;
 use super::fetch::FillError;
-use super::{Archived, Gap, History};
-use crate::config::{HISTORY_KEPT, HISTORY_RECORDS_MAX, SEGMENT_RECORDS};
+use super::{Archived, Earlier, Gap, History};
+use crate::config::{HISTORY_CHANGES_KEPT, HISTORY_KEPT, HISTORY_RECORDS_MAX, SEGMENT_RECORDS};
 use crate::disk::{Disk, DiskError, FaultyDisk};
 
 /// What the state gives out: record 0 holds job 1, and so on.
@@ -288,4 +288,30 @@ fn a_record_that_the_chain_does_not_know_is_not_taken() {
     let error = here.fill(&gap, &answer).expect_err("refused");
     assert!(matches!(error, FillError::Wrong(_)), "{error:?}");
     assert!(here.inner().segments.is_empty(), "nothing of it was kept");
+}
+
+#[test]
+fn earlier_records_come_newest_first_from_memory_and_from_files() {
+    let mut source = Source::with(SEGMENT_RECORDS + 10);
+    let history = filled(&FaultyDisk::in_memory(), &source);
+    source.emit(5);
+    history.push(source.from(SEGMENT_RECORDS + 10));
+    let (mut before, mut positions) = (source.head.count, Vec::new());
+    while let Earlier::Records(records) = history.earlier(3, before).expect("reads") {
+        before -= records.len() as u64;
+        positions.extend(records.iter().map(|record| record.position));
+    }
+    assert_eq!(positions, (3..source.head.count).rev().collect::<Vec<_>>());
+}
+
+#[test]
+fn old_changes_stay_until_there_are_enough_newer_ones() {
+    let history = filled(&FaultyDisk::in_memory(), &Source::with(2 * SEGMENT_RECORDS));
+    let mut inner = history.inner();
+    inner.segments.first_entry().expect("some").get_mut().changes = 1;
+    for (n_newer, goes) in [(HISTORY_CHANGES_KEPT - 1, false), (HISTORY_CHANGES_KEPT, true)] {
+        let last = inner.segments.last_entry().expect("some").into_mut();
+        (last.changes, last.newest) = (n_newer, Timestamp(u64::MAX));
+        assert_eq!(inner.too_old().is_some(), goes, "{n_newer}");
+    }
 }

@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::options::RomanArgs;
 use crate::output::info::Info;
+use crate::past::AtArgs;
 
 /// Show the configuration of the cluster
 ///
@@ -28,9 +29,12 @@ use crate::output::info::Info;
 pub(crate) struct Args {
     #[command(flatten)]
     roman: RomanArgs,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.announce(ctx).await?;
     let client = ctx.client().await?;
     let info = client.cluster().await?;
     if ctx.json() {

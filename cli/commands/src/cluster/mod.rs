@@ -2,8 +2,11 @@
 
 mod activate_master_ip;
 mod allocators;
+mod command;
+mod copyfile;
 mod deactivate_master_ip;
 mod destroy;
+mod epo;
 mod getmaster;
 mod info;
 pub(crate) mod init;
@@ -48,6 +51,9 @@ pub(crate) enum ClusterCommand {
     RedistConf(redist_conf::Args),
     ShowIspecsCmd(show_ispecs_cmd::Args),
     Queue(queue::Args),
+    Command(command::Args),
+    Copyfile(copyfile::Args),
+    Epo(epo::Args),
     IssueCertificate(issue_certificate::Args),
     ListCertificates(list_certificates::Args),
     RevokeCertificate(revoke_certificate::Args),
@@ -80,6 +86,9 @@ impl ClusterCommand {
             Self::RedistConf(args) => redist_conf::run(ctx, args).await,
             Self::ShowIspecsCmd(_) => show_ispecs_cmd::run(ctx).await,
             Self::Queue(args) => queue::run(ctx, args).await,
+            Self::Command(args) => command::run(ctx, args).await,
+            Self::Copyfile(args) => copyfile::run(ctx, args).await,
+            Self::Epo(args) => epo::run(ctx, args).await,
             Self::Watcher(args) => watcher::run(ctx, args).await,
             Self::Version(_) => version::run(ctx).await,
             Self::Destroy(args) => destroy::run(ctx, args).await,

@@ -11,6 +11,7 @@ use crate::cluster::instance_policy;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::info::{Info, parameters};
+use crate::past::AtArgs;
 use crate::records::leaf;
 
 /// Show the configuration of node groups
@@ -23,6 +24,8 @@ pub(crate) struct Args {
     /// Groups to show; the default is all
     #[arg(value_name = "GROUP")]
     names: Vec<String>,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 /// The cluster, and the groups with these names or ids; all if there are none.
@@ -47,6 +50,7 @@ pub(super) async fn groups(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.announce(ctx).await?;
     let (cluster, groups) = groups(ctx, &args.names).await?;
     if ctx.json() {
         ctx.set_document(json!(groups));

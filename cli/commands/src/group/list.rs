@@ -7,6 +7,7 @@ use crate::error::CommandError;
 use crate::listing::{Listing, list};
 use crate::options::{FilterArgs, ListArgs, UnitsArgs};
 use crate::parse::filter::{NamedBy, wanted};
+use crate::past::AtArgs;
 
 const DEFAULT_FIELDS: [&str; 5] = ["name", "node_cnt", "pinst_cnt", "alloc_policy", "ndparams"];
 
@@ -25,9 +26,12 @@ pub(crate) struct Args {
     filter: FilterArgs,
     #[command(flatten)]
     list: ListArgs,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.apply(ctx).await?;
     let wanted = wanted(&args.names, args.filter.force_filter, NamedBy::Name)?;
     let listing = Listing {
         resource: Resource::Group,

@@ -11,6 +11,7 @@ use gantry_model::query::Resource;
 use gantry_model::units::MiB;
 
 use super::hidden_parameters::HiddenParameters;
+use super::like::{self, Definition};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
@@ -35,6 +36,12 @@ use crate::parse::template::{TemplateWord, parse_template_word};
 pub(crate) struct Args {
     /// Name of the instance
     instance_name: InstanceName,
+    /// Copy the definition of this instance; other options override it
+    ///
+    /// The new instance gets the same parameters, OS image, tags, and kinds of disks and
+    /// interfaces, but not its data, addresses or private parameters.
+    #[arg(long, value_name = "INSTANCE")]
+    like: Option<InstanceName>,
     /// Disk template: diskless, file, sharedfile, plain, fake or fake-mirrored
     ///
     /// The default is the first enabled template.
@@ -197,8 +204,47 @@ impl LaterArgs {
 /// Size of the disk for `--image`: common cloud images fit, with room to work.
 const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+impl Args {
+    /// Takes from another instance what the options leave open.
+    fn copy(&mut self, mut other: Definition) {
+        let is_same_template = self.disk_template.is_none_or(|it| it == other.template);
+        let template = *self.disk_template.get_or_insert(other.template);
+        if self.disks.is_empty() && template != TemplateWord::Known(DiskTemplate::Diskless) {
+            for disk in other.disks.iter_mut().filter(|_| !is_same_template) {
+                disk.request.vg = None;
+            }
+            if let Some(first) = other.disks.first_mut() {
+                first.request.size = self.os_size.take().unwrap_or(first.request.size);
+            }
+            self.disks = other.disks;
+        }
+        if self.net.is_empty() && !self.no_nics {
+            (self.no_nics, self.net) = (other.nics.is_empty(), other.nics);
+        }
+        let own = (other.hypervisor.clone(), KeyValues::new());
+        let (hypervisor, given) = self.hypervisor_parameters.get_or_insert(own);
+        if *hypervisor == other.hypervisor {
+            like::fill(given, other.hvparams);
+        }
+        like::fill(&mut self.backend_parameters.get_or_insert_default().0, other.beparams);
+        other.osparams.retain(|(key, _)| key != "os-image" || self.image.is_none());
+        let osparams = &mut self.os_parameters.get_or_insert_default().0;
+        like::fill(osparams, other.osparams);
+        // Like the other one, it has nothing to install.
+        self.no_install |=
+            self.image.is_none() && osparams.iter().all(|(key, _)| key != "os-image");
+        self.os_type = self.os_type.take().or(Some(other.os).filter(|os| !os.is_empty()));
+        if self.tags.is_empty() {
+            self.tags = other.tags;
+        }
+    }
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
     args.later.refuse()?;
+    if let Some(other) = args.like.clone() {
+        args.copy(like::of(ctx, &other).await?);
+    }
     for (given, option) in
         [(args.no_name_check, "--no-name-check"), (args.no_ip_check, "--no-ip-check")]
     {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::QueryTable;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::query::{Resource, Table};
 use gantry_model::tags::check_tag;
@@ -12,10 +13,12 @@ use serde_json::Value;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::NOTHING_SELECTED;
+use crate::parse::filter::{NamedBy, Wanted, wanted};
 use crate::records::{Record, records};
 
 /// Every option of the group, each of which takes back all others.
-const MODES: [&str; 9] = [
+const MODES: [&str; 10] = [
+    "filter",
     "instance",
     "all",
     "node",
@@ -28,7 +31,7 @@ const MODES: [&str; 9] = [
 ];
 
 /// The instances meant.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ChosenArgs {
     /// Names of instances or nodes, or tags, depending on the options
     #[arg(value_name = "INSTANCE")]
@@ -63,6 +66,9 @@ pub(crate) struct ChosenArgs {
     /// Select instances whose secondary node has one of these tags
     #[arg(long, overrides_with_all = MODES, help_heading = "Selection")]
     sec_node_tags: bool,
+    /// Select the instances that match a filter, as in `gantry instance list`
+    #[arg(long, overrides_with_all = MODES, help_heading = "Selection")]
+    filter: bool,
 }
 
 /// What the names are.
@@ -71,6 +77,7 @@ enum Mode {
     Names,
     All,
     Tags,
+    Filter,
     Nodes(Place),
     NodeTags(Place),
 }
@@ -104,8 +111,18 @@ pub(super) struct Chosen {
 }
 
 impl ChosenArgs {
+    /// For a command that has only some of the options.
+    pub(super) fn of(
+        names: Vec<String>,
+        (tags, filter): (bool, bool),
+        force_multiple: bool,
+    ) -> Self {
+        Self { names, tags, filter, force_multiple, ..Self::default() }
+    }
+
     fn mode(&self) -> Mode {
         match () {
+            () if self.filter => Mode::Filter,
             () if self.all => Mode::All,
             () if self.tags => Mode::Tags,
             () if self.node => Mode::Nodes(Place::Either),
@@ -132,7 +149,7 @@ impl ChosenArgs {
                 Mode::Tags | Mode::NodeTags(_) => check_tag(name).map_err(|error| {
                     CommandError::from(Fault::new(FaultCode::InvalidTag, error.to_string()))
                 })?,
-                Mode::All => {}
+                Mode::All | Mode::Filter => {}
             }
         }
         Ok(())
@@ -151,6 +168,7 @@ impl ChosenArgs {
             Mode::All => None,
             Mode::Names => Some("No instance names passed"),
             Mode::Tags => Some("No instance tags passed"),
+            Mode::Filter => Some("No filter passed"),
             Mode::Nodes(_) => Some("No node names passed"),
             Mode::NodeTags(_) => Some("No node tags passed"),
         };
@@ -161,6 +179,7 @@ impl ChosenArgs {
         let targets = match mode {
             Mode::Names => by_name(ctx, &self.names).await?,
             Mode::All => matching(ctx, |_| true).await?,
+            Mode::Filter => by_filter(ctx, &self.names).await?,
             Mode::Tags => {
                 let tags: BTreeSet<&str> = self.names.iter().map(String::as_str).collect();
                 matching(ctx, |row| has_any(row.items("tags"), &tags)).await?
@@ -193,6 +212,17 @@ async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>,
     ctx.typed(Resource::Instance, names);
     let table = named(ctx, Resource::Instance, &["name", "hypervisor"], names).await?;
     targets(&table, |_| true)
+}
+
+async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target>, CommandError> {
+    let (names, filter) = match wanted(words, true, NamedBy::Name)? {
+        Wanted::Filter(filter) => (Vec::new(), Some(filter)),
+        Wanted::Names(names) => (names, None),
+    };
+    let (resource, fields) = (Resource::Instance, vec!["name".into(), "hypervisor".into()]);
+    let asked =
+        QueryTable { resource, fields, names, archived: false, filter, from: None, at: None };
+    targets(&ctx.client().await?.table(&asked).await?, |_| true)
 }
 
 /// What has these names. If the only one is nobody's, nothing is selected, in Ganeti's words. Of

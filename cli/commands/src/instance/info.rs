@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use gantry_model::query::Resource;
+use gantry_model::transitions::TransitionCause;
 use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -16,6 +17,8 @@ use crate::output::json::table_document;
 use crate::output::python::python;
 use crate::output::time::format_time;
 use crate::parse::size::{Unit, format_size};
+use crate::past::AtArgs;
+use crate::past::cause_words;
 use crate::records::{Record, filled, filled_with, leaf, records};
 
 /// What the tree is made of, without what the guest does now.
@@ -76,9 +79,12 @@ pub(crate) struct Args {
     is_static: bool,
     #[command(flatten)]
     roman: RomanArgs,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.announce(ctx).await?;
     check(ctx, &args)?;
     ctx.typed(Resource::Instance, &args.names);
     let client = ctx.client().await?;
@@ -216,19 +222,10 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
         let at = event.get("at").and_then(Value::as_u64).unwrap_or_default();
         let word = |field: &str| event.get(field).and_then(Value::as_str).unwrap_or_default();
         let signal = event.get("signal").and_then(Value::as_u64);
-        let what = match word("event") {
-            "stopped" if signal.is_some() => "stopped by force",
-            "reassigned" => "moved, not running",
-            "started" => "started",
-            "moved" => "moved, now running",
-            "adopted" => "found running",
-            "paused" => "paused",
-            "resumed" => "resumed",
-            "stopped" => "stopped",
-            "node-down" => "found down after a reboot or power failure",
-            "died" => "died",
-            "user-down" => "shut down from inside",
-            other => other,
+        let what = match serde_json::from_value(event["event"].clone()) {
+            Ok(TransitionCause::Stopped) if signal.is_some() => "stopped by force",
+            Ok(cause) => cause_words(cause),
+            Err(_) => word("event"),
         };
         let signal = signal.filter(|_| word("event") == "died");
         let signal = signal.map(|signal| format!(" (signal {signal})")).unwrap_or_default();

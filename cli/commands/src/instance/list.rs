@@ -7,6 +7,7 @@ use crate::error::CommandError;
 use crate::listing::{Listing, list};
 use crate::options::{FilterArgs, ListArgs, UnitsArgs};
 use crate::parse::filter::{NamedBy, wanted};
+use crate::past::AtArgs;
 
 const DEFAULT_FIELDS: [&str; 6] = ["name", "hypervisor", "os", "pnode", "status", "oper_ram"];
 
@@ -27,9 +28,12 @@ pub(crate) struct Args {
     list: ListArgs,
     #[command(flatten)]
     units: UnitsArgs,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.apply(ctx).await?;
     let wanted = wanted(&args.names, args.filter.force_filter, NamedBy::Name)?;
     let listing = Listing {
         resource: Resource::Instance,

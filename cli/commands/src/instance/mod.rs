@@ -10,6 +10,7 @@ mod failover;
 mod grow_disk;
 mod hidden_parameters;
 mod info;
+mod like;
 mod list;
 mod list_fields;
 mod many;

@@ -9,6 +9,8 @@ use gantry_model::opcodes::{
 use gantry_model::query::Resource;
 
 use super::add::os_parameters;
+use super::chosen::{ChosenArgs, Target};
+use super::many::on_each;
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
@@ -19,10 +21,10 @@ use crate::parse::device_change::{parse_disk_change, parse_nic_change};
 use crate::parse::keyval::KeyValue;
 use crate::parse::params::{backend_changes, hypervisor_changes};
 
-/// Change the parameters, disks or network interfaces of an instance
+/// Change the parameters, disks or network interfaces of instances
 ///
-/// A running guest gets the changes at its next start: hotplug is not implemented yet. The value
-/// `default` restores the cluster's value of a parameter.
+/// A running guest gets new disks and interfaces at once, and loses removed ones. The answer names
+/// the changes that need a restart. The value `default` restores the cluster's value.
 ///
 /// A disk or interface is named by its number, name or UUID; -1 is the last one. --disk and --net
 /// can be repeated, and are applied in order.
@@ -30,9 +32,18 @@ use crate::parse::params::{backend_changes, hypervisor_changes};
 /// Example: gantry instance modify -B memory=2G,vcpus=2 --disk add:size=10G web1
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Instance name
-    #[arg(value_name = "INSTANCE")]
-    instance_name: InstanceName,
+    /// Instance names; or tags, or a filter
+    #[arg(value_name = "INSTANCE", required = true)]
+    names: Vec<String>,
+    /// Select instances with one of these tags
+    #[arg(long)]
+    tags: bool,
+    /// Select the instances that match a filter, as in `gantry instance list`
+    #[arg(long, conflicts_with = "tags")]
+    filter: bool,
+    /// Do not ask for confirmation if several instances are selected
+    #[arg(long)]
+    force_multiple: bool,
     /// Backend parameters, for example memory=1G,vcpus=2
     #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     backend_parameters: Option<KeyValuesArgument>,
@@ -42,7 +53,7 @@ pub(crate) struct Args {
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
     ///
     /// Keys: mode=ro|rw, name=TEXT|none, and for a new disk size=SIZE and vg=GROUP. Removing a disk
-    /// deletes its data, and needs a stopped instance.
+    /// deletes its data; a running guest must release it first.
     #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change)]
     disk: Vec<DeviceChange<DiskValues>>,
     /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove
@@ -81,14 +92,14 @@ pub(crate) struct Args {
     /// Return before the replicas of new disks are in sync
     #[arg(long)]
     no_wait_for_sync: bool,
-    /// Ignored: hotplug is not implemented yet
+    /// Leave the running guest alone: it gets the changes at its next start
     #[arg(long)]
     no_hotplug: bool,
     /// Ignored: OS variants are not implemented yet
     #[arg(long)]
     force_variant: bool,
-    /// Refused: comes with hotplug
-    #[arg(long, hide = true)]
+    /// Ignored: hotplug is the default
+    #[arg(long, hide = true, conflicts_with = "no_hotplug")]
     hotplug: bool,
     /// Refused: comes with ballooning
     #[arg(short = 'm', long, hide = true, value_name = "SIZE")]
@@ -109,9 +120,8 @@ fn os_changes(given: Option<&KeyValuesArgument>) -> Result<BTreeMap<String, Stri
     os_parameters(Some(&given))
 }
 
-fn opcode(args: Args) -> Result<InstanceSetParams, CommandError> {
+fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
     let later = [
-        (args.hotplug, "--hotplug"),
         (args.runtime_memory.is_some(), "--runtime-memory"),
         (args.disk_template.is_some(), "--disk-template"),
     ];
@@ -123,7 +133,8 @@ fn opcode(args: Args) -> Result<InstanceSetParams, CommandError> {
         hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
         osparams: Some(os_changes(args.os_parameters.as_ref())?).filter(|all| !all.is_empty()),
         osparams_private: os_changes(args.os_parameters_private.as_ref())?.into_iter().collect(),
-        instance_name: args.instance_name,
+        instance_name,
+        hotplug: !args.no_hotplug,
         nics: args.net,
         disks: args.disk,
         os_name: args.os_type,
@@ -137,11 +148,27 @@ fn opcode(args: Args) -> Result<InstanceSetParams, CommandError> {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (job, name) = (args.job, args.instance_name.to_string());
-    let op = opcode(args)?;
-    if op.changes_nothing() {
-        return Err(CommandError::argument("Please give at least one of the parameters."));
-    }
+    let job = args.job;
+    let opcode = |name: InstanceName| match opcode(args.clone(), name)? {
+        op if op.changes_nothing() => {
+            Err(CommandError::argument("Please give at least one of the parameters."))
+        }
+        op => Ok(op),
+    };
+    let name = match args.names.as_slice() {
+        [name] if !args.tags && !args.filter => name.clone(),
+        _ if args.disk.iter().any(|change| change.action == DeviceAction::Remove) => {
+            return Err(CommandError::argument("disks are removed from one instance at a time"));
+        }
+        names => {
+            let many =
+                ChosenArgs::of(names.to_vec(), (args.tags, args.filter), args.force_multiple);
+            let each = |target: &Target| opcode(target.name.clone()).map(Into::into);
+            return on_each(ctx, "modify", &many, job, each).await;
+        }
+    };
+    let valid = InstanceName::new(&name).map_err(|error| CommandError::argument(error.to_string()));
+    let op = opcode(valid?)?;
     ctx.typed(Resource::Instance, std::slice::from_ref(&name));
     let removes = op.disks.iter().any(|change| change.action == DeviceAction::Remove);
     // Ganeti does not ask, so its scripts have no --force here.

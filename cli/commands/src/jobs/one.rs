@@ -1,7 +1,7 @@
 //! One job: submit it, and wait for it unless asked not to.
 
 use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{NEEDS_RESTART, OpRequest};
 use serde_json::{Value, json};
 
 use super::plan::show_plans;
@@ -77,7 +77,10 @@ pub(crate) async fn run_modify(
     ctx.say(&format!("Modified {what}"))?;
     for change in changes {
         if let (Some(param), Some(value)) = (change[0].as_str(), change[1].as_str()) {
-            ctx.say(&format!(" - {param:<5} -> {value}"))?;
+            ctx.say(&match param {
+                NEEDS_RESTART => format!("The guest needs a restart for {value}."),
+                _ => format!(" - {param:<5} -> {value}"),
+            })?;
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use gantry_model::messages::NewJob;
+use gantry_model::opcodes::OpCode;
 use gantry_model::plan::{JobPlan, OpPlan, PlannedChange, PlannedStep};
 use serde_json::{Value, json};
 
@@ -48,7 +49,11 @@ fn lines(plan: &JobPlan) -> Vec<String> {
             continue;
         }
         section(&mut lines, "Steps", op.steps.iter().map(step));
-        section(&mut lines, "Changes", op.changes.iter().map(change));
+        section(&mut lines, "Changes", op.changes.iter().map(change_line));
+        if !op.submits.is_empty() {
+            let ops = op.submits.iter().flat_map(|job| &job.ops);
+            section(&mut lines, "Jobs", ops.map(|request| follow_up(&request.op)));
+        }
     }
     lines.push("Nothing was submitted.".to_owned());
     lines
@@ -90,7 +95,18 @@ fn step(step: &PlannedStep) -> String {
     text
 }
 
-fn change(change: &PlannedChange) -> String {
+fn follow_up(op: &OpCode) -> String {
+    let node = match op {
+        OpCode::InstanceMigrate(op) => &op.target_node,
+        OpCode::InstanceFailover(op) => &op.target_node,
+        OpCode::InstanceCreate(op) => &op.pnode,
+        _ => &None,
+    };
+    op.summary() + &node.as_ref().map(|node| format!(" to {node}")).unwrap_or_default()
+}
+
+/// One value that is different.
+pub(crate) fn change_line(change: &PlannedChange) -> String {
     let PlannedChange { object, field, before, after } = change;
     match (before, after) {
         (Value::Null, _) if field.is_empty() => format!("{object} is added"),

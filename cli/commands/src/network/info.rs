@@ -5,6 +5,7 @@ use gantry_model::query::{Resource, Table};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::json::table_document;
+use crate::past::AtArgs;
 use crate::records::{Record, leaf, records};
 
 const FIELDS: [&str; 15] = [
@@ -36,9 +37,12 @@ pub(crate) struct Args {
     /// Networks to show; the default is all
     #[arg(value_name = "NETWORK")]
     names: Vec<String>,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.announce(ctx).await?;
     ctx.typed(Resource::Network, &args.names);
     let client = ctx.client().await?;
     let table = client.query(Resource::Network, &FIELDS, &args.names).await?;

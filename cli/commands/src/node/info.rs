@@ -8,6 +8,7 @@ use crate::error::CommandError;
 use crate::options::RomanArgs;
 use crate::output::info::Info;
 use crate::output::json::table_document;
+use crate::past::AtArgs;
 use crate::records::{Record, filled, records};
 
 const FIELDS: [&str; 15] = [
@@ -38,9 +39,12 @@ pub(crate) struct Args {
     names: Vec<String>,
     #[command(flatten)]
     roman: RomanArgs,
+    #[command(flatten)]
+    at: AtArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    args.at.announce(ctx).await?;
     ctx.typed(Resource::Node, &args.names);
     let client = ctx.client().await?;
     let table = client.query(Resource::Node, &FIELDS, &args.names).await?;

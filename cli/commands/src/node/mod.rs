@@ -8,16 +8,23 @@ mod info;
 mod list;
 mod list_fields;
 mod list_storage;
+mod maintain;
 mod migrate;
 mod modify;
 mod modify_storage;
 mod on_nodes;
 mod out_of_band;
 mod power;
+mod powercycle;
 mod remove;
 mod repair_storage;
+mod restricted_command;
 mod tags;
 mod volumes;
+
+pub(crate) use maintain::HOME_TAG;
+pub(crate) use out_of_band::show as show_power;
+pub(crate) use power::pause as power_delay;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -35,7 +42,10 @@ pub(crate) enum NodeCommand {
     Evacuate(evacuate::Args),
     Migrate(migrate::Args),
     Failover(failover::Args),
+    Maintain(maintain::Args),
     Power(power::Args),
+    Powercycle(powercycle::Args),
+    RestrictedCommand(restricted_command::Args),
     Health(health::Args),
     Remove(remove::Args),
     Volumes(volumes::Args),
@@ -59,6 +69,9 @@ impl NodeCommand {
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Failover(args) => failover::run(ctx, args).await,
             Self::Power(args) => power::run(ctx, args).await,
+            Self::Maintain(args) => maintain::run(ctx, args).await,
+            Self::Powercycle(args) => powercycle::run(ctx, args).await,
+            Self::RestrictedCommand(args) => restricted_command::run(ctx, args).await,
             Self::Health(args) => health::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,
             Self::Volumes(args) => volumes::run(ctx, args).await,

@@ -13,7 +13,7 @@ use crate::output::table::{Column, format_table};
 ///
 /// # Errors
 /// When one could not be asked, or has said nothing that counts.
-pub(super) fn show(
+pub(crate) fn show(
     ctx: &mut Context<'_>,
     headers: &HeaderArgs,
     answer: Option<&Value>,

@@ -67,7 +67,7 @@ pub(crate) struct Args {
 }
 
 /// Seconds with a fraction, also none.
-fn pause(text: &str) -> Result<Millis, ParseError> {
+pub(crate) fn pause(text: &str) -> Result<Millis, ParseError> {
     if text.parse() == Ok(0.0) { Ok(Millis(0)) } else { parse_seconds(text) }
 }
 

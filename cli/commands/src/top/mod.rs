@@ -1,10 +1,12 @@
-//! Commands without a noun: about this machine rather than the cluster.
+//! Commands without a noun: about this machine, or about everything in the cluster.
 
 pub(crate) mod complete;
 pub(crate) mod completion;
 pub(crate) mod daemon;
 pub(crate) mod demo;
 pub(crate) mod doctor;
+pub(crate) mod history;
 pub(crate) mod install;
 pub(crate) mod join;
+pub(crate) mod monitor;
 pub(crate) mod uninstall;

@@ -14,11 +14,12 @@ use gantry_model::locks::LockMode;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher,
-    PlanJob, PriorityChanged, QueryActors, QueryCertificates, QueryCluster, QueryFields,
-    QueryFlight, QueryJobs, QueryLinks, QueryTable, ReadConsole, SearchTags, SubmitJobs,
-    TokenIssue, TokenIssued, WaitJob, WriteConsole, local_path,
+    PlanJob, PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
+    QueryFlight, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable, ReadConsole, RunShell,
+    SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
+use gantry_model::node_calls::Ran;
 use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
 use gantry_model::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
@@ -341,7 +342,8 @@ impl FakeCluster {
             QueryFields::WIRE_NAME => {
                 let QueryFields { resource, fields } = decode(body).expect("decodes");
                 let (names, archived, filter, from) = (Vec::new(), false, None, None);
-                let asked = QueryTable { resource, fields, names, archived, filter, from };
+                let asked =
+                    QueryTable { resource, fields, names, archived, filter, from, at: None };
                 let table = table_of(&asked);
                 reply::<QueryFields>(&table.map(|table| Fields {
                     fields: table.fields,
@@ -351,6 +353,10 @@ impl FakeCluster {
             QueryTable::WIRE_NAME => state.table(&decode(body).expect("decodes")),
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
+            QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Vec::new())),
+            QueryNews::WIRE_NAME => reply::<QueryNews>(&Ok(Default::default())),
+            PutFile::WIRE_NAME => reply::<PutFile>(&Ok(())),
+            RunShell::WIRE_NAME => reply::<RunShell>(&Ok(Ran { status: 0, output: "ok\n".into() })),
             ChangeQueue::WIRE_NAME => reply::<ChangeQueue>(&Ok(())),
             MasterFailover::WIRE_NAME => reply::<MasterFailover>(&Ok(())),
             QueryCertificates::WIRE_NAME => certificates(),
@@ -400,6 +406,7 @@ fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
     };
     let ops = asked.job.ops.iter().map(|request| OpPlan {
         summary: request.op.summary(),
+        submits: Vec::new(),
         locks: vec![
             vec![lock("cluster/BGL", LockMode::Shared), lock("instance/web1", LockMode::Exclusive)],
             vec![lock("node-res/1", LockMode::Exclusive)],
@@ -456,7 +463,8 @@ impl State {
         let op = job.ops.iter().find(is_power).unwrap_or(&job.ops[0]).clone();
         self.opcodes.extend(job.ops.iter().cloned());
         let mut changes = script(&op);
-        if self.jobs_succeed && changes.iter().any(|change| change.fault.is_some()) {
+        let fails = |it: &JobChange| it.fault.is_some() || it.status == JobStatus::Canceled;
+        if self.jobs_succeed && changes.iter().any(fails) {
             changes = [success()].into();
         }
         self.changes.insert(id, changes);

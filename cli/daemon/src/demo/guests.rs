@@ -119,6 +119,7 @@ async fn client(stage: &Stage) -> Result<Client, DaemonError> {
 /// One row of the instance list.
 async fn row(stage: &Stage, name: &str) -> Result<(InstanceUuid, String), DaemonError> {
     let query = QueryTable {
+        at: None,
         resource: Resource::Instance,
         fields: vec!["uuid".into(), "status".into()],
         names: vec![name.into()],

@@ -176,7 +176,10 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
     let Some(client) = daemon else {
         return (ok(CHECK, "skipped: no daemon answers here"), None);
     };
-    let finding = match client.ask(&cluster_path(), &QueryCluster {}, MASTER_TIME_MAX).await {
+    let finding = match client
+        .ask(&cluster_path(), &QueryCluster { at: None }, MASTER_TIME_MAX)
+        .await
+    {
         Ok(Ok(info)) => {
             return (ok(CHECK, info.master.name.to_string()), Some(info));
         }

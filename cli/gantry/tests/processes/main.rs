@@ -11,6 +11,7 @@ mod completion;
 mod console;
 mod crash_points;
 mod cut_off;
+mod daily;
 mod demo;
 mod disk_full;
 mod grow_disk;

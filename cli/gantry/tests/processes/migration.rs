@@ -143,3 +143,34 @@ fn an_evacuation_waits_for_the_migrations_that_it_submits() {
     assert!(moved.success().contains("* memory transfer complete"), "{moved}");
     assert_runs_on(&cluster, 3, 2);
 }
+
+// covers: Z24
+#[test]
+fn a_guest_whose_disks_have_come_and_gone_moves_with_them() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = with_guest(|_| "kvm".to_owned());
+    for change in ["add:size=2M", "add:size=2M", "1:remove"] {
+        let changed = cluster.gantry(&["instance", "modify", "--disk", change, NAME]);
+        assert!(!changed.success().contains("restart"), "{changed}");
+    }
+    migrate(&cluster, "node3.t").success();
+    assert_runs_on(&cluster, 3, 2);
+    let grown = cluster.gantry(&["instance", "grow-disk", NAME, "1", "1M"]);
+    assert!(!grown.success().contains("WARNING"), "{grown}");
+}
+
+#[test]
+fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = with_guest(|_| "kvm".to_owned());
+    cluster.gantry(&["node", "modify", "--drained", "yes", "node3.t"]).success();
+    let left = cluster.gantry(&["node", "maintain", "-f", "node2.t"]);
+    assert!(left.success().contains("node1.t live migration"), "{left}");
+    assert_runs_on(&cluster, 1, 2);
+    cluster.gantry(&["node", "maintain", "-f", "--revert", "node2.t"]).success();
+    assert_runs_on(&cluster, 2, 1);
+}

@@ -118,7 +118,7 @@ fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> 
 
 /// Ganeti's words for the state of an instance; it has none for one that cannot be found out.
 fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    if unreadable(state, live, instance).is_some() {
+    if live.picture.is_past() || unreadable(state, live, instance).is_some() {
         return Cell::NoData;
     }
     let word = match guest(state, live, instance) {

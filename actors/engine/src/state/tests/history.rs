@@ -31,9 +31,10 @@ fn only_jobs_that_have_ended_are_archived() {
     assert_eq!(answer, Applied::Jobs(vec![second, first]));
     assert!(log.state.jobs.keys().eq([&open]));
     let records: Vec<&HistoryRecord> = log.emitted.iter().map(|one| &one.record).collect();
-    assert_eq!(records[0].job(), Some(before.as_ref()), "it is what it was");
-    assert_eq!((records[0].position, records[1].position), (0, 1));
-    assert_eq!(records[1].revision, log.state.revision);
+    // The first one is of the nodes that were added.
+    assert_eq!(records[1].job(), Some(before.as_ref()), "it is what it was");
+    assert_eq!((records[1].position, records[2].position), (1, 2));
+    assert_eq!(records[2].revision, log.state.revision);
 }
 
 // covers: Q33
@@ -83,7 +84,7 @@ fn finished_jobs_beyond_the_limit_go_to_the_history() {
     let gone: Vec<u64> =
         log.emitted.iter().filter_map(|one| one.record.job()).map(|job| job.id.0).collect();
     assert_eq!(gone, [1, 2, 3]);
-    assert_eq!(log.state.history.count, 3);
+    assert_eq!(log.state.history.count, log.emitted.len() as u64);
 }
 
 #[test]
@@ -98,7 +99,7 @@ fn a_job_that_is_too_large_loses_its_log_first() {
     let (status, result) = (JobStatus::Success, Some("done".into()));
     log.job(job, vec![JobFact::OpEnded { op_idx: 0, status, result, fault: None }]);
     archive(&mut log, &[job]);
-    let one = &log.emitted[0];
+    let one = log.emitted.last().expect("the job");
     assert!(one.encoded.len() < HISTORY_RECORD_BYTES_MAX);
     let HistoryEvent::Job { job, cut } = &one.record.event else { panic!("a job") };
     assert!(*cut && job.ops[0].log.is_empty());

@@ -10,6 +10,7 @@ mod history;
 mod holders;
 mod jobs;
 mod level;
+mod past;
 mod replicas;
 mod secrets;
 mod tags;

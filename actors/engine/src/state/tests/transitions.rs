@@ -99,8 +99,9 @@ fn every_change_has_a_revision_and_stands_in_the_history() {
     assert_eq!(transition.since, Timestamp(77));
     let event = HistoryEvent::Guest { instance: instance_id(1), transition };
     assert_eq!(log.emitted.last().map(|one| &one.record.event), Some(&event));
+    log.emitted.clear();
     tell(&mut log, vec![seen(Some((Running, 1)))]);
-    assert_eq!(log.emitted.len(), 1, "nothing changed");
+    assert_eq!(log.emitted, [], "nothing changed");
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! OP_INSTANCE_SET_PARAMS (rows O48, X122).
 //!
 //! New disks are created before the configuration names them, and old ones are removed after it has
-//! forgotten them. A running guest gets the changes at its next start.
+//! forgotten them. A running guest gets its devices at once, and all else at its next start.
 
 mod devices;
+mod hotplug;
 mod new_primary;
 mod values;
 
@@ -16,7 +17,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::DiskRemove;
 use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
-use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -43,6 +44,11 @@ pub struct Plan {
     changes: Vec<(String, String)>,
     /// For the job's log.
     lines: Vec<String>,
+    /// Whether there is a guest.
+    runs: bool,
+    /// Whether its devices are changed.
+    hotplugs: bool,
+    plugs: Vec<hotplug::Plug>,
 }
 
 impl Plan {
@@ -136,12 +142,8 @@ impl LogicalUnit for InstanceSetParams {
             }
             Ok(()) => {}
         }
-        if guest::running(facts, &plan.old, &plan.node).is_ok_and(|guest| guest.is_some()) {
-            plan.lines.push(format!(
-                " - INFO: The instance is running and gets these changes at its next start; until \
-                 then it may not be able to migrate. Restart it with `gnt-instance reboot {}`",
-                plan.old.name
-            ));
+        if plan.hotplugs {
+            plan.plugs = hotplug::plugs(&plan, state)?;
         }
         Ok(plan)
     }
@@ -170,8 +172,10 @@ impl LogicalUnit for InstanceSetParams {
             let replicas = only_in(new, old).map(|disk| new.volume(disk, secondary)).collect();
             steps.extend(Replicas::among(replicas, secondary).await_sync());
         }
+        steps.extend(hotplug::steps_before(plan));
         let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
+        steps.extend(hotplug::steps_after(plan, done));
         for disk in only_in(old, new) {
             steps.extend(old.nodes().map(|node| {
                 let remove = Act::call(node, DiskRemove { disk: old.volume(disk, node) });
@@ -181,18 +185,26 @@ impl LogicalUnit for InstanceSetParams {
         steps
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.changes))
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+        let pending = Some(hotplug::pending(plan, done)).filter(|all| plan.runs && !all.is_empty());
+        let pending = pending.map(|names| (NEEDS_RESTART.to_owned(), names.join(",")));
+        Ok(json!(plan.changes.iter().chain(&pending).collect::<Vec<_>>()))
     }
 }
 
 /// The instance with all changes.
 fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
     let (cluster, old) = (guest::cluster(state)?, guest::find(state, &op.instance_name)?.as_ref());
+    let node = guest::primary_even_if_offline(state, old)?;
+    let report = guest::running(facts, old, node).ok().flatten();
+    let runs = report.is_some_and(|report| !report.state.is_over());
     let mut plan = Plan {
         old: old.clone(),
         new: old.clone(),
-        node: guest::primary_even_if_offline(state, old)?.as_ref().clone(),
+        node: node.as_ref().clone(),
+        runs,
+        hotplugs: runs && op.hotplug,
+        plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,
         changes: Vec::new(),
         lines: Vec::new(),

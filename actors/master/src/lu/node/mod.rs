@@ -8,9 +8,11 @@ mod migrate;
 mod modify;
 mod modify_storage;
 mod power;
+mod powercycle;
 mod promoted;
 mod remove;
 mod repair_storage;
+mod restricted_command;
 mod volumes;
 
 use gantry_engine::state::{ClusterState, not_known};

@@ -111,7 +111,8 @@ impl Nodes {
                 return fail("it does not run".into());
             }
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
-            NodeCall::StorageModify(_) => {}
+            NodeCall::StorageModify(_) | NodeCall::InstanceHotplug(_) => {}
+            NodeCall::NodeRunRestricted(_) | NodeCall::NodePowerCycle(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);
             }

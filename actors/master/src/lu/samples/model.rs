@@ -113,6 +113,9 @@ pub(super) fn all() -> Vec<Sample> {
         named("create in a network", with_nics(create(), json!([pool])).into(), network()),
         sample("NODE_MIGRATE", json!({ "node_name": "node2" }), with_mirrored()),
         sample("NODE_EVACUATE", json!({ "node_name": "node2", "mode": "all" }), with_movable()),
+        sample("NODE_POWERCYCLE", json!({ "node_name": "node2" }), Rig::new()),
+        sample("RESTRICTED_COMMAND", json!({ "nodes": ["node2"], "command": "df" }), Rig::new()),
+        named("replace a disk of a running guest", modify(disks.clone()), Rig::with_running()),
         sample("INSTANCE_CHANGE_GROUP", web1, rack()),
         sample(
             "INSTANCE_RENAME",

@@ -99,7 +99,8 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         epoch: RunEpoch(1),
         network_port: None,
         tags: Vec::new(),
-        networks: std::collections::BTreeMap::new(),
+        networks: Default::default(),
+        places: Default::default(),
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

@@ -90,7 +90,7 @@ pub(super) fn check(
         target: target.clone(),
         live: mode == MigrationMode::Live,
         left: left_over(facts, instance, target)?,
-        spec: GuestSpec { hvparams, ..spec },
+        spec: GuestSpec { hvparams, places: movable.places.clone(), ..spec },
         notes,
         chosen: false,
     })

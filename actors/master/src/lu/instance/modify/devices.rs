@@ -237,8 +237,10 @@ fn check_disks(
     if new.disks.is_empty() && !old.disks.is_empty() {
         return Err(wrong_input("the last disk of an instance cannot be removed"));
     }
-    if only_in(old, new).next().is_some() {
-        guest::check_stopped(state, facts, old, "remove a disk")?;
+    match only_in(old, new).next() {
+        Some(_) if plan.hotplugs => guest::not_elsewhere(state, facts, old, None)?,
+        Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,
+        None => {}
     }
     for (pool, needed) in needed(op, old, guest::cluster(state)?) {
         let free = need(facts, node, &Question::storage_room(old.disk_template, pool))?;

@@ -1,20 +1,24 @@
 //! What a change or a new name does to an instance, and when it is refused.
 
+use gantry_engine::jobs::Next;
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
 use gantry_model::objects::AdminState;
+use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;
 
-use crate::lu::rig::Rig;
+use crate::lu::rig::{Rig, all_steps};
 use crate::lu::samples::model::{modify, op, with_movable, with_network};
 use crate::lu::samples::startup;
+use crate::lu::wrong_state;
 
 // covers: O48 P18
 #[test]
 fn a_parameter_is_set_and_restored_to_the_default() {
     let mut rig = Rig::with_running();
     let result = rig.run(modify(json!({ "beparams": { "memory": 512 } })));
-    assert_eq!(result, json!([["be/maxmem", "512"], ["be/minmem", "512"]]));
+    let changes = [["be/maxmem", "512"], ["be/minmem", "512"], ["needs_restart", "be/maxmem"]];
+    assert_eq!(result, json!(changes));
     assert_eq!(rig.instance().beparams.maxmem, Some(512));
     rig.run(modify(json!({ "beparams": { "memory": "default" } })));
     assert_eq!(rig.instance().beparams, Default::default());
@@ -48,7 +52,7 @@ fn each_change_of_disks_sees_those_before_it() {
 
 #[test]
 fn a_disk_is_not_removed_while_a_guest_may_use_it() {
-    let remove = || modify(json!({ "disks": [["remove", {}]] }));
+    let remove = || modify(json!({ "disks": [["remove", {}]], "hotplug": false }));
     let mut rig = Rig::with_running();
     assert_eq!(rig.refusal(remove()).0, FaultCode::WrongState);
     rig.mark(AdminState::Down);
@@ -90,4 +94,37 @@ fn a_stopped_instance_takes_its_files_along_to_its_new_name() {
     let renamed = rig.state.find_instance("db1").expect("it has its new name");
     assert_eq!(renamed.disks[1].location.pool(), "/srv/disks/db1/1");
     assert!(rig.state.find_instance("web1").is_err());
+}
+
+// covers: Z24
+#[test]
+fn a_disk_leaves_the_guest_before_the_configuration_and_joins_it_afterwards() {
+    let change = || modify(json!({ "disks": [["remove", 1, {}], ["add", { "size": 64 }]] }));
+    let expected = [
+        "create disk 1",
+        "take disk/1 from the guest",
+        "modify instance web1",
+        "add disk/1 to the guest",
+        "remove disk 1",
+    ];
+    assert_eq!(Rig::with_running().step_names(change()), expected);
+    let steps = all_steps(&change(), &Rig::with_running().check(&change()).expect("planned"));
+    assert!(!steps[1].may_fail, "a disk that the guest keeps is not deleted");
+}
+
+#[test]
+fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
+    let mut rig = Rig::with_running();
+    rig.run(modify(json!({ "nics": [["add", {}]] })));
+    let renamed = modify(json!({ "nics": [["modify", 0, { "name": "front" }]] }));
+    assert_eq!(rig.step_names(renamed), ["modify instance web1"]);
+    let op = modify(json!({ "nics": [["modify", 0, { "link": "br9" }]] }));
+    let plan = rig.check(&op).expect("planned");
+    let steps = all_steps(&op, &plan);
+    assert_eq!(steps.len(), 3, "{steps:?}");
+    let results = [StepResult::Done(Default::default()), StepResult::Failed(wrong_state("kept"))];
+    let record = |(step, result)| StepRecord { step, result: Some(result), undone: None };
+    let done: Vec<_> = steps.into_iter().zip(results).map(record).collect();
+    let Ok(Next::Finish(result)) = crate::lu::next(&op, &plan, &done) else { panic!("goes on") };
+    assert_eq!(result[1], json!(["needs_restart", "nic/0"]));
 }

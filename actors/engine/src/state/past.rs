@@ -1,0 +1,119 @@
+//! Earlier configurations. Each entry that changes objects leaves their old values in the history,
+//! so any earlier configuration follows from the present one by undoing entries, newest first.
+//!
+//! Deliberately absent: jobs, locks, filters, tokens and secrets.
+
+use std::sync::Arc;
+
+use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
+use gantry_model::jobs::JobRecord;
+use gantry_model::messages::{Author, USER_SOURCE};
+use gantry_model::objects::{Cluster, Instance, Network, Node, NodeGroup};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use serde::{Deserialize, Serialize};
+
+use super::ClusterState;
+
+/// Most characters that are kept of a text in a reason trail. The job has all of it; higher would
+/// repeat a long text with each of the job's changes.
+const TEXT_CHARS_MAX: usize = 200;
+
+/// Objects as they were; `None` for one that did not exist.
+type Old<K, T> = Vec<(K, Option<Arc<T>>)>;
+
+/// What one entry of the log has replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Change {
+    pub author: Author,
+    /// The master before, if another node took over.
+    pub master: Option<NodeUuid>,
+    pub cluster: Option<Arc<Cluster>>,
+    pub groups: Old<GroupUuid, NodeGroup>,
+    pub networks: Old<NetworkUuid, Network>,
+    pub nodes: Old<NodeUuid, Node>,
+    pub instances: Old<InstanceUuid, Instance>,
+}
+
+impl ClusterState {
+    /// What is different from `before`; `None` if no object is. Both states share all that is
+    /// unchanged, so the time does not depend on the size of the cluster.
+    pub(super) fn change_since(&self, before: &Self, job: Option<JobId>) -> Option<Change> {
+        let change = Change {
+            author: Author::default(),
+            master: before.master.filter(|_| before.master != self.master),
+            cluster: before.cluster.clone().filter(|_| before.cluster != self.cluster),
+            groups: replaced(&before.groups, &self.groups),
+            networks: replaced(&before.networks, &self.networks),
+            nodes: replaced(&before.nodes, &self.nodes),
+            instances: replaced(&before.instances, &self.instances),
+        };
+        (change != Change::default()).then(|| {
+            let job = job.and_then(|job| before.jobs.get(&job));
+            Change { author: job.map(|job| author_of(job)).unwrap_or_default(), ..change }
+        })
+    }
+
+    /// Takes the last change back. The result can be shown, but must never be applied to.
+    pub fn undo(&mut self, change: &Change) {
+        self.master = change.master.or(self.master);
+        self.cluster = change.cluster.clone().or(self.cluster.take());
+        restore(&mut self.groups, &change.groups);
+        restore(&mut self.networks, &change.networks);
+        for (id, _) in &change.nodes {
+            self.nodes.get(id).and_then(|node| self.node_names.remove(&node.name));
+        }
+        for (id, _) in &change.instances {
+            if let Some(present) = self.instances.get(id).cloned() {
+                self.instance_names.remove(&present.name);
+                self.release(&present);
+            }
+        }
+        restore(&mut self.nodes, &change.nodes);
+        restore(&mut self.instances, &change.instances);
+        for node in change.nodes.iter().filter_map(|(_, old)| old.as_ref()) {
+            self.node_names.insert(node.name.clone(), node.uuid);
+        }
+        for instance in change.instances.iter().filter_map(|(_, old)| old.as_ref()) {
+            self.instance_names.insert(instance.name.clone(), instance.uuid);
+            // An instance that is being created may have reserved the address since.
+            let _taken = self.reserve(instance);
+        }
+    }
+}
+
+/// Who submitted a job, and its present opcode.
+#[must_use]
+pub fn author_of(job: &JobRecord) -> Author {
+    let op = job.ops.iter().find(|op| op.end.is_none()).or(job.ops.last());
+    let trail = op.map_or(&[][..], |op| &op.input.common.reason);
+    let short = |text: &String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
+    let text = |source| trail.iter().find(|it| it.source == source).map(|it| short(&it.text));
+    let program = || trail.iter().find(|it| it.source != "gnt:user").map(|it| short(&it.source));
+    Author {
+        job: Some(job.id),
+        summary: op.map(|op| op.input.op.summary()).unwrap_or_default(),
+        user: text(USER_SOURCE).or_else(program).unwrap_or_default(),
+        reason: text("gnt:user"),
+    }
+}
+
+fn replaced<K: Ord + Copy, T: Eq>(old: &OrdMap<K, Arc<T>>, new: &OrdMap<K, Arc<T>>) -> Old<K, T> {
+    let item = |item| match item {
+        DiffItem::Add(id, _) => (K::clone(id), None),
+        DiffItem::Update { old: (id, old), .. } | DiffItem::Remove(id, old) => {
+            (*id, Some(Arc::clone(old)))
+        }
+    };
+    if old.ptr_eq(new) { Vec::new() } else { old.diff(new).map(item).collect() }
+}
+
+fn restore<K: Ord + Copy, T>(objects: &mut OrdMap<K, Arc<T>>, old: &Old<K, T>) {
+    for (id, old) in old {
+        match old {
+            Some(old) => objects.insert(*id, Arc::clone(old)),
+            None => objects.remove(id),
+        };
+    }
+}

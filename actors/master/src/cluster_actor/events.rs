@@ -1,0 +1,225 @@
+//! Answers about the past: earlier configurations, the list of changes, and news for a monitor.
+//!
+//! All of them walk back through the history from the present state, and undo each change on the
+//! way. Nothing is kept between two questions.
+
+use std::collections::VecDeque;
+
+use gantry_engine::state::{ClusterState, HistoryEvent, HistoryRecord, author_of};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{JobId, Revision};
+use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::messages::{
+    EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
+};
+use gantry_runtime::{Context, Handler, Reply};
+use gantry_store::Earlier;
+
+use super::ClusterActor;
+use crate::context::MasterContext;
+
+/// A walk from the present into the past.
+struct Walk<'a> {
+    context: &'a MasterContext,
+    /// The configuration before the records that were passed.
+    state: ClusterState,
+    /// The positions that have not been read.
+    unread: std::ops::Range<u64>,
+    read: VecDeque<HistoryRecord>,
+}
+
+impl<'a> Walk<'a> {
+    fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
+        let (unread, read) = (lowest..state.history.count, VecDeque::new());
+        Self { context, state: state.clone(), unread, read }
+    }
+
+    /// The next older record; `None` at the beginning of what is kept.
+    async fn next(&mut self) -> Result<Option<HistoryRecord>, Fault> {
+        if self.read.is_empty() && !self.unread.is_empty() {
+            let earlier = self.context.store.history(self.unread.clone()).await;
+            let failed = |e| Fault::from_error(FaultCode::EnvironmentError, "read the history", &e);
+            match earlier.map_err(failed)? {
+                Earlier::Records(records) => self.read = records.into(),
+                Earlier::Gone => return Ok(None),
+                Earlier::BeingFetched => {
+                    let text = "the master is still copying the history from other nodes";
+                    return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+                }
+            }
+            self.unread.end -= self.read.len() as u64;
+        }
+        Ok(self.read.pop_front())
+    }
+
+    /// Passes a record, and says what people are told of it.
+    fn pass(&mut self, record: &HistoryRecord) -> Result<Option<Event>, Fault> {
+        let what = match &record.event {
+            HistoryEvent::Job { .. } => return Ok(None),
+            HistoryEvent::Guest { instance, transition } => Happening::Guest {
+                instance: self.state.name_of(instance.0).unwrap_or_else(|| instance.to_string()),
+                node: self.state.name_of_node(transition.node),
+                cause: transition.cause,
+            },
+            HistoryEvent::Change(change) => {
+                let changes = self.state.describe(change).map_err(|error| {
+                    Fault::from_error(FaultCode::InternalError, "compare the configuration", &error)
+                })?;
+                self.state.undo(change);
+                if changes.is_empty() {
+                    return Ok(None);
+                }
+                let (revision, author) = (record.revision, change.author.clone());
+                Happening::Change { revision, author, changes }
+            }
+        };
+        Ok(Some(Event { at: record.at, what }))
+    }
+}
+
+/// The configuration before the entry `revision`, and a sentence that says what it is.
+pub(super) async fn before(
+    context: &MasterContext,
+    now: &ClusterState,
+    revision: Revision,
+) -> Result<(ClusterState, String), Fault> {
+    let refuse = |text| Err(Fault::new(FaultCode::WrongInput, text));
+    if revision > now.revision {
+        return refuse(format!("revision {revision} does not exist; the last is {}", now.revision));
+    }
+    let (mut walk, mut next) = (Walk::new(context, now, 0), None);
+    let mut oldest = now.revision;
+    loop {
+        match walk.next().await? {
+            Some(record) if record.revision < revision => break,
+            Some(HistoryRecord { event, revision, .. }) => {
+                oldest = revision;
+                if let HistoryEvent::Change(change) = event {
+                    walk.state.undo(&change);
+                    next = Some((revision, change.author));
+                }
+            }
+            None if walk.unread.end == 0 || oldest == revision => break,
+            None => return refuse(format!("the history only goes back to revision {oldest}")),
+        }
+    }
+    walk.state.guests.clear();
+    let note = match next {
+        Some((revision, author)) => format!(
+            "this is the configuration before change {revision}, which was made by {author}; the \
+             state of guests and nodes at that time is not shown"
+        ),
+        None => format!("the configuration has not changed since revision {revision}"),
+    };
+    Ok((walk.state, note))
+}
+
+/// Keeps what concerns objects of this name; false if nothing does.
+fn narrow(event: &mut Event, wanted: &str) -> bool {
+    let is_it = |name: &str| {
+        name.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    match &mut event.what {
+        Happening::Change { changes, .. } => {
+            changes.retain(|change| change.object.rsplit(' ').next().is_some_and(is_it));
+            !changes.is_empty()
+        }
+        Happening::Guest { instance, .. } => is_it(instance),
+        Happening::Job { .. } => false,
+    }
+}
+
+/// The last `limit` events from position `lowest` on, newest first.
+async fn latest(
+    mut walk: Walk<'_>,
+    object: Option<&str>,
+    limit: usize,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Vec<Event>, Fault> {
+    let mut events = Vec::new();
+    while events.len() < limit && is_wanted() {
+        let Some(record) = walk.next().await? else { break };
+        if let Some(mut event) = walk.pass(&record)?
+            && object.is_none_or(|object| narrow(&mut event, object))
+        {
+            events.push(event);
+        }
+        // Comparing objects takes long enough to delay jobs.
+        tokio::task::yield_now().await;
+    }
+    Ok(events)
+}
+
+fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
+    let event = |job: &JobRecord, at, status| {
+        let fault = job.ops.iter().find_map(|op| op.fault.as_ref());
+        let error = fault.filter(|_| status == JobStatus::Error).map(Fault::one_line);
+        Event { at, what: Happening::Job { author: author_of(job), status, error } }
+    };
+    let first = JobId(after.last_job.0.saturating_add(1));
+    let new = || state.jobs.range(first..).map(|(_, job)| job);
+    let watched = after.unfinished.iter().filter_map(|id| state.jobs.get(id));
+    let ends = watched.chain(new()).filter_map(|job| Some(event(job, job.end?, job.status())));
+    new().map(|job| event(job, job.received, JobStatus::Queued)).chain(ends).collect()
+}
+
+fn cursor(state: &ClusterState) -> EventCursor {
+    let unfinished = state.unfinished.iter().copied().collect();
+    EventCursor { position: state.history.count, last_job: state.last_job, unfinished }
+}
+
+impl Handler<QueryHistory> for ClusterActor {
+    fn handle(
+        &mut self,
+        QueryHistory { object, limit }: QueryHistory,
+        reply: Reply<Result<Vec<Event>, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (context, place) = (self.context.clone(), self.questions.admit(ctx.delivery()));
+        let answering = async move {
+            let reading = async {
+                let place = place?;
+                let _turn = place.turn().await;
+                let walk = Walk::new(&context, &*context.believed_state()?, 0);
+                let limit = EVENTS_MAX.min(limit as usize);
+                let events = latest(walk, object.as_deref(), limit, || reply.is_wanted()).await?;
+                Ok(events.into_iter().rev().collect())
+            };
+            let answer = reading.await;
+            reply.send(answer);
+        };
+        ctx.spawn_then(answering, |_, (), _| {});
+    }
+}
+
+impl Handler<QueryNews> for ClusterActor {
+    fn handle(
+        &mut self,
+        message: QueryNews,
+        reply: Reply<Result<News, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let state = match self.context.believed_state() {
+            Ok(state) => state,
+            Err(fault) => return reply.send(Err(fault)),
+        };
+        let cursor = cursor(&state);
+        let Some(after) = message.after.filter(|after| *after != cursor) else {
+            return reply.send(Ok(News { cursor, ..News::default() }));
+        };
+        let (context, place) = (self.context.clone(), self.questions.admit(ctx.delivery()));
+        let reading = async move {
+            let place = place?;
+            let _turn = place.turn().await;
+            let walk = Walk::new(&context, &state, after.position);
+            let mut events = latest(walk, None, EVENTS_MAX + 1, || true).await?;
+            events.reverse();
+            events.extend(job_events(&state, &after));
+            // Stable, so a change stays before the end of its job, which has the same time.
+            events.sort_by_key(|event| event.at);
+            let n_older = events.len().saturating_sub(EVENTS_MAX);
+            Ok(News { events: events.split_off(n_older), is_cut: n_older > 0, cursor })
+        };
+        ctx.spawn_then(reading, |_, news, _| reply.send(news));
+    }
+}

@@ -1,0 +1,104 @@
+//! What a running guest gets at once: added, removed and rewired disks and interfaces (row Z24).
+//!
+//! A disk leaves the guest before the configuration forgets it, and the job fails if the guest
+//! keeps it. All else follows the change of the configuration; a failure there is only a warning,
+//! and the answer says that the change needs a restart.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{Hotplug, InstanceHotplug, NodeCall};
+use gantry_model::objects::Nic;
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use serde::{Deserialize, Serialize};
+
+use super::{Plan, only_in};
+use crate::lu::guest;
+
+/// One change of the guest.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Plug {
+    /// Such as `disk/1`: the device's place after the change, or before its removal.
+    device: String,
+    change: Hotplug,
+}
+
+/// All changes, removals first, so that their places are free again.
+pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Fault> {
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch));
+    let (old, new) = (old?, new?);
+    let is_in = |nic: &Nic, all: &[Nic]| {
+        all.iter().any(|it| *it == Nic { name: it.name.clone(), ..nic.clone() })
+    };
+    let mut plugs = Vec::new();
+    let mut add = |kind: &str, index: usize, change| {
+        plugs.push(Plug { device: format!("{kind}/{index}"), change });
+    };
+    let node = plan.node.uuid;
+    for disk in only_in(&plan.old, &plan.new) {
+        add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
+    }
+    for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
+        add("nic", index, Hotplug::RemoveNic(nic.uuid));
+    }
+    for disk in only_in(&plan.new, &plan.old) {
+        add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
+    }
+    for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
+        let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
+        let (nic, variables) = (nic.clone(), variables.unwrap_or_default());
+        add("nic", index, Hotplug::AddNic { nic, variables });
+    }
+    Ok(plugs)
+}
+
+fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
+    let name = match change {
+        Hotplug::AddDisk(_) | Hotplug::AddNic { .. } => format!("add {device} to the guest"),
+        Hotplug::RemoveDisk(_) | Hotplug::RemoveNic(_) => format!("take {device} from the guest"),
+    };
+    let (instance, hypervisor, change) = (plan.old.uuid, plan.old.hypervisor(), change.clone());
+    Step::new(name, Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change }))
+}
+
+fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
+    done.iter().any(|record| {
+        let Act::Call { call, .. } = &record.step.act else { return false };
+        matches!(record.result, Some(StepResult::Failed(_)))
+            && matches!(call.as_ref(), NodeCall::InstanceHotplug(call) if call.change == *change)
+    })
+}
+
+fn removes_disk(plug: &&Plug) -> bool {
+    matches!(plug.change, Hotplug::RemoveDisk(_))
+}
+
+/// The steps before the change of the configuration.
+pub(super) fn steps_before(plan: &Plan) -> impl Iterator<Item = Step> {
+    plan.plugs.iter().filter(removes_disk).map(|plug| step(plan, plug))
+}
+
+/// The steps after it. An interface that the guest has kept cannot come back with other values.
+pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+    let is_possible = |plug: &&Plug| match &plug.change {
+        Hotplug::AddNic { nic, .. } => !has_failed(&Hotplug::RemoveNic(nic.uuid), done),
+        _ => true,
+    };
+    let plugs = plan.plugs.iter().filter(|plug| !removes_disk(plug)).filter(is_possible);
+    plugs.map(|plug| step(plan, plug).may_fail()).collect()
+}
+
+/// The names of the changes that a running guest only gets at its next start.
+pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
+    let is_for_guest = |name: &&String| match name.split_once('/') {
+        Some(("hv", _)) => plan.old.hvparams != plan.new.hvparams,
+        Some(("be", "maxmem" | "vcpus")) => plan.old.beparams != plan.new.beparams,
+        Some(("disk" | "nic", _)) => !plan.hotplugs,
+        _ => false,
+    };
+    let names = plan.changes.iter().map(|(name, _)| name).filter(is_for_guest);
+    let failed = plan.plugs.iter().filter(|plug| has_failed(&plug.change, done));
+    let mut names: Vec<String> = names.chain(failed.map(|plug| &plug.device)).cloned().collect();
+    names.sort();
+    names.dedup();
+    names
+}

@@ -1,0 +1,106 @@
+//! What has happened in a cluster, and who caused it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::errors::Fault;
+use crate::ids::{JobId, Revision};
+use crate::jobs::JobStatus;
+use crate::plan::PlannedChange;
+use crate::transitions::TransitionCause;
+use crate::units::Timestamp;
+
+/// Most events in one answer. Lower cuts what people ask for, higher may not fit a message.
+pub const EVENTS_MAX: usize = 2_000;
+
+/// The source of the entry in a reason trail that names the user of a command.
+pub const USER_SOURCE: &str = "gantry:user";
+
+/// Who caused something, according to the job's reason trail. Clients write that trail, so it
+/// tells colleagues apart but proves nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Author {
+    pub job: Option<JobId>,
+    /// The opcode, as in job lists. Empty without a job.
+    pub summary: String,
+    /// The user, or else the program that submitted the job. Empty if neither is known.
+    pub user: String,
+    /// The text of `--reason`.
+    pub reason: Option<String>,
+}
+
+impl std::fmt::Display for Author {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Some(job) = self.job else { return write!(f, "the master, without a job") };
+        write!(f, "job {job} {}", self.summary)?;
+        if !self.user.is_empty() {
+            write!(f, " by {}", self.user)?;
+        }
+        self.reason.iter().try_for_each(|reason| write!(f, " ({reason:?})"))
+    }
+}
+
+/// Something that has happened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    pub at: Timestamp,
+    pub what: Happening,
+}
+
+/// What it was.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Happening {
+    /// The configuration has changed.
+    Change {
+        /// The entry of the log that changed it.
+        revision: Revision,
+        author: Author,
+        changes: Vec<PlannedChange>,
+    },
+    /// A guest has started, stopped or died.
+    Guest { instance: String, node: String, cause: TransitionCause },
+    /// A job was submitted (`queued`), or has ended.
+    Job { author: Author, status: JobStatus, error: Option<String> },
+}
+
+/// Asks for the latest changes of the configuration and of guests. The answer is oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryHistory {
+    /// Only those of objects with this name, or with a name that begins with it and a dot.
+    pub object: Option<String>,
+    /// How many; at most [`EVENTS_MAX`].
+    pub limit: u32,
+}
+
+/// How far a client has followed the events. Valid for every master of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventCursor {
+    /// Records of the history that were seen.
+    pub position: u64,
+    pub last_job: JobId,
+    /// Jobs whose end has not been seen.
+    pub unfinished: Vec<JobId>,
+}
+
+/// Asks for what has happened since an earlier answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryNews {
+    /// `None` only asks for a cursor.
+    pub after: Option<EventCursor>,
+}
+
+/// What has happened since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct News {
+    /// Oldest first.
+    pub events: Vec<Event>,
+    /// Whether older events were left out, because there were more than [`EVENTS_MAX`].
+    pub is_cut: bool,
+    pub cursor: EventCursor,
+}
+
+super::messages! {
+    QueryHistory = "cluster.query-history", Read, Result<Vec<Event>, Fault>;
+    QueryNews = "cluster.query-news", Read, Result<News, Fault>;
+}

@@ -1,0 +1,69 @@
+//! `gantry cluster command` (C18)
+
+use futures_util::StreamExt as _;
+use gantry_model::messages::RunShell;
+use gantry_model::units::Millis;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::parse::duration::parse_duration;
+use crate::reached::{NodesArgs, RULE, all_done, show_output, why_not};
+
+/// Run a shell command on all nodes
+///
+/// The daemon of each node runs it with /bin/sh, without input; no ssh is needed. The master comes
+/// last. As in Ganeti, the exit code does not depend on those of the command; it is 1 only if the
+/// result on some node is unknown. Ctrl-C does not stop a command that has started.
+///
+/// Example: gantry cluster command -M 'uname -r'
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The command; put it in quotes if it has options
+    #[arg(value_name = "COMMAND", required = true)]
+    words: Vec<String>,
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Put the name of the node before each line of output
+    #[arg(short = 'M', long)]
+    show_machine_names: bool,
+    /// Show only the nodes where the command fails
+    #[arg(long)]
+    failure_only: bool,
+    /// Number of nodes that run the command at the same time
+    #[arg(long, value_name = "NUMBER", default_value = "1",
+        value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+    /// Kill the command if it runs for longer on a node
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    timeout: Millis,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (nodes, client) = (args.nodes.find(ctx).await?, ctx.client().await?);
+    let wanted = RunShell { command: args.words.join(" "), timeout: args.timeout };
+    let runs: Vec<_> = nodes.iter().map(|node| client.run_shell(node.uuid, &wanted)).collect();
+    let mut answers = futures_util::stream::iter(runs).buffered(args.parallel.into());
+    let (mut documents, mut unknown) = (Vec::new(), Vec::new());
+    for node in nodes.iter().map(|node| &node.name) {
+        match answers.next().await {
+            Some(Ok(ran)) if args.failure_only && ran.status == 0 => {}
+            Some(Ok(ran)) if ctx.json() => {
+                documents.push(json!({ "node": node, "status": ran.status, "output": ran.output }));
+            }
+            Some(Ok(ran)) => {
+                ctx.say(RULE)?;
+                show_output(ctx, node, &ran.output, args.show_machine_names)?;
+                ctx.say(&format!("return code = {}", ran.status))?;
+            }
+            Some(Err(error)) => {
+                ctx.warn(&format!("{node}: {}", why_not(&error)))?;
+                documents.push(json!({ "node": node, "error": why_not(&error) }));
+                unknown.push(node);
+            }
+            None => break,
+        }
+    }
+    ctx.set_document(json!({ "nodes": documents }));
+    all_done(&unknown, "the command has no result on")
+}

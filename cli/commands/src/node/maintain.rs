@@ -1,0 +1,213 @@
+//! `gantry node maintain`
+//!
+//! The master plans an evacuation, and exactly the moves that were shown are submitted. A tag on
+//! each instance remembers where it came from, so the way back needs nothing but the configuration.
+
+use std::collections::BTreeMap;
+
+use gantry_client::Client;
+use gantry_model::messages::NewJob;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{
+    EvacuationMode, InstanceFailover, InstanceMigrate, NodeEvacuate, NodeSetParams, OpCode,
+    SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
+};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
+use serde_json::json;
+
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::{end_many, run_one};
+use crate::options::{OpOptions, SubmitArgs};
+use crate::output::table::{Column, format_table};
+use crate::records::{Record, leaf, records};
+
+/// Begins the tag that names the node to which an instance returns.
+pub(crate) const HOME_TAG: &str = "gantry:home:";
+
+/// Prepare a node for maintenance, or bring its instances back afterwards
+///
+/// The command shows where each instance will go and how long that takes. Then it drains the node
+/// and migrates them. Nothing changes unless all of them can move. If some moves fail, run it
+/// again.
+///
+/// Example: gantry node maintain --plan node2.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node name
+    #[arg(value_name = "NODE")]
+    node_name: NodeName,
+    /// End the maintenance: clear the drained flag and move the instances back
+    #[arg(long)]
+    revert: bool,
+    /// Only show the moves
+    #[arg(long)]
+    plan: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+/// What happens to one instance.
+struct Move {
+    instance: InstanceName,
+    target: NodeName,
+    /// A migration or a failover; `None` if the instance is there already.
+    op: Option<OpCode>,
+}
+
+const FIELDS: [&str; 6] =
+    ["name", "pnode", "admin_state", "tags", "be/maxmem", "hv/migration_bandwidth"];
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (client, typed) = (ctx.client().await?, [args.node_name.to_string()]);
+    ctx.typed(Resource::Node, &typed);
+    let nodes = client.query(Resource::Node, &["name", "master", "offline"], &typed).await?;
+    let row = records(&nodes).next();
+    let node = row.as_ref().and_then(|row| NodeName::new(&row.text("name")).ok());
+    let node = node.unwrap_or(args.node_name);
+    let is = |flag| row.as_ref().is_some_and(|row| row.flag(flag) == Some(true));
+    if is("offline") {
+        let error = CommandError::argument(format!("node {node} is marked offline"));
+        return Err(error.hint(format!("first run `gantry node modify --offline no {node}`")));
+    }
+    if is("master") && !args.revert {
+        let error = CommandError::argument(format!("node {node} is the master"));
+        return Err(error.hint("first run `gantry cluster master-failover` on another candidate"));
+    }
+    let table = client.query(Resource::Instance, &FIELDS, &[]).await?;
+    let instances: BTreeMap<_, _> = records(&table).map(|row| (row.text("name"), row)).collect();
+    let moves = match args.revert {
+        true => instances.values().filter_map(|row| way_back(row, &node)).collect(),
+        false => ways_out(ctx, &client, &node).await?,
+    };
+    show(ctx, &moves, &instances)?;
+    if args.plan {
+        return ctx.say("Nothing was submitted.");
+    }
+    if !args.force && !moves.is_empty() {
+        ask(ctx, &format!("Move {} instance(s)?", moves.len()), "Move them").await?;
+    }
+    if !is("master") {
+        let drained = Some(!args.revert);
+        let op = NodeSetParams { drained, auto_promote: true, ..NodeSetParams::new(node.clone()) };
+        run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
+    }
+    let names: Vec<String> = moves.iter().map(|it| it.instance.to_string()).collect();
+    let jobs = moves.into_iter().map(|it| job(ctx, it, &instances, &node, args.revert)).collect();
+    let answers = if names.is_empty() { Vec::new() } else { client.submit(jobs).await? };
+    end_many(ctx, names.into_iter().zip(answers).collect(), SubmitArgs::default(), true).await?;
+    if args.revert {
+        return ctx.say(&format!("Node {node} is in service again."));
+    }
+    // An instance may have been created there before the node was drained.
+    match super::evacuate::primary_instances(ctx, &node).await? {
+        left if left.is_empty() => ctx.say(&format!(
+            "Node {node} runs no instances. Afterwards, run `gnt-node maintain --revert {node}`."
+        )),
+        left => Err(CommandError::argument(format!("{node} still has {}", left.join(", ")))
+            .hint("run the command again")),
+    }
+}
+
+async fn ways_out(
+    ctx: &Context<'_>,
+    client: &Client,
+    node: &NodeName,
+) -> Result<Vec<Move>, CommandError> {
+    let (mode, node_name) = (EvacuationMode::PrimaryOnly, node.clone());
+    let op = NodeEvacuate { node_name, mode, iallocator: None, ignore_soft_errors: false };
+    let plan = client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await?;
+    let ops = plan.ops.into_iter().flat_map(|op| op.submits).flat_map(|job| job.ops);
+    let to_move = |op: OpCode| {
+        let (instance, target) = match &op {
+            OpCode::InstanceMigrate(op) => (op.instance_name.clone(), op.target_node.clone()?),
+            OpCode::InstanceFailover(op) => (op.instance_name.clone(), op.target_node.clone()?),
+            _ => return None,
+        };
+        Some(Move { instance, target, op: Some(op) })
+    };
+    Ok(ops.filter_map(|request| to_move(request.op)).collect())
+}
+
+fn way_back(row: &Record<'_>, node: &NodeName) -> Option<Move> {
+    row.items("tags").iter().find(|tag| leaf(tag) == format!("{HOME_TAG}{node}"))?;
+    let (instance, target_node) = (InstanceName::new(&row.text("name")).ok()?, Some(node.clone()));
+    let op = match row.text("admin_state").as_str() {
+        "up" => InstanceMigrate { target_node, ..InstanceMigrate::new(instance.clone()) }.into(),
+        _ => OpCode::from(InstanceFailover {
+            instance_name: instance.clone(),
+            shutdown_timeout: SHUTDOWN_TIMEOUT,
+            ignore_consistency: false,
+            target_node,
+            iallocator: None,
+            ignore_ipolicy: false,
+        }),
+    };
+    let op = Some(op).filter(|_| row.text("pnode") != node.as_str());
+    Some(Move { instance, target: node.clone(), op })
+}
+
+/// The tag is set before the instance leaves, and removed after it is back. An instance that is
+/// already away from its home keeps that home.
+fn job(
+    ctx: &Context<'_>,
+    Move { instance, op, .. }: Move,
+    instances: &BTreeMap<String, Record<'_>>,
+    node: &NodeName,
+    is_back: bool,
+) -> NewJob {
+    let own = instances.get(instance.as_str()).map_or(&[][..], |row| row.items("tags"));
+    let has_home = own.iter().any(|tag| leaf(tag).starts_with(HOME_TAG));
+    let (object, tags) = (TagObject::Instance(instance), vec![format!("{HOME_TAG}{node}")]);
+    let ops = match is_back {
+        true => [op, Some(TagsDel { object, tags }.into())],
+        false => [(!has_home).then(|| TagsSet { object, tags }.into()), op],
+    };
+    NewJob {
+        ops: ops.into_iter().flatten().map(|op| ctx.request(op, &OpOptions::default())).collect(),
+    }
+}
+
+/// Migrations from or to one node run one after the other, each at its bandwidth limit.
+fn show(
+    ctx: &mut Context<'_>,
+    moves: &[Move],
+    instances: &BTreeMap<String, Record<'_>>,
+) -> Result<(), CommandError> {
+    let (mut rows, mut documents, mut total) = (Vec::new(), Vec::new(), 0);
+    for Move { instance, target, op } in moves {
+        let number = |field| instances.get(instance.as_str()).and_then(|row| row.number(field));
+        let copy = number("be/maxmem").zip(number("hv/migration_bandwidth").filter(|it| *it > 0));
+        let (how, seconds) = match op {
+            Some(OpCode::InstanceMigrate(_)) => {
+                ("live migration", copy.map_or(0, |(size, rate)| size.div_ceil(rate)) + 1)
+            }
+            Some(_) => ("stopped, nothing to copy", 1),
+            None => ("already there", 0),
+        };
+        total += seconds;
+        rows.push(vec![
+            instance.to_string(),
+            target.to_string(),
+            how.into(),
+            format!("{seconds} s"),
+        ]);
+        documents
+            .push(json!({ "instance": instance, "node": target, "how": how, "seconds": seconds }));
+    }
+    ctx.set_document(json!({ "moves": documents, "seconds": total }));
+    if moves.is_empty() {
+        return ctx.say("There are no instances to move.");
+    }
+    let columns =
+        [Column::left("Instance"), Column::left("To"), Column::left("How"), Column::right("Time")];
+    format_table(&columns, &rows, true, None).iter().try_for_each(|line| ctx.say(line))?;
+    ctx.say(&format!(
+        "This takes about {} min {} s: less for guests with unused memory, more for busy ones.",
+        total / 60,
+        total % 60
+    ))
+}

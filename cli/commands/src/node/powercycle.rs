@@ -1,0 +1,51 @@
+//! `gantry node powercycle` (C114)
+
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::NodePowercycle;
+use gantry_model::query::Resource;
+use serde_json::Value;
+
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Reset the machine of a node at once
+///
+/// This is the last resort for a node whose daemon still answers, but whose disks or shell hang.
+/// Nothing is shut down: its guests lose what they have not written. If the daemon does not answer,
+/// use `gantry node power cycle`.
+///
+/// Example: gantry node powercycle node2.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Node name
+    #[arg(value_name = "NODE")]
+    node_name: NodeName,
+    /// Do not ask for confirmation, and reset the node even if it is the master
+    #[arg(short, long)]
+    force: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { node_name, force, yes, job } = args;
+    ctx.typed(Resource::Node, &[node_name.to_string()]);
+    if !yes && !force && job.takes_effect() {
+        let question = format!("Are you sure you want to hard powercycle node {node_name}?");
+        let asked = ask(ctx, &question, &format!("Reset node {node_name}")).await;
+        asked.map_err(|error| CommandError {
+            hints: vec!["use --yes to skip the question".into()],
+            ..error
+        })?;
+    }
+    let end = run_one(ctx, ctx.request(NodePowercycle { node_name, force }, &job.op()), job.submit);
+    let end = end.await?;
+    let said = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_str);
+    said.iter().try_for_each(|said| ctx.warn(said))
+}

@@ -1,0 +1,62 @@
+//! `gantry node restricted-command` (C126)
+
+use gantry_model::names::{GroupName, NodeName};
+use gantry_model::opcodes::RestrictedCommand;
+use serde_json::Value;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+use crate::reached::{NodesArgs, RULE, all_done, show_output};
+
+/// Run a program from the directory of restricted commands on nodes
+///
+/// The program must be in /etc/gantry/restricted-commands or /etc/ganeti/restricted-commands on
+/// each node, and only root may be able to change it. It gets no arguments. Its output is stored
+/// with the job.
+///
+/// Example: gantry node restricted-command check-raid node1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the program
+    #[arg(value_name = "COMMAND")]
+    command: String,
+    /// Node names
+    #[arg(value_name = "NODE", required_unless_present = "node_group")]
+    nodes: Vec<NodeName>,
+    /// Only the nodes of this group
+    #[arg(short = 'g', long, value_name = "GROUP")]
+    node_group: Option<GroupName>,
+    /// Lock the nodes, so that no other job uses them meanwhile
+    #[arg(long)]
+    sync: bool,
+    /// Put the name of the node before each line of output
+    #[arg(short = 'M', long)]
+    show_machine_names: bool,
+    #[command(flatten)]
+    submit: SubmitArgs,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let found = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
+    let nodes: Vec<NodeName> = found.into_iter().map(|node| node.name).collect();
+    let op =
+        RestrictedCommand { nodes: nodes.clone(), command: args.command, use_locking: args.sync };
+    let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
+    let end = run_one(ctx, ctx.request(op, &options), args.submit).await?;
+    let pairs = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_array);
+    let mut failed = Vec::new();
+    for (node, pair) in nodes.iter().zip(pairs.into_iter().flatten()) {
+        if pair[0] != true {
+            failed.push(node);
+        }
+        if !ctx.json() {
+            ctx.say(RULE)?;
+            show_output(ctx, node, pair[1].as_str().unwrap_or_default(), args.show_machine_names)?;
+        }
+    }
+    all_done(&failed, "the command failed on")
+}

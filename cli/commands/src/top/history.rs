@@ -1,0 +1,39 @@
+//! `gantry history`
+
+use gantry_model::messages::{EVENTS_MAX, QueryHistory};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::past::event_lines;
+
+/// Show who has changed what, and what has happened to guests
+///
+/// Each change has a revision. With --at REVISION, the commands list and info show the cluster as
+/// it was before that change. Changes are kept for 30 days, and the last 100,000 for longer.
+///
+/// Example: gantry history -n 50 web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of an instance, node, group or network, or `cluster`; the default is everything
+    #[arg(value_name = "NAME")]
+    object: Option<String>,
+    /// Number of events to show, the latest ones
+    #[arg(short = 'n', long, value_name = "NUMBER", default_value = "20",
+        value_parser = clap::value_parser!(u32).range(1..=EVENTS_MAX as i64))]
+    limit: u32,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { object, limit } = args;
+    let events = ctx.client().await?.history(&QueryHistory { object, limit }).await?;
+    if ctx.json() {
+        ctx.set_document(json!(events));
+        return Ok(());
+    }
+    if events.is_empty() {
+        return ctx.warn("The history has no such events.");
+    }
+    let zone = (ctx.io.time_zone)();
+    events.iter().flat_map(|event| event_lines(event, &zone)).try_for_each(|line| ctx.say(&line))
+}

@@ -1,0 +1,75 @@
+//! `gantry monitor`
+
+use std::time::Duration;
+
+use gantry_model::messages::{Event, Happening};
+use gantry_model::units::Millis;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::parse::duration::parse_duration;
+use crate::past::event_lines;
+
+/// Pause between two questions. The master answers from memory if nothing has happened. Higher
+/// makes the display feel slow.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// A kind of event, as it is typed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Kind {
+    /// Jobs that are submitted or end.
+    Job,
+    /// Changes of the configuration.
+    Change,
+    /// Guests that start, stop or die.
+    Guest,
+}
+
+/// Show what happens in the cluster, and who causes it
+///
+/// The command runs until you press Ctrl-C, and continues after a change of master. With --json it
+/// prints one object per line.
+///
+/// Example: gantry monitor --type change,guest --for 30
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Kinds of events to show; the default is all
+    #[arg(long = "type", value_name = "KIND,...", value_delimiter = ',')]
+    kinds: Vec<Kind>,
+    /// Stop after this time, for example 90, 5m or 2h
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
+    time: Option<Millis>,
+}
+
+fn kind_of(event: &Event) -> Kind {
+    match event.what {
+        Happening::Job { .. } => Kind::Job,
+        Happening::Change { .. } => Kind::Change,
+        Happening::Guest { .. } => Kind::Guest,
+    }
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    let mut cursor = client.news(None).await?.cursor;
+    // The events take the place of the one document at the end.
+    let as_json = std::mem::take(&mut ctx.globals.json);
+    let (begun, zone) = (Instant::now(), (ctx.io.time_zone)());
+    while args.time.is_none_or(|time| begun.elapsed() < Duration::from(time)) {
+        tokio::time::sleep(PAUSE).await;
+        let news = client.news(Some(cursor)).await?;
+        if news.is_cut {
+            ctx.warn("Note: too much has happened at once; older events are left out.")?;
+        }
+        let is_wanted = |it: &&Event| args.kinds.is_empty() || args.kinds.contains(&kind_of(it));
+        for event in news.events.iter().filter(is_wanted) {
+            let lines =
+                if as_json { vec![json!(event).to_string()] } else { event_lines(event, &zone) };
+            lines.iter().try_for_each(|line| ctx.say(line))?;
+        }
+        cursor = news.cursor;
+    }
+    Ok(())
+}

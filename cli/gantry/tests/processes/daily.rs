@@ -1,0 +1,162 @@
+//! Everyday work with real daemons: commands on all nodes, maintenance, copies, and the history.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::rig::{Cluster, Finished, eventually, path};
+
+fn run(cluster: &Cluster, line: &str) -> Finished {
+    cluster.gantry(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// A running fake guest without disks.
+fn add(cluster: &Cluster, node: usize, name: &str, more: &str) {
+    let words = "instance add -t diskless -H fake --no-nics --no-install -B memory=32";
+    run(cluster, &format!("{words} -n node{node}.t {more}{name}")).success();
+    run(cluster, &format!("instance startup {name}")).success();
+}
+
+fn list(cluster: &Cluster, more: &str) -> String {
+    let listed = run(cluster, &format!("instance list --no-headers --separator : {more}"));
+    listed.success().trim().replace('\n', " ")
+}
+
+fn script(file: &Path, text: &str) {
+    std::fs::create_dir_all(file.parent().expect("a directory")).expect("made");
+    std::fs::write(file, format!("#!/bin/sh\n{text}\n")).expect("written");
+    for path in [file, file.parent().expect("a directory")] {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).expect("set");
+    }
+}
+
+// covers: S165 C18 T42
+#[test]
+fn a_command_runs_on_all_nodes_and_the_master_is_last() {
+    let cluster = Cluster::of(2);
+    let ran = cluster.gantry(&["cluster", "command", "-M", "echo out; echo err >&2; exit 3"]);
+    let rule = "-".repeat(48);
+    let of = |n| format!("{rule}\nnode{n}.t: out\nnode{n}.t: err\nreturn code = 3\n");
+    assert_eq!(ran.success(), of(2) + &of(1));
+    assert_eq!(run(&cluster, "cluster command --failure-only true").success(), "");
+    let late = run(&cluster, "cluster command -n node2 --timeout 1 sleep 600");
+    assert!(late.failure(1).contains("node2.t: the command was killed after 1 s"), "{late}");
+}
+
+// covers: S164 C17 T41
+#[test]
+fn a_file_of_several_pieces_arrives_whole() {
+    use std::os::unix::fs::MetadataExt as _;
+    let cluster = Cluster::of(2);
+    let (file, content) = (cluster.place.join("hosts"), "0123456789".repeat(100_000));
+    std::fs::write(&file, &content).expect("written");
+    // The nodes share this machine's files: the copy replaces the original.
+    let original = std::fs::File::open(&file).expect("opened");
+    cluster.gantry(&["cluster", "copyfile", "-n", "node2", path(&file)]).success();
+    assert_ne!(file.metadata().expect("there").ino(), original.metadata().expect("open").ino());
+    assert!(std::fs::read_to_string(&file).expect("read") == content);
+}
+
+// covers: C126 O20
+#[test]
+fn a_restricted_command_runs_only_where_it_is_installed() {
+    let cluster = Cluster::of(2);
+    script(&cluster.node(2).state_dir.join("restricted-commands/check"), "echo fine");
+    let ran = run(&cluster, "node restricted-command -M check node1 node2");
+    assert!(ran.failure(1).contains("the command failed on node1.t"), "{ran}");
+    assert!(ran.stdout.contains("node2.t: fine\n"), "{ran}");
+}
+
+// covers: C114
+#[test]
+fn a_daemon_with_its_own_directory_does_not_reset_the_machine() {
+    let refused = run(&Cluster::of(2), "node powercycle --yes node2");
+    assert!(refused.failure(1).contains("resets its machine"), "{refused}");
+}
+
+// covers: C28 T48
+#[test]
+fn an_emergency_power_off_stops_the_guests_and_brings_the_same_ones_back() {
+    let cluster = Cluster::of(2);
+    let (helper, calls) = (cluster.place.join("oob/helper"), cluster.place.join("calls"));
+    script(&helper, &format!("echo $1 $2 >>{}", path(&calls)));
+    let parameter = format!("oob_program={}", path(&helper));
+    run(&cluster, &format!("cluster modify --node-parameters {parameter}")).success();
+    add(&cluster, 1, "a", "");
+    add(&cluster, 2, "b", "");
+    add(&cluster, 2, "c", "");
+    run(&cluster, "instance shutdown c").success();
+    run(&cluster, "cluster epo -f --all").success();
+    let status = |wanted: &str| {
+        eventually(wanted, || (list(&cluster, "-o status") == wanted).then_some(()));
+    };
+    status("ERROR_down ERROR_down ADMIN_down");
+    run(&cluster, "cluster epo -f --all --on --power-delay 0").success();
+    status("running running ADMIN_down");
+    let calls = std::fs::read_to_string(calls).expect("called");
+    assert_eq!(calls, "power-off node2.t\npower-on node2.t\n", "the master stays on");
+}
+
+#[test]
+fn a_stopped_instance_leaves_a_node_for_its_maintenance_and_comes_back() {
+    let cluster = Cluster::of(2);
+    add(&cluster, 2, "a", "");
+    run(&cluster, "instance shutdown a").success();
+    let planned = run(&cluster, "node maintain --plan node2");
+    assert!(planned.success().contains("a        node1.t stopped"), "{planned}");
+    let drained = || run(&cluster, "node list --no-headers -o drained node2").success().to_owned();
+    assert_eq!(drained(), "N\n");
+    run(&cluster, "node maintain -f node2").success();
+    assert_eq!(list(&cluster, "-o pnode,tag/gantry:home"), "node1.t:node2.t");
+    assert_eq!(drained(), "Y\n");
+    run(&cluster, "node maintain -f --revert node2").success();
+    assert_eq!(list(&cluster, "-o pnode,admin_state,tags"), "node2.t:down:");
+    assert_eq!(drained(), "N\n");
+}
+
+#[test]
+fn instances_are_copied_and_changed_by_tag_and_by_filter() {
+    let cluster = Cluster::of_one();
+    add(&cluster, 1, "a", "--tags web ");
+    run(&cluster, "instance add --like a -B vcpus=2 b").success();
+    run(&cluster, "instance add --like a --tags db c").success();
+    run(&cluster, "instance modify --force-multiple --tags web -B memory=48").success();
+    run(&cluster, "instance modify --force-multiple --filter be/vcpus<2 -B auto_balance=no")
+        .success();
+    let listed = list(&cluster, "-o hypervisor,be/maxmem,be/vcpus,be/auto_balance");
+    assert_eq!(listed, "fake:48:1:N fake:48:2:Y fake:32:1:N");
+}
+
+#[test]
+fn the_configuration_before_a_change_is_shown_also_after_a_restart() {
+    let mut cluster = Cluster::of_one();
+    add(&cluster, 1, "a", "");
+    run(&cluster, "instance modify -B vcpus=2 --reason ticket-7 a").success();
+    let events = cluster.json(&["history", "a"]);
+    let changes = events.as_array().expect("a list").iter().map(|it| &it["what"]["change"]);
+    let change = changes.into_iter().find(|it| it["author"]["reason"] == "ticket-7").expect("one");
+    assert_eq!(change["changes"][0]["field"], "beparams.vcpus");
+    run(&cluster, "instance remove -f a").success();
+    cluster.kill(1);
+    cluster.start(1);
+    let revision = change["revision"].as_u64().expect("a number");
+    let at = |revision: u64| list(&cluster, &format!("-o name,be/vcpus,status --at {revision}"));
+    assert_eq!([at(1), at(revision), at(revision + 1)], ["", "a:1:?", "a:2:?"]);
+    let info = run(&cluster, &format!("instance info --at {revision} a"));
+    assert!(info.success().contains("vcpus") && info.stderr.contains("ticket-7"), "{info}");
+    run(&cluster, "instance list --at 999999").failure(1);
+}
+
+#[test]
+fn the_monitor_shows_jobs_changes_and_guests() {
+    let cluster = Cluster::of_one();
+    let monitor = cluster.spawn(1, &["monitor"]);
+    eventually("the monitor follows", || {
+        run(&cluster, "debug delay 0.001").success();
+        monitor.stdout().contains("TEST_DELAY").then_some(())
+    });
+    add(&cluster, 1, "a", "");
+    for text in ["instance a is added", "INSTANCE_STARTUP(a) by gnt:", "guest a: started on node1"]
+    {
+        eventually(text, || monitor.stdout().contains(text).then_some(()));
+    }
+}

@@ -1,0 +1,289 @@
+//! Disks and interfaces that come and go while a guest runs.
+//!
+//! The guest's record names a device from before QEMU gets it until after QEMU has lost it, so
+//! nothing is left behind after a crash, and a repetition finishes the change. Devices never move
+//! on their bus: the record keeps their places, and the target of a migration is told them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::{GuestSpec, Nic, Volume};
+use gantry_model::params::KvmParams;
+use serde_json::{Map, Value, json};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::command_line::{check, device_id, is_q35, kvm_params};
+use super::devices::{blockdev, disk_device, disk_node, disk_slot, placed_disks};
+use super::hypervisor::KvmHypervisor;
+use super::network::{Cable, netdev, nic_device, nic_slot, placed_nics};
+use super::run_dir::GuestRecord;
+use super::start::disk_path;
+use super::watch::Attached;
+use crate::capabilities::{DeviceId, Hotplug, NewDevice};
+use crate::contract::Device;
+use crate::error::HvError;
+
+/// How long a guest may take to release a device. Linux needs well under a second, or as long as
+/// it takes to flush the disk. Higher keeps the job's locks for a guest that will never answer.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How often the guest is asked. One that is still booting does not see the first request.
+const ASK_AGAIN: Duration = Duration::from_secs(6);
+
+/// How often QEMU is asked whether the device is gone.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+fn uuid_of(device: DeviceId) -> Uuid {
+    match device {
+        DeviceId::Disk(id) => id.0,
+        DeviceId::Nic(id) => id.0,
+    }
+}
+
+/// What QEMU calls it.
+fn name_of(device: DeviceId) -> String {
+    let kind = if matches!(device, DeviceId::Disk(_)) { "disk" } else { "nic" };
+    device_id(kind, &uuid_of(device).to_string())
+}
+
+/// All devices of a guest with their places.
+fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
+    let disks = placed_disks(spec).map(|(place, disk)| (DeviceId::Disk(disk.uuid), place));
+    disks.chain(placed_nics(spec).map(|(place, nic)| (DeviceId::Nic(nic.uuid), place)))
+}
+
+fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> {
+    match device {
+        DeviceId::Disk(_) => disk_slot(params, place),
+        DeviceId::Nic(_) => Some(nic_slot(params, place)),
+    }
+}
+
+/// Refuses what QEMU cannot do, or what would leave a machine that no other node can build.
+fn check_possible(spec: &GuestSpec, device: DeviceId, adds: bool) -> Result<(), HvError> {
+    let params = kvm_params(spec)?;
+    let (is_disk, on_pci) =
+        (matches!(device, DeviceId::Disk(_)), slot_of(params, device, 0).is_some());
+    let why = match () {
+        () if is_disk && params.disk_type == "ide" => "with disk_type=ide",
+        () if !is_disk && params.nic_type == "ne2k_isa" => "with nic_type=ne2k_isa",
+        () if on_pci && is_q35(params) => "for PCI devices of a q35 machine",
+        () if on_pci && !params.acpi => "with acpi=false",
+        () if !on_pci && spec.disks.len() < 2 - usize::from(adds) => "for the only SCSI disk",
+        () if adds && params.security_model != "none" => "if QEMU runs as another user",
+        () => return Ok(()),
+    };
+    Err(HvError::NoHotplug { why: why.to_owned() })
+}
+
+/// The guest with all places written down, so that they survive a change of the order.
+fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
+    let fixed = |(device, place)| (uuid_of(device), u32::try_from(place).unwrap_or(u32::MAX));
+    GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
+}
+
+/// The lowest place for a new device that no other has, and whose PCI slot is free.
+fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
+    let is_disk = |device| matches!(device, DeviceId::Disk(_));
+    let n_places =
+        if is_disk(device) { super::devices::DISKS_MAX } else { super::network::NICS_MAX };
+    (0..n_places).find(|place| {
+        let slot = slot_of(params, device, *place);
+        placed(spec).all(|(other, taken)| {
+            (is_disk(other) != is_disk(device) || taken != *place)
+                && (slot.is_none() || slot != slot_of(params, other, taken))
+        })
+    })
+}
+
+/// The guest with one more device, and the place of that.
+fn with_device(spec: &GuestSpec, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
+    let (id, mut after) = (id_of(new), with_fixed_places(spec));
+    check_possible(spec, id, true)?;
+    let place = free_place(spec, kvm_params(spec)?, id);
+    let place = place.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
+    after.places.insert(uuid_of(id), u32::try_from(place).unwrap_or(u32::MAX));
+    match new {
+        NewDevice::Disk(disk, _) => after.disks.push(disk.clone()),
+        NewDevice::Nic(nic, variables) => {
+            after.nics.push(nic.clone());
+            after.networks.extend(nic.network.map(|network| (network, variables.clone())));
+        }
+    }
+    check(&after).map(|_| (after, place))
+}
+
+fn id_of(new: &NewDevice) -> DeviceId {
+    match new {
+        NewDevice::Disk(disk, _) => DeviceId::Disk(disk.uuid),
+        NewDevice::Nic(nic, _) => DeviceId::Nic(nic.uuid),
+    }
+}
+
+/// An option of the command line as arguments of QMP, which insists on types. `first` names the
+/// value before the first comma. No value of ours contains a comma.
+fn arguments(first: &str, option: &str) -> Value {
+    let pair = |part: &str| {
+        let (key, text) = part.split_once('=').unwrap_or((first, part));
+        let value = match key {
+            "vhost" | "vnet_hdr" | "mq" => json!(text == "on"),
+            "queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
+                json!(text.parse::<u32>().ok())
+            }
+            _ => json!(text),
+        };
+        (key.to_owned(), value)
+    };
+    Value::Object(option.split(',').map(pair).collect::<Map<_, _>>())
+}
+
+/// The names of the devices that QEMU has.
+async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
+    let listed = guest.tell("qom-list", Some(json!({ "path": "/machine/peripheral" }))).await?;
+    let names = listed.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
+    Ok(names.map(str::to_owned).collect())
+}
+
+impl KvmHypervisor {
+    async fn remember(&self, guest: &Attached, spec: GuestSpec) -> Result<(), HvError> {
+        let record = GuestRecord { spec, ..GuestRecord::clone(&guest.record()) };
+        let written = record.clone();
+        self.on_disk(&self.dir(guest.instance()), move |dir| dir.rewrite(&written)).await?;
+        guest.set_record(record);
+        Ok(())
+    }
+
+    async fn plug_device(&self, instance: InstanceUuid, new: NewDevice) -> Result<(), HvError> {
+        let slot = self.slot(instance);
+        let mut slot = slot.lock().await;
+        let guest = self.current(&self.dir(instance), &mut slot).await?;
+        let (guest, id) = (guest.ok_or(HvError::NotRunning { instance })?, id_of(&new));
+        if present(guest).await?.contains(&name_of(id)) {
+            return Ok(());
+        }
+        // An earlier attempt may have left the half that belongs to the node.
+        self.forget_device(guest, id).await?;
+        let (spec, place) = with_device(&guest.record().spec, &new)?;
+        self.remember(guest, spec).await?;
+        let added = match &new {
+            NewDevice::Disk(disk, device) => add_disk(guest, disk, device, place).await,
+            NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
+        };
+        // QEMU may have added it although its answer came too late.
+        if added.is_err() && present(guest).await.is_ok_and(|all| !all.contains(&name_of(id))) {
+            self.forget_device(guest, id).await?;
+        }
+        added
+    }
+
+    async fn add_nic(&self, guest: &Attached, nic: &Nic, place: usize) -> Result<(), HvError> {
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        let alone = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
+        let cable = self.taps().plan(&alone, params)?.cables.pop().unwrap_or(Cable::Nowhere);
+        self.taps().make_one(spec, params, (place, nic), cable).await?;
+        let backend = arguments("type", &netdev(params, nic, cable, place));
+        guest.tell("netdev_add", Some(backend)).await?;
+        let device = arguments("driver", &nic_device(params, nic, cable, place));
+        guest.tell("device_add", Some(device)).await.map(drop)
+    }
+
+    /// Removes what is left of a device that the guest does not have.
+    async fn forget_device(&self, guest: &Attached, device: DeviceId) -> Result<(), HvError> {
+        let mut spec = with_fixed_places(&guest.record().spec);
+        let Some(place) = spec.places.remove(&uuid_of(device)) else { return Ok(()) };
+        match device {
+            DeviceId::Disk(id) => {
+                close_image(guest, &disk_node(place as usize)).await?;
+                spec.disks.retain(|disk| disk.uuid != id);
+            }
+            DeviceId::Nic(id) => {
+                let backend = json!({ "id": format!("net-{}", name_of(device)) });
+                // QEMU has no list of them, and refuses only one that it does not have.
+                let _missing = guest.tell("netdev_del", Some(backend)).await;
+                let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
+                self.taps().remove(&gone).await?;
+            }
+        }
+        self.remember(guest, spec).await
+    }
+
+    async fn unplug_device(&self, instance: InstanceUuid, device: DeviceId) -> Result<(), HvError> {
+        let (begun, name) = (Instant::now(), name_of(device));
+        let mut asked: Option<Instant> = None;
+        while begun.elapsed() < RELEASE_TIME_MAX {
+            let slot = self.slot(instance);
+            let mut slot = slot.lock().await;
+            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            if !present(guest).await?.contains(&name) {
+                return self.forget_device(guest, device).await;
+            }
+            if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                check_possible(&guest.record().spec, device, false)?;
+                // Some versions refuse while an earlier request is pending.
+                if let Err(error) = guest.tell("device_del", Some(json!({ "id": name }))).await {
+                    tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
+                }
+                asked = Some(Instant::now());
+            }
+            // Meanwhile others may ask about the guest.
+            drop(slot);
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+        Err(HvError::NotReleased { seconds: RELEASE_TIME_MAX.as_secs() })
+    }
+}
+
+async fn add_disk(
+    guest: &Attached,
+    disk: &Volume,
+    device: &Device,
+    place: usize,
+) -> Result<(), HvError> {
+    let spec = &guest.record().spec;
+    let params = kvm_params(spec)?;
+    guest.tell("blockdev-add", Some(blockdev(params, disk, &disk_path(device)?, place))).await?;
+    let device = arguments("driver", &disk_device(params, disk, place));
+    guest.tell("device_add", Some(device)).await.map(drop)
+}
+
+/// Closes an image, if it is open. QEMU keeps it busy for a moment after its device is gone.
+async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
+    let begun = Instant::now();
+    loop {
+        let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
+        if nodes.as_array().into_iter().flatten().all(|open| open["node-name"] != node) {
+            return Ok(());
+        }
+        match guest.tell("blockdev-del", Some(json!({ "node-name": node }))).await {
+            Err(_) if begun.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
+            closed => return closed.map(drop),
+        }
+    }
+}
+
+impl Hotplug for KvmHypervisor {
+    fn plug(&self, instance: InstanceUuid, new: NewDevice) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.plug_device(instance, new))
+    }
+
+    fn unplug(&self, instance: InstanceUuid, id: DeviceId) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.unplug_device(instance, id))
+    }
+
+    fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>> {
+        Box::pin(async move {
+            let slot = self.slot(instance);
+            let mut slot = slot.lock().await;
+            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            let (present, record) = (present(guest).await?, guest.record());
+            let known = placed(&record.spec).map(|(device, _)| device);
+            Ok(known.filter(|device| present.contains(&name_of(*device))).collect())
+        })
+    }
+}

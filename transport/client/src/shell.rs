@@ -1,0 +1,52 @@
+//! Commands and files for nodes. Nothing here is repeated, because it may have had its effect.
+
+use std::time::Duration;
+
+use gantry_model::ids::NodeUuid;
+use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunShell};
+use gantry_model::node_calls::{Ran, node_path};
+use uuid::Uuid;
+
+use crate::client::{Client, flat};
+use crate::error::ClientError;
+
+/// How long a node may take to answer when its work is done, or to store a piece of a file. Lower
+/// gives up on a busy disk, higher waits longer for a node that hangs.
+const ANSWER: Duration = Duration::from_secs(30);
+
+impl Client {
+    /// Runs a command line on a node, with `/bin/sh`.
+    ///
+    /// # Errors
+    /// When it is killed after its timeout, or there is no answer; it may have run then.
+    pub async fn run_shell(&self, node: NodeUuid, wanted: &RunShell) -> Result<Ran, ClientError> {
+        let time = Duration::from(wanted.timeout) + ANSWER;
+        self.ask(&node_path(node), wanted, time).await.and_then(flat)
+    }
+
+    /// Creates or replaces a file on a node. The node has either the old content or all of the new.
+    ///
+    /// # Errors
+    /// When the node cannot write it, or there is no answer.
+    pub async fn put_file(
+        &self,
+        node: NodeUuid,
+        path: &str,
+        content: &[u8],
+        mode: u32,
+    ) -> Result<(), ClientError> {
+        let transfer = Uuid::new_v4();
+        for start in (0..content.len().max(1)).step_by(FILE_PIECE_BYTES) {
+            let end = content.len().min(start + FILE_PIECE_BYTES);
+            let piece = PutFile {
+                path: path.to_owned(),
+                transfer,
+                offset: start as u64,
+                bytes: content[start..end].to_vec(),
+                mode: (end == content.len()).then_some(mode),
+            };
+            self.ask(&node_path(node), &piece, ANSWER).await.and_then(flat)?;
+        }
+        Ok(())
+    }
+}
