@@ -210,6 +210,8 @@ fn create(number: usize) -> anyhow::Result<OpRequest> {
         tags: Vec::new(),
         nics: Vec::new(),
         conflicts_check: true,
+        name_check: false,
+        ip_check: false,
         group_name: None,
         file_storage_dir: None,
         // A mebibyte each, so that 20,000 fit; the least that a policy can ask for is four.

@@ -3,6 +3,9 @@
 //! Two daemons: one with nothing, one with 20,000 fake instances, all running. In each pass both
 //! do the same, so what is compared is the number of objects alone.
 
+use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::params::BackendOverrides;
+
 use crate::daemon_rig::{Rig, block_on, instance_name, no_op, start, stop};
 use crate::harness::{Budget, Figure, Options, median, percentile};
 
@@ -12,6 +15,7 @@ const BATCH: usize = 1_000;
 /// Changes in a pass.
 const GROUP: usize = 5;
 const CPU_MS_MAX: f64 = 200.0;
+const DEFAULT_CHANGE_MS_MAX: f64 = 20.0;
 /// As in `config_write`: within what two runs of the same differ.
 const GROWTH_MAX: f64 = 1.25;
 
@@ -37,6 +41,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             Figure::alone(format!("daemon RSS at {n}"), "MiB", large.resident_mib()?),
         ];
         figures.extend(writes(&empty, &large, options, n).await?);
+        figures.push(default_change(&large, options, n).await?);
         figures.extend(looks(&empty, &large, options, n)?);
         figures.push(Figure::alone(
             format!("daemon RSS at {n}, after the lists"),
@@ -81,6 +86,18 @@ async fn writes(
         Figure::alone("configuration change at 1, p99", "ms", p99_of_empty),
         figure(1, format!("no-op job at {n}, p50")),
     ])
+}
+
+/// Every instance inherits the value, and is checked against the instance policy with it.
+async fn default_change(large: &Rig, options: &Options, n: usize) -> anyhow::Result<Figure> {
+    let mut times = Vec::new();
+    for vcpus in [2, 1].into_iter().cycle().take(options.passes(20)) {
+        let beparams = Some(BackendOverrides { vcpus: Some(vcpus), ..Default::default() });
+        let op = ClusterSetParams { beparams, ..ClusterSetParams::default() };
+        times.push(large.one_job_ms(op.into()).await?);
+    }
+    let figure = Figure::alone(format!("change of a default at {n}, p50"), "ms", median(&times));
+    Ok(figure.budget(Budget::Max(DEFAULT_CHANGE_MS_MAX)))
 }
 
 fn looks(empty: &Rig, large: &Rig, options: &Options, n: usize) -> anyhow::Result<Vec<Figure>> {

@@ -31,16 +31,24 @@ impl AllowedPaths {
         written.lines().chain(new).flat_map(|line| [line, "\n"]).collect()
     }
 
+    pub(crate) fn file(&self) -> &Path {
+        self.0.file()
+    }
+
+    pub(crate) fn directories(&self) -> Result<Vec<PathBuf>, StorageError> {
+        let directories = self.0.read().map_err(|source| {
+            let path = self.0.file().to_owned();
+            StorageError::Io { attempt: "read", path, source }
+        })?;
+        Ok(directories.unwrap_or_default())
+    }
+
     /// Whether a file may be made here.
     ///
     /// # Errors
     /// When no directory in the list is above it, or the list cannot be read.
     pub fn check(&self, path: &Path) -> Result<(), StorageError> {
-        let directories = self.0.read().map_err(|source| {
-            let path = self.0.file().to_owned();
-            StorageError::Io { attempt: "read", path, source }
-        })?;
-        let directories = directories.unwrap_or_default();
+        let directories = self.directories()?;
         if directories.iter().any(|directory| path != directory && path.starts_with(directory)) {
             return Ok(());
         }

@@ -5,6 +5,8 @@
 //! what has the final name is whole. Nothing outside the directory is touched, symbolic links
 //! included.
 
+mod directory;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -16,9 +18,10 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, DiskSpace, durable, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::units::MiB;
 
+use self::directory::Directory;
 use crate::allowed_paths::AllowedPaths;
 use crate::busy::Busy;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
@@ -37,7 +40,6 @@ const NAME_BYTES_MAX: usize = 255;
 pub struct FileStorage {
     directory: Directory,
     blocking: Arc<dyn Blocking>,
-    allowed: Option<AllowedPaths>,
     mark: Option<SharedMark>,
 }
 
@@ -57,8 +59,8 @@ impl FileStorage {
                 accepted: "an absolute path without . and ..".to_owned(),
             });
         }
-        let directory = Directory { path, template: DiskTemplate::File };
-        Ok(Self { directory, blocking, allowed: None, mark: None })
+        let directory = Directory { path, template: DiskTemplate::File, allowed: None };
+        Ok(Self { directory, blocking, mark: None })
     }
 
     /// The same in a directory that every node has under this path. Who may use a disk is not its
@@ -75,11 +77,12 @@ impl FileStorage {
         Ok(storage)
     }
 
-    /// Makes new disks only where this list allows it. What is there can be used and removed all
-    /// the same: taking a line out of the list must not strand disks.
+    /// Makes new disks only where this list allows it, and also uses the other directories in it.
+    /// What is in its own directory can be used and removed whatever the list says.
     #[must_use]
-    pub fn allowed_by(self, list: AllowedPaths) -> Self {
-        Self { allowed: Some(list), ..self }
+    pub fn allowed_by(mut self, list: AllowedPaths) -> Self {
+        self.directory.allowed = Some(list);
+        self
     }
 
     /// Makes new disks only where the directory has this mark.
@@ -162,14 +165,17 @@ impl Storage for FileStorage {
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
         Box::pin(async {
-            let name = self.directory.path.display().to_string();
-            let (path, mark) = (self.directory.path.clone(), self.mark.clone());
-            let is_there = move || mark.is_none_or(|mark| mark.check(&path).is_ok());
-            let path = self.directory.path.clone();
-            let look = move || is_there().then(|| room_at(&path)).transpose();
-            let room = run_blocking(&*self.blocking, look).await;
-            let room = room.map_err(|source| StorageError::NoThread { attempt: "measure", source });
-            Ok(room??.map(|room| (name, room)).into_iter().collect())
+            let (directory, mark) = (self.directory.clone(), self.mark.clone());
+            let look = move || {
+                let others = directory.others()?.into_iter();
+                let others = others.filter(|other| SharedMark::is_in(other) == mark.is_some());
+                let all = std::iter::once(directory.path).chain(others);
+                let there =
+                    all.filter(|path| mark.as_ref().is_none_or(|it| it.check(path).is_ok()));
+                there.map(|path| Ok((path.display().to_string(), room_at(&path)?))).collect()
+            };
+            let rooms = run_blocking(&*self.blocking, look).await;
+            rooms.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
         })
     }
 
@@ -177,6 +183,7 @@ impl Storage for FileStorage {
         let (directory, mark, pool) = (self.directory.clone(), self.mark.clone(), pool.to_owned());
         let look = move || {
             let pool = PathBuf::from(pool);
+            let directory = directory.around(&pool)?;
             if pool != directory.path {
                 directory.check(&pool)?;
             }
@@ -190,10 +197,9 @@ impl Storage for FileStorage {
     }
 
     fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
-        let (allowed, mark) = (self.allowed.clone(), self.mark.clone());
-        let directory = self.directory.path.clone();
+        let (allowed, mark) = (self.directory.allowed.clone(), self.mark.clone());
         Box::pin(self.on_file("create a disk", &new.disk, move |place| {
-            mark.map_or(Ok(()), |mark| mark.check(&directory))?;
+            mark.map_or(Ok(()), |mark| mark.check(&place.base))?;
             if let Some(allowed) = allowed {
                 allowed.check(&place.path)?;
             }
@@ -272,80 +278,6 @@ fn room_at(path: &Path) -> Result<Room, StorageError> {
         source: io::Error::other(error),
     })?;
     Ok(Room { total: MiB::whole(space.total_bytes), free: MiB::whole(space.free_bytes) })
-}
-
-#[derive(Clone)]
-struct Directory {
-    path: PathBuf,
-    template: DiskTemplate,
-}
-
-impl Directory {
-    /// Where a disk is, if it may be there.
-    fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
-        let path = match &disk.location {
-            DiskLocation::File { path } | DiskLocation::SharedFile { path }
-                if disk.template() == self.template =>
-            {
-                path
-            }
-            _ => {
-                return Err(StorageError::WrongTemplate {
-                    disk: disk.uuid,
-                    expected: self.template,
-                    actual: disk.template(),
-                });
-            }
-        };
-        let place = PathBuf::from(path);
-        self.check(&place)?;
-        let size_bytes = disk.size.bytes();
-        if disk.size.0 == 0 {
-            return Err(StorageError::BadSize { size: disk.size });
-        }
-        let (path, base, disk) = (place, self.path.clone(), disk.clone());
-        Ok(Place { path, base, disk, size_bytes })
-    }
-
-    /// Refuses what is not inside.
-    fn check(&self, place: &Path) -> Result<(), StorageError> {
-        if place.as_os_str().len() > PATH_BYTES_MAX
-            || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
-        {
-            let accepted = format!(
-                "at most {PATH_BYTES_MAX} bytes long, and {NAME_BYTES_MAX} between two slashes"
-            );
-            return Err(StorageError::PathNotAllowed {
-                path: place.display().to_string(),
-                accepted,
-            });
-        }
-        let inside = place != self.path && place.starts_with(&self.path);
-        if is_plain(place) && inside && self.holds(place)? {
-            return Ok(());
-        }
-        Err(StorageError::PathNotAllowed {
-            path: place.display().to_string(),
-            accepted: format!("an absolute path without . and .. under {}", self.path.display()),
-        })
-    }
-
-    /// Whether a path is inside also when symbolic links are followed.
-    fn holds(&self, place: &Path) -> Result<bool, StorageError> {
-        let real = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
-        if !self.path.exists() {
-            // Nothing is in it yet, so no link either.
-            return Ok(true);
-        }
-        if place.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
-            return Ok(false);
-        }
-        let parents = place.ancestors().skip(1);
-        let Some(existing) = parents.into_iter().find(|path| path.exists()) else {
-            return Ok(false);
-        };
-        Ok(real(existing)?.starts_with(real(&self.path)?))
-    }
 }
 
 fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {

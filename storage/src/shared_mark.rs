@@ -22,6 +22,11 @@ impl SharedMark {
         Self(cluster.to_string())
     }
 
+    /// Whether some cluster has marked the directory.
+    pub(crate) fn is_in(directory: &Path) -> bool {
+        directory.join(MARK).exists()
+    }
+
     /// Makes the directory and marks it.
     ///
     /// # Errors

@@ -55,6 +55,8 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
         tags: Vec::new(),
         nics: Vec::new(),
         conflicts_check: true,
+        name_check: false,
+        ip_check: false,
         group_name: None,
         file_storage_dir: None,
         ignore_ipolicy: false,

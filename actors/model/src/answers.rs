@@ -194,6 +194,7 @@ impl Fact {
             Self::No { reason } | Self::Unreachable { reason } => room.text(reason),
             Self::Guest(None)
             | Self::BootId(_)
+            | Self::Host(_)
             | Self::Movable(None)
             | Self::Mirror(_)
             | Self::DiskRoom(_)

@@ -25,6 +25,12 @@ pub enum FactQuery {
     Node,
     /// The id of its machine's present boot. Needs no disk.
     BootId,
+    /// The address that a host name resolves to there.
+    Host {
+        name: String,
+        /// Whether the answer is *no* if a machine answers at that address.
+        must_be_free: bool,
+    },
     /// Whether this guest runs there, asked of the hypervisor now.
     Guest { instance: InstanceUuid, hypervisor: HypervisorKind },
     /// The same, if its hypervisor can move it while it runs, and where it can go. It cannot if it
@@ -88,6 +94,8 @@ pub enum Fact {
     Node(NodeInfo),
     /// What the kernel calls this boot.
     BootId(uuid::Uuid),
+    /// The first address of the name.
+    Host(std::net::IpAddr),
     /// The guest, if the hypervisor has it.
     Guest(Option<GuestReport>),
     /// The guest can move, if there is one.

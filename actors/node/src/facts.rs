@@ -31,6 +31,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
         }
         .map_err(|error| guest_fault(&error, "look for the guest")),
         FactQuery::BootId => crate::calls::boot_id(&env).await.map(Fact::BootId),
+        FactQuery::Host { name, must_be_free } => Ok(host(name, *must_be_free).await),
         FactQuery::Movable(spec) => movable(&env, spec).await,
         FactQuery::Guests => guests(&env).await,
         FactQuery::CanRun(spec) => can_run(&env, spec, &here).await,
@@ -60,6 +61,29 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[Guest
 
 fn no(reason: impl Into<String>) -> Fact {
     Fact::No { reason: reason.into() }
+}
+
+/// The port at which Ganeti probes an address, and how long it waits. Lower misses slow machines.
+const PROBED_PORT: u16 = 1811;
+const PROBE_TIME: Duration = Duration::from_secs(2);
+
+async fn host(name: &str, must_be_free: bool) -> Fact {
+    let found = tokio::net::lookup_host((name, PROBED_PORT)).await;
+    let Some(address) = found.ok().and_then(|all| all.min_by_key(|it| it.is_ipv6())) else {
+        return no(format!("the name {name} does not resolve"));
+    };
+    let answers = || async {
+        match tokio::time::timeout(PROBE_TIME, tokio::net::TcpStream::connect(address)).await {
+            Ok(Ok(_)) => true,
+            // Only a machine can refuse.
+            Ok(Err(error)) => error.kind() == std::io::ErrorKind::ConnectionRefused,
+            Err(_) => false,
+        }
+    };
+    if must_be_free && answers().await {
+        return no(format!("IP {} of instance {name} already in use", address.ip()));
+    }
+    Fact::Host(address.ip())
 }
 
 async fn movable(env: &NodeEnv, spec: &GuestSpec) -> Result<Fact, Fault> {

@@ -46,8 +46,8 @@ pub(crate) fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
             let details = changes.iter().map(|change| format!("    {}", change_line(change)));
             std::iter::once(format!("{at} change {revision}: {author}")).chain(details).collect()
         }
-        Happening::Guest { instance, node, cause } => {
-            vec![format!("{at} guest {instance}: {} on {node}", cause_words(*cause))]
+        Happening::Guest { instance, node, cause, signal } => {
+            vec![format!("{at} guest {instance}: {}", guest_event(*cause, *signal, node))]
         }
         Happening::Job { author, status, error } => {
             let word = if *status == JobStatus::Queued { "submitted" } else { status.as_str() };
@@ -57,9 +57,10 @@ pub(crate) fn event_lines(event: &Event, zone: &TimeZone) -> Vec<String> {
     }
 }
 
-/// What a guest did, to be followed by `on NODE`.
-pub(crate) fn cause_words(cause: TransitionCause) -> &'static str {
-    match cause {
+/// What a guest did, and where.
+pub(crate) fn guest_event(cause: TransitionCause, signal: Option<i32>, node: &str) -> String {
+    let what = match cause {
+        TransitionCause::Stopped if signal.is_some() => "stopped by force",
         TransitionCause::Started => "started",
         TransitionCause::Moved => "moved, now running",
         TransitionCause::Reassigned => "moved, not running",
@@ -70,5 +71,9 @@ pub(crate) fn cause_words(cause: TransitionCause) -> &'static str {
         TransitionCause::NodeDown => "found down after a reboot or power failure",
         TransitionCause::Died => "died",
         TransitionCause::UserDown => "shut down from inside",
+    };
+    match signal.filter(|_| cause == TransitionCause::Died) {
+        Some(signal) => format!("{what} on {node} (signal {signal})"),
+        None => format!("{what} on {node}"),
     }
 }

@@ -1,5 +1,7 @@
 //! The nodes that a command is sent to, and how their outputs are shown.
 
+use std::collections::BTreeSet;
+
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::query::Resource;
@@ -45,6 +47,8 @@ impl NodesArgs {
             let names: Vec<String> = offline.iter().map(|row| row.text("name")).collect();
             ctx.warn(&format!("Note: skipping offline node(s): {}", names.join(", ")))?;
         }
+        let mut seen = BTreeSet::new();
+        online.retain(|row| seen.insert(row.text("uuid")));
         online.sort_by_key(|row| row.flag("master"));
         let reached = |row: &Record<'_>| {
             let name = NodeName::new(&row.text("name")).ok()?;

@@ -104,6 +104,8 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
         tags: Vec::new(),
         nics: Vec::new(),
         conflicts_check: true,
+        name_check: false,
+        ip_check: false,
         group_name: None,
         file_storage_dir: None,
         ignore_ipolicy: false,

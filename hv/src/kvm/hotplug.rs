@@ -73,7 +73,10 @@ fn check_possible(spec: &GuestSpec, device: DeviceId, adds: bool) -> Result<(), 
         () if on_pci && is_q35(params) => "for PCI devices of a q35 machine",
         () if on_pci && !params.acpi => "with acpi=false",
         () if !on_pci && spec.disks.len() < 2 - usize::from(adds) => "for the only SCSI disk",
-        () if adds && params.security_model != "none" => "if QEMU runs as another user",
+        // An interface that is only being changed could not come back.
+        () if (adds || !is_disk) && params.security_model != "none" => {
+            "if QEMU runs as another user"
+        }
         () => return Ok(()),
     };
     Err(HvError::NoHotplug { why: why.to_owned() })

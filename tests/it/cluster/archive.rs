@@ -105,7 +105,7 @@ fn jobs_are_archived_by_themselves_six_hours_after_their_end() {
         pass_minutes(&cluster, 10);
         tokio::time::sleep(A_LOOK).await;
         assert_eq!(are_there(), (false, false));
-        assert_eq!(cluster.state().history.count, 2);
+        assert_eq!(cluster.state().history.count, 3, "two jobs and the record of a change");
         cluster.assert_all_well().await;
     });
 }

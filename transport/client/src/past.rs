@@ -1,7 +1,7 @@
 //! What has happened in a cluster, and how it was configured earlier.
 
 use gantry_model::ids::Revision;
-use gantry_model::messages::{Event, EventCursor, News, QueryHistory, QueryNews, cluster_path};
+use gantry_model::messages::{EventCursor, News, QueryHistory, QueryNews, cluster_path};
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -19,7 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// When the history cannot be read, or there is no answer.
-    pub async fn history(&self, wanted: &QueryHistory) -> Result<Vec<Event>, ClientError> {
+    pub async fn history(&self, wanted: &QueryHistory) -> Result<News, ClientError> {
         self.read(&cluster_path(), wanted).await
     }
 

@@ -79,16 +79,8 @@ impl ClusterState {
                 job.attempt = JobAttempt(self.generation.max(job.attempt.0 + NUMBERS_SKIPPED));
             }
         }
-        let hosts: Vec<NodeUuid> =
-            self.nodes.values().filter(|node| node.vm_capable).map(|node| node.uuid).collect();
         self.free_reserved_addresses();
-        for instance in self.instances.clone().keys() {
-            if let Some(instance) = self.instances.get_mut(instance) {
-                let instance = Arc::make_mut(instance);
-                let others = hosts.iter().copied().filter(|node| *node != instance.primary);
-                instance.unstopped = others.collect();
-            }
-        }
+        self.doubt_instances();
         for member in self.nodes.clone().values() {
             let is_this = member.uuid == node;
             let role = match (is_this, member.role()) {
@@ -119,6 +111,22 @@ impl ClusterState {
         Ok(self)
     }
 
+    /// Instances may have run anywhere since this state was saved.
+    fn doubt_instances(&mut self) {
+        let hosts: Vec<NodeUuid> =
+            self.nodes.values().filter(|node| node.vm_capable).map(|node| node.uuid).collect();
+        for instance in self.instances.clone().keys() {
+            if let Some(instance) = self.instances.get_mut(instance) {
+                let instance = Arc::make_mut(instance);
+                let others = hosts.iter().copied().filter(|node| *node != instance.primary);
+                instance.unstopped = others.collect();
+                // The growth may have finished since, and a guest may have used the new space.
+                let growths = instance.disks.iter_mut().filter_map(|disk| disk.growth.as_mut());
+                growths.for_each(|growth| growth.epoch = RunEpoch(u64::MAX));
+            }
+        }
+    }
+
     /// Frees the addresses that jobs reserved for new instances: those jobs will not continue.
     fn free_reserved_addresses(&mut self) {
         for (network, used) in self.addresses.clone() {
@@ -144,6 +152,17 @@ mod tests {
 
     use super::*;
     use crate::state::tests::sample::{Log, instance, new_job, node, node_id};
+
+    #[test]
+    fn an_unfinished_growth_no_longer_belongs_to_the_last_run() {
+        let (mut log, mut growing) = (Log::new(), instance(1));
+        let growth =
+            gantry_model::objects::Growth { from: Default::default(), epoch: growing.run_epoch };
+        growing.disks[0].growth = Some(growth);
+        log.config(vec![ConfigDelta::InstanceAdd(Box::new(growing.clone()))]);
+        let after = anew(log.state).instances[&growing.uuid].disks[0].growth.expect("unfinished");
+        assert_ne!(after.epoch, growing.last_epoch());
+    }
 
     fn anew(state: ClusterState) -> ClusterState {
         begun(state, Timestamp(7))

@@ -26,12 +26,14 @@ struct Walk<'a> {
     /// The positions that have not been read.
     unread: std::ops::Range<u64>,
     read: VecDeque<HistoryRecord>,
+    /// Whether it has ended at a part that this node lacks. After an import that is for ever.
+    met_gap: bool,
 }
 
 impl<'a> Walk<'a> {
     fn new(context: &'a MasterContext, state: &ClusterState, lowest: u64) -> Self {
         let (unread, read) = (lowest..state.history.count, VecDeque::new());
-        Self { context, state: state.clone(), unread, read }
+        Self { context, state: state.clone(), unread, read, met_gap: false }
     }
 
     /// The next older record; `None` at the beginning of what is kept.
@@ -43,8 +45,8 @@ impl<'a> Walk<'a> {
                 Earlier::Records(records) => self.read = records.into(),
                 Earlier::Gone => return Ok(None),
                 Earlier::BeingFetched => {
-                    let text = "the master is still copying the history from other nodes";
-                    return Err(Fault::new(FaultCode::WrongState, text).retry_later());
+                    self.met_gap = true;
+                    return Ok(None);
                 }
             }
             self.unread.end -= self.read.len() as u64;
@@ -60,6 +62,7 @@ impl<'a> Walk<'a> {
                 instance: self.state.name_of(instance.0).unwrap_or_else(|| instance.to_string()),
                 node: self.state.name_of_node(transition.node),
                 cause: transition.cause,
+                signal: transition.signal,
             },
             HistoryEvent::Change(change) => {
                 let changes = self.state.describe(change).map_err(|error| {
@@ -100,7 +103,7 @@ pub(super) async fn before(
                 }
             }
             None if walk.unread.end == 0 || oldest == revision => break,
-            None => return refuse(format!("the history only goes back to revision {oldest}")),
+            None => return refuse(format!("the master's history begins at revision {oldest}")),
         }
     }
     walk.state.guests.clear();
@@ -121,7 +124,10 @@ fn narrow(event: &mut Event, wanted: &str) -> bool {
     };
     match &mut event.what {
         Happening::Change { changes, .. } => {
-            changes.retain(|change| change.object.rsplit(' ').next().is_some_and(is_it));
+            changes.retain(|change| {
+                let old_name = change.before.as_str().filter(|_| change.field == "name");
+                change.object.rsplit(' ').next().into_iter().chain(old_name).any(is_it)
+            });
             !changes.is_empty()
         }
         Happening::Guest { instance, .. } => is_it(instance),
@@ -129,13 +135,13 @@ fn narrow(event: &mut Event, wanted: &str) -> bool {
     }
 }
 
-/// The last `limit` events from position `lowest` on, newest first.
+/// The last `limit` events of a walk, oldest first.
 async fn latest(
     mut walk: Walk<'_>,
     object: Option<&str>,
     limit: usize,
     is_wanted: impl Fn() -> bool,
-) -> Result<Vec<Event>, Fault> {
+) -> Result<News, Fault> {
     let mut events = Vec::new();
     while events.len() < limit && is_wanted() {
         let Some(record) = walk.next().await? else { break };
@@ -147,7 +153,8 @@ async fn latest(
         // Comparing objects takes long enough to delay jobs.
         tokio::task::yield_now().await;
     }
-    Ok(events)
+    events.reverse();
+    Ok(News { events, is_cut: walk.met_gap, cursor: EventCursor::default() })
 }
 
 fn job_events(state: &ClusterState, after: &EventCursor) -> Vec<Event> {
@@ -172,7 +179,7 @@ impl Handler<QueryHistory> for ClusterActor {
     fn handle(
         &mut self,
         QueryHistory { object, limit }: QueryHistory,
-        reply: Reply<Result<Vec<Event>, Fault>>,
+        reply: Reply<Result<News, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let (context, place) = (self.context.clone(), self.questions.admit(ctx.delivery()));
@@ -182,8 +189,7 @@ impl Handler<QueryHistory> for ClusterActor {
                 let _turn = place.turn().await;
                 let walk = Walk::new(&context, &*context.believed_state()?, 0);
                 let limit = EVENTS_MAX.min(limit as usize);
-                let events = latest(walk, object.as_deref(), limit, || reply.is_wanted()).await?;
-                Ok(events.into_iter().rev().collect())
+                latest(walk, object.as_deref(), limit, || reply.is_wanted()).await
             };
             let answer = reading.await;
             reply.send(answer);
@@ -212,13 +218,13 @@ impl Handler<QueryNews> for ClusterActor {
             let place = place?;
             let _turn = place.turn().await;
             let walk = Walk::new(&context, &state, after.position);
-            let mut events = latest(walk, None, EVENTS_MAX + 1, || true).await?;
-            events.reverse();
+            let News { mut events, is_cut, .. } =
+                latest(walk, None, EVENTS_MAX + 1, || true).await?;
             events.extend(job_events(&state, &after));
             // Stable, so a change stays before the end of its job, which has the same time.
             events.sort_by_key(|event| event.at);
             let n_older = events.len().saturating_sub(EVENTS_MAX);
-            Ok(News { events: events.split_off(n_older), is_cut: n_older > 0, cursor })
+            Ok(News { events: events.split_off(n_older), is_cut: is_cut || n_older > 0, cursor })
         };
         ctx.spawn_then(reading, |_, news, _| reply.send(news));
     }

@@ -226,6 +226,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
             (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")
         }
         FactQuery::StorageRoom { .. } => Some("a pool for disks"),
+        FactQuery::Host { .. } => Some("a name check"),
         FactQuery::Image { .. } => Some("an image"),
         FactQuery::Allocator { .. } | FactQuery::HasAllocator { .. } => {
             Some("a program that chooses nodes")

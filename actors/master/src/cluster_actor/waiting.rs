@@ -186,7 +186,7 @@ impl ClusterActor {
         }
     }
 
-    /// The node that is to do the job's present step, if that node has not answered for a while.
+    /// The node that is to do the job's present step, if that node has no connection.
     fn silent_node(&self, record: &JobRecord) -> Option<String> {
         let op = record.ops.iter().find(|op| op.exec.is_some() && op.end.is_none())?;
         let step = op.steps.last().filter(|step| step.result.is_none())?;
@@ -194,7 +194,7 @@ impl ClusterActor {
         let id = NodeId::from(*node);
         let link = self.context.system.link()?;
         let is_connected = link.peers().iter().any(|peer| peer.node == id);
-        if is_connected || *node == self.context.config.node || !self.context.absences.is_down(id) {
+        if is_connected || *node == self.context.config.node {
             return None;
         }
         let name = self.context.state().name_of_node(*node);

@@ -126,7 +126,11 @@ pub(crate) async fn gather_facts(
     for (node, queries, answer) in futures_util::future::join_all(asked).await {
         let facts = match answer {
             Ok(Ok(facts)) if facts.len() == queries.len() => {
-                facts.into_iter().map(Fact::shortened).collect()
+                let named = |fact| match fact {
+                    Fact::No { reason } => Fact::No { reason: named(&context.state(), &reason) },
+                    fact => fact,
+                };
+                facts.into_iter().map(Fact::shortened).map(named).collect()
             }
             Ok(Ok(_)) => no_facts(&queries, "it returned the wrong number of answers"),
             Ok(Err(fault)) => no_facts(&queries, &fault.shortened().one_line()),
@@ -273,15 +277,19 @@ async fn forced_off(context: &MasterContext, node: NodeUuid) {
     }
 }
 
+/// A text of a node, with names instead of ids. Paths keep theirs, or nobody could find the files.
+fn named(state: &ClusterState, text: &str) -> String {
+    let word = |word: &str| {
+        if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
+    };
+    text.split_inclusive(' ').map(word).collect()
+}
+
 /// Adds what a node does not know: its own name, and the names of the ids that it mentions.
 fn of_node(context: &MasterContext, node: NodeUuid, mut fault: Fault) -> Fault {
     let state = context.state();
-    // Paths keep their ids, or nobody could find the files.
-    let named = |word: &str| {
-        if word.contains('/') { word.to_owned() } else { with_names(word, |id| state.name_of(id)) }
-    };
     for text in std::iter::once(&mut fault.message).chain(&mut fault.chain) {
-        *text = text.split_inclusive(' ').map(named).collect();
+        *text = named(&state, text);
     }
     if let Some(node) = state.nodes.get(&node) {
         fault.message = format!("node {}: {}", node.name, fault.message);

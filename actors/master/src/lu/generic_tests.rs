@@ -257,6 +257,10 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 NodeCall::NodeTrust(_) => continue,
                 // Taken back as long as the instance has not left its node: see the test of that.
                 NodeCall::DiskSetRole(_) => continue,
+                // The others follow the change of the configuration, which stays.
+                NodeCall::InstanceHotplug(call) => {
+                    matches!(call.change, gantry_model::node_calls::Hotplug::RemoveDisk(_))
+                }
                 NodeCall::DiskRemove(_)
                 | NodeCall::DiskWriteImage(_)
                 | NodeCall::DiskWipe(_)
@@ -266,7 +270,6 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::InstanceReboot(_)
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)
-                | NodeCall::InstanceHotplug(_)
                 | NodeCall::NodeRunRestricted(_)
                 | NodeCall::NodePowerCycle(_)
                 | NodeCall::InstanceResume(_)

@@ -333,6 +333,10 @@ impl Rig {
                 info.memory_guests.extend(here.map(|guest| (guest.instance, guest.memory)));
                 Fact::Node(info)
             }
+            FactQuery::Host { name, .. } if name.starts_with("unknown") => {
+                Fact::No { reason: "it does not resolve".into() }
+            }
+            FactQuery::Host { .. } => Fact::Host([192, 0, 2, 99].into()),
             FactQuery::BootId => Fact::BootId(self.info.boot_id),
             FactQuery::Movable { .. } if !self.movable => {
                 Fact::No { reason: "kvm cannot move running guests".into() }

@@ -59,6 +59,8 @@ pub(super) fn create() -> InstanceCreate {
         tags: Vec::new(),
         nics: Vec::new(),
         conflicts_check: true,
+        name_check: false,
+        ip_check: false,
         file_storage_dir: None,
         ignore_ipolicy: false,
     }

@@ -31,7 +31,7 @@ pub struct Author {
 
 impl std::fmt::Display for Author {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Some(job) = self.job else { return write!(f, "the master, without a job") };
+        let Some(job) = self.job else { return write!(f, "not made by a job") };
         write!(f, "job {job} {}", self.summary)?;
         if !self.user.is_empty() {
             write!(f, " by {}", self.user)?;
@@ -59,12 +59,12 @@ pub enum Happening {
         changes: Vec<PlannedChange>,
     },
     /// A guest has started, stopped or died.
-    Guest { instance: String, node: String, cause: TransitionCause },
+    Guest { instance: String, node: String, cause: TransitionCause, signal: Option<i32> },
     /// A job was submitted (`queued`), or has ended.
     Job { author: Author, status: JobStatus, error: Option<String> },
 }
 
-/// Asks for the latest changes of the configuration and of guests. The answer is oldest first.
+/// Asks for the latest changes of the configuration and of guests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryHistory {
     /// Only those of objects with this name, or with a name that begins with it and a dot.
@@ -95,12 +95,13 @@ pub struct QueryNews {
 pub struct News {
     /// Oldest first.
     pub events: Vec<Event>,
-    /// Whether older events were left out, because there were more than [`EVENTS_MAX`].
+    /// Whether older events were left out: there were more than [`EVENTS_MAX`], or the master lacks
+    /// that part of the history.
     pub is_cut: bool,
     pub cursor: EventCursor,
 }
 
 super::messages! {
-    QueryHistory = "cluster.query-history", Read, Result<Vec<Event>, Fault>;
+    QueryHistory = "cluster.query-history", Read, Result<News, Fault>;
     QueryNews = "cluster.query-news", Read, Result<News, Fault>;
 }

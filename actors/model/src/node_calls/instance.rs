@@ -152,6 +152,8 @@ pub enum Hotplug {
     AddNic {
         /// With all parameters filled in.
         nic: Nic,
+        /// Its position among the instance's interfaces, from 0.
+        index: usize,
         /// The variables of its network, for network scripts.
         variables: BTreeMap<String, String>,
     },

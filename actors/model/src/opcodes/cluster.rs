@@ -98,6 +98,10 @@ opcode! {
         modify_etc_hosts: Option<bool>,
         /// Empty is none.
         drbd_helper: Option<String>,
+        /// For new disks; each node must list it in its `file-storage-paths`.
+        file_storage_dir: Option<String>,
+        /// In the same way. It must contain the cluster's marker.
+        shared_file_storage_dir: Option<String>,
         gluster_storage_dir: Option<String>,
         install_image: Option<String>,
         zeroing_image: Option<String>,

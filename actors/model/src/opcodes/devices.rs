@@ -61,6 +61,8 @@ pub enum IpChoice {
     None,
     /// The lowest free one of its network.
     Pool,
+    /// The one that the instance's name resolves to.
+    Auto,
     Address(IpAddr),
 }
 
@@ -71,8 +73,9 @@ impl FromStr for IpChoice {
         match text.to_ascii_lowercase().as_str() {
             "none" => Ok(Self::None),
             "pool" => Ok(Self::Pool),
+            "auto" => Ok(Self::Auto),
             _ => (text.parse().map(Self::Address))
-                .map_err(|_| AddressError::new(text, "an IP address, pool or none")),
+                .map_err(|_| AddressError::new(text, "an IP address, pool, auto or none")),
         }
     }
 }
@@ -82,6 +85,7 @@ impl fmt::Display for IpChoice {
         match self {
             Self::None => f.pad("none"),
             Self::Pool => f.pad("pool"),
+            Self::Auto => f.pad("auto"),
             Self::Address(ip) => ip.fmt(f),
         }
     }

@@ -61,6 +61,10 @@ opcode! {
         file_storage_dir: Option<String>,
         /// Make it also when the instance policy does not allow it.
         ignore_ipolicy: bool,
+        /// Refuse a name that the master cannot resolve. Needed for `ip=auto`.
+        name_check: bool,
+        /// Also refuse it if a machine answers at its address.
+        ip_check: bool,
     }
     only {
         commit: false,
@@ -71,9 +75,7 @@ opcode! {
         helper_startup_timeout: 300,
         identify_defaults: false,
         instance_communication: false,
-        ip_check: false,
         mode: "create",
-        name_check: false,
         source_handshake: (),
         source_instance_name: (),
         source_shutdown_timeout: 120,
@@ -431,10 +433,10 @@ opcode! {
         instance_name: InstanceName as Existing,
         /// No other instance may have it.
         new_name: InstanceName,
-    }
-    only {
-        ip_check: false,
-        name_check: false,
+        /// Refuse a name that the master cannot resolve.
+        name_check: bool,
+        /// Also refuse it if a machine answers at its address.
+        ip_check: bool,
     }
 }
 

@@ -287,9 +287,7 @@ impl Handler<Depart> for NodeActor {
         let env = Arc::clone(&self.env);
         let departing = async move {
             obey(&env, message.reign).await?;
-            tracing::warn!(
-                "this node was removed from its cluster while it was off; leaving the cluster"
-            );
+            tracing::warn!("this node was removed from its cluster, and leaves it");
             env.membership.forget().await
         };
         ctx.spawn_then(departing, move |actor, departed, ctx| {

@@ -4,7 +4,7 @@
 //! administrator is root on all nodes anyway (`docs/security.md`).
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,6 +109,11 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     file.write_all(&piece.bytes)?;
     let Some(mode) = piece.mode else { return Ok(()) };
     if let Ok(old) = path.metadata() {
+        // It may be the very file that is being copied.
+        let is_alike = old.len() == file.metadata()?.len() && (old.mode() ^ mode) & 0o777 == 0;
+        if is_alike && has_same_content(path, partial)? {
+            return durable::remove(partial);
+        }
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
     }
     file.set_permissions(Permissions::from_mode(mode & 0o777))?;
@@ -116,6 +121,20 @@ fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
     durable::rename(partial, path)?;
     tracing::info!(path = piece.path, "stored a file for an administrator");
     Ok(())
+}
+
+/// Both have the same length.
+fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
+    let (mut one, mut other) = (BufReader::new(File::open(one)?), File::open(other)?);
+    loop {
+        let ours = one.fill_buf()?;
+        let mut theirs = vec![0; ours.len()];
+        other.read_exact(&mut theirs)?;
+        if ours.is_empty() || ours != theirs {
+            return Ok(ours.is_empty());
+        }
+        one.consume(theirs.len());
+    }
 }
 
 #[cfg(test)]

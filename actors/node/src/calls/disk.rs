@@ -112,7 +112,16 @@ async fn refuse_in_use(env: &NodeEnv, disk: &Volume, attempted: &str) -> Result<
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
         let running = running.map_err(|error| instance::fault(&error, attempted))?;
-        if running.is_some() {
+        let has_it = match (running, hypervisor.capabilities().hotplug) {
+            (None, _) => false,
+            (Some(_), None) => true,
+            (Some(_), Some(hotplug)) => {
+                let devices = hotplug.devices(disk.instance).await;
+                let devices = devices.map_err(|error| instance::fault(&error, attempted))?;
+                devices.contains(&gantry_hv::DeviceId::Disk(disk.uuid))
+            }
+        };
+        if has_it {
             let text = format!("its guest runs under hypervisor {}", hypervisor.kind());
             return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
         }

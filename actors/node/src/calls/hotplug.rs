@@ -34,7 +34,7 @@ impl CallHandler for InstanceHotplug {
                     notes = detach_all(env, std::slice::from_ref(volume)).await;
                     Ok(())
                 }
-                Hotplug::AddNic { nic, variables } => {
+                Hotplug::AddNic { nic, variables, .. } => {
                     hotplug.plug(instance, NewDevice::Nic(nic.clone(), variables.clone())).await
                 }
                 Hotplug::RemoveNic(nic) => hotplug.unplug(instance, DeviceId::Nic(*nic)).await,

@@ -64,7 +64,7 @@ async fn start(
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
     let refuse = |code, text| Err(Fault::new(code, text));
-    let Some(LastStart { spec, .. }) = last else {
+    let Some(LastStart { spec, is_growing, .. }) = last else {
         let text =
             format!("this node has no record of how to start a guest of instance {instance}");
         return refuse(FaultCode::UnknownEntity, text);
@@ -84,6 +84,14 @@ async fn start(
     if let (Some(guest), None, false) = (&guest, ended, is_paused) {
         let text =
             format!("instance {} is already running here (epoch {})", spec.name, guest.epoch);
+        return refuse(FaultCode::WrongState, text);
+    }
+    if is_growing && !is_paused {
+        let text = format!(
+            "a disk of instance {} has not finished growing, and the master may still wipe its new \
+             space; start the instance with `gnt-instance startup`",
+            spec.name
+        );
         return refuse(FaultCode::WrongState, text);
     }
     let act = act_of(env, LocalActKind::Start, &spec.name, (instance, spec.epoch), forced);

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use gantry_model::ids::{InstanceUuid, ReignId, RunEpoch};
+use gantry_model::ids::{DiskUuid, InstanceUuid, ReignId, RunEpoch};
 use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind};
-use gantry_model::node_calls::NodeCall;
+use gantry_model::node_calls::{Hotplug, NodeCall};
 use gantry_model::objects::GuestSpec;
 use gantry_model::units::Timestamp;
 use redb::{ReadableTable, ReadableTableMetadata};
@@ -25,6 +25,10 @@ pub struct LastStart {
     pub spec: GuestSpec,
     /// When it was begun.
     pub at: Timestamp,
+    /// Whether a disk has new space that the master may still wipe. A new guest would see it.
+    pub is_growing: bool,
+    /// Disks that the guest was asked to release. They count until they are removed.
+    pub unplugged: Vec<DiskUuid>,
 }
 
 impl Journal {
@@ -143,8 +147,15 @@ pub(super) fn keep_start(
     spec: &GuestSpec,
     at: Timestamp,
 ) -> Result<(), Stop> {
-    let bytes = encode("last start", &LastStart { spec: spec.clone(), at })?;
-    tables.starts.insert(spec.instance.0.as_u128(), bytes.as_slice())?;
+    put_start(
+        tables,
+        &LastStart { spec: spec.clone(), at, is_growing: false, unplugged: Vec::new() },
+    )
+}
+
+fn put_start(tables: &mut Tables<'_>, start: &LastStart) -> Result<(), Stop> {
+    let bytes = encode("last start", start)?;
+    tables.starts.insert(start.spec.instance.0.as_u128(), bytes.as_slice())?;
     tables.changed = true;
     Ok(())
 }
@@ -154,18 +165,73 @@ fn begin_again(tables: &mut Tables<'_>, instance: InstanceUuid, at: Timestamp) -
     let known = tables.starts.get(instance.0.as_u128())?;
     let known = known.map(|bytes| start_of(instance, bytes.value())).transpose()?;
     match known {
-        Some(start) => keep_start(tables, &start.spec, at),
+        Some(start) => put_start(tables, &LastStart { at, ..start }),
         None => Ok(()),
     }
 }
 
-/// A guest whose disk is removed cannot be started as it was: it is forgotten with the intent.
-pub(super) fn forget_with(tables: &mut Tables<'_>, call: &NodeCall) -> Result<(), Stop> {
-    if let NodeCall::DiskRemove(remove) = call {
-        let former = tables.starts.remove(remove.disk.instance.0.as_u128())?.is_some();
-        tables.changed |= former;
+/// The last start follows what happens to the guest's devices, together with the intent.
+pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result<(), Stop> {
+    let instance = match call {
+        NodeCall::DiskRemove(call) => call.disk.instance,
+        NodeCall::DiskGrow(call) => call.disk.instance,
+        NodeCall::InstanceResizeDisk(call) => call.disk.instance,
+        NodeCall::InstanceHotplug(call) => call.instance,
+        _ => return Ok(()),
+    };
+    let key = instance.0.as_u128();
+    // A damaged record cannot be used anyway, and must not fail the call.
+    let known = tables.starts.get(key)?.and_then(|bytes| start_of(instance, bytes.value()).ok());
+    match known.and_then(|start| start.after(call)) {
+        Some(start) => put_start(tables, &start),
+        None => {
+            let former = tables.starts.remove(key)?.is_some();
+            tables.changed |= former;
+            Ok(())
+        }
     }
-    Ok(())
+}
+
+impl LastStart {
+    /// `None` if the guest cannot be started as it was: it loses a disk that it has not released.
+    fn after(mut self, call: &NodeCall) -> Option<Self> {
+        match call {
+            NodeCall::DiskRemove(call) => {
+                let at = self.unplugged.iter().position(|id| *id == call.disk.uuid)?;
+                self.unplugged.remove(at);
+                self.spec.disks.retain(|disk| disk.uuid != call.disk.uuid);
+            }
+            // New space in a file reads as zeros, and is never wiped.
+            NodeCall::DiskGrow(call) => self.is_growing |= !call.disk.template().is_files(),
+            NodeCall::InstanceResizeDisk(_) => self.is_growing = false,
+            NodeCall::InstanceHotplug(call) => self.plug(&call.change),
+            _ => {}
+        }
+        (0..).zip(&mut self.spec.disks).for_each(|(index, disk)| disk.index = index);
+        // A guest that boots has its devices in their order.
+        self.spec.places.clear();
+        Some(self)
+    }
+
+    fn plug(&mut self, change: &Hotplug) {
+        let GuestSpec { disks, nics, networks, .. } = &mut self.spec;
+        match change {
+            Hotplug::AddDisk(new) => {
+                self.unplugged.retain(|id| *id != new.uuid);
+                if disks.iter().all(|disk| disk.uuid != new.uuid) {
+                    disks.insert(disks.len().min(new.index as usize), new.clone());
+                }
+            }
+            Hotplug::RemoveDisk(old) if self.unplugged.contains(&old.uuid) => {}
+            Hotplug::RemoveDisk(old) => self.unplugged.push(old.uuid),
+            Hotplug::AddNic { nic, index, variables } => {
+                nics.retain(|known| known.uuid != nic.uuid);
+                nics.insert(nics.len().min(*index), nic.clone());
+                networks.extend(nic.network.map(|network| (network, variables.clone())));
+            }
+            Hotplug::RemoveNic(old) => nics.retain(|nic| nic.uuid != *old),
+        }
+    }
 }
 
 fn put_act(tables: &mut Tables<'_>, act: &LocalAct) -> Result<(), Stop> {
@@ -191,4 +257,43 @@ pub(super) fn read<T: DeserializeOwned>(
     read.map_err(|source| {
         Stop::Refused(JournalError::LocalDamaged { what: what(), source: Arc::new(source) })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::RunEpoch;
+    use gantry_model::node_calls::{DiskGrow, InstanceResizeDisk};
+    use gantry_model::objects::{DiskLocation, DiskMode, Volume};
+    use gantry_model::params::{FakeParams, HypervisorKind};
+    use gantry_model::units::MiB;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_is_growing_until_the_guest_is_told_its_size() {
+        let (uuid, instance) = (DiskUuid(Uuid::nil()), InstanceUuid(Uuid::nil()));
+        let (size, mode, location) = (MiB(8), DiskMode::Rw, DiskLocation::Fake);
+        let disk = Volume { uuid, instance, index: 0, size, mode, replica: None, location };
+        let spec = GuestSpec {
+            instance,
+            name: "web1".parse().expect("a name"),
+            hvparams: FakeParams::default().into(),
+            memory: MiB(16),
+            vcpus: 1,
+            disks: vec![disk.clone()],
+            nics: Vec::new(),
+            epoch: RunEpoch(1),
+            network_port: None,
+            tags: Vec::new(),
+            uid_pool: Vec::new(),
+            networks: Default::default(),
+            places: Default::default(),
+        };
+        let start = LastStart { spec, at: Timestamp(1), is_growing: false, unplugged: Vec::new() };
+        let growing = start.clone().after(&DiskGrow { disk: disk.clone() }.into()).expect("kept");
+        assert!(growing.is_growing);
+        let told = InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk };
+        assert_eq!(growing.after(&told.into()), Some(start));
+    }
 }

@@ -110,7 +110,7 @@ pub(super) fn begin(
     };
     if !matches!(begin, Begin::Finished(_)) {
         claim_epoch(tables, &call.call, now)?;
-        local::forget_with(tables, &call.call)?;
+        local::follow_devices(tables, &call.call)?;
     }
     raise(tables, call.reign, call.attempt, call.step.job)?;
     note_revision(tables, call.revision)?;

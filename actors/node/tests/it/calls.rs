@@ -8,7 +8,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, RunEpoch};
 use gantry_model::messages::{CallNode, InstallReign};
 use gantry_model::node_calls::{
-    DiskRemove, InstanceStop, NodeDelay, NodeLeave, instance_path, node_path,
+    DiskRemove, InstanceStop, NodeCall, NodeDelay, NodeLeave, instance_path, node_path,
 };
 use gantry_model::objects::DiskTemplate;
 use gantry_model::units::{MiB, Millis};
@@ -33,6 +33,10 @@ fn each_call_repeated_gives_the_recorded_result() {
             let first = node.call(&call).await.expect("answered");
             let again = node.call(&sent_again(&call)).await.expect("answered");
             assert_eq!(first, again, "{}", call.call.wire_name());
+            // It must work when the journal, which knows the reign, cannot be written.
+            if matches!(call.call, NodeCall::NodePowerCycle(_)) {
+                continue;
+            }
             let late = node.failed(&call).await;
             assert_eq!(late.code, FaultCode::StaleToken, "of the former reign");
         }

@@ -21,8 +21,11 @@ use crate::options::{HeaderArgs, OpOptions, SubmitArgs};
 use crate::parse::duration::parse_duration;
 use crate::records::{Record, records};
 
-/// How long the watcher leaves the stopped instances alone: longer than an outage lasts.
-const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000);
+/// How long the watcher leaves the stopped instances alone: longer than an outage lasts. Nobody
+/// can type this time, so it also tells that the pause is ours.
+const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000 + 1);
+
+const INSTANCE_FIELDS: [&str; 4] = ["name", "pnode", "admin_state", "oper_state"];
 
 /// How long machines may take to boot, as in Ganeti, and how often they are looked for.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(15 * 60);
@@ -126,9 +129,12 @@ async fn off(
     args: &Args,
     nodes: &Selected,
 ) -> Result<(), CommandError> {
-    client.pause_watcher(Some(WATCHER_PAUSE)).await?;
-    ctx.say("The watcher is paused for a week, or until `gnt-cluster epo --on`.")?;
-    if client.cluster().await?.cluster.settings.auto_failover {
+    let settings = client.cluster().await?.cluster.settings;
+    if settings.watcher_pause.is_none_or(|pause| pause.time <= WATCHER_PAUSE) {
+        client.pause_watcher(Some(WATCHER_PAUSE)).await?;
+        ctx.say("The watcher is now paused for a week, or until `gnt-cluster epo --on`.")?;
+    }
+    if settings.auto_failover {
         let op = ClusterSetParams { auto_failover: Some(false), ..ClusterSetParams::default() };
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
         ctx.say("Automatic failover is now off; switch it on again with `gnt-cluster modify`.")?;
@@ -165,9 +171,6 @@ async fn on(
         let table = client.query(Resource::Node, &["name", "mtotal"], &waiting).await?;
         let up;
         (up, waiting) = by_answer(&table);
-        let is_down = |row: &Record<'_>| {
-            row.text("admin_state") == "up" && row.flag("oper_state") != Some(true)
-        };
         let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
         let up = Selected { all: up, switched: Vec::new() };
         started = started.and(on_instances(ctx, &up, is_down, start).await);
@@ -179,11 +182,33 @@ async fn on(
             tokio::time::sleep(BOOT_LOOK).await;
         }
     }
-    client.pause_watcher(None).await?;
-    ctx.say("The watcher is no longer paused.")?;
+    end_pause(ctx, client, nodes).await?;
     let late: Vec<NodeName> = waiting.iter().filter_map(|name| NodeName::new(name).ok()).collect();
     let late = crate::reached::all_done(&late.iter().collect::<Vec<_>>(), "no answer from");
     switched.and(started).and(late)
+}
+
+fn is_down(row: &Record<'_>) -> bool {
+    row.text("admin_state") == "up" && row.flag("oper_state") != Some(true)
+}
+
+/// Only our own pause ends, and only if the watcher would not start the guests of other nodes.
+async fn end_pause(
+    ctx: &mut Context<'_>,
+    client: &Client,
+    nodes: &Selected,
+) -> Result<(), CommandError> {
+    let pause = client.cluster().await?.cluster.settings.watcher_pause;
+    let Some(pause) = pause.filter(|it| it.in_force_until((ctx.io.now)()).is_some()) else {
+        return Ok(());
+    };
+    let table = client.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
+    let mut others = records(&table).filter(|row| !nodes.all.contains(&row.text("pnode")));
+    if pause.time != WATCHER_PAUSE || others.any(|row| is_down(&row)) {
+        return ctx.say("The watcher stays paused; `gnt-cluster watcher continue` ends that.");
+    }
+    client.pause_watcher(None).await?;
+    ctx.say("The watcher is no longer paused.")
 }
 
 /// The nodes that have reported, or have nothing to report, and the others.
@@ -206,8 +231,7 @@ async fn on_instances(
     if nodes.all.is_empty() {
         return Ok(());
     }
-    let fields = ["name", "pnode", "admin_state", "oper_state"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let table = ctx.client().await?.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
     let rows = records(&table).filter(|row| nodes.all.contains(&row.text("pnode")));
     let names = rows.filter(is_wanted).filter_map(|row| InstanceName::new(&row.text("name")).ok());
     let request =

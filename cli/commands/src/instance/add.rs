@@ -112,7 +112,7 @@ pub(crate) struct Args {
     ///
     /// Keys: mac=ADDRESS|auto, ip=ADDRESS|pool|none, name=TEXT, and either network=NAME or
     /// mode=bridged|routed|openvswitch, link=NAME and vlan=ID. With ip=pool, the interface gets the
-    /// lowest free address of its network.
+    /// lowest free address of its network; with ip=auto and --name-check, that of the name.
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
     net: Vec<NicOption>,
     /// Create the instance without network interfaces
@@ -141,25 +141,40 @@ pub(crate) struct Args {
     ignore_ipolicy: bool,
     #[command(flatten)]
     later: LaterArgs,
-    /// Deprecated and ignored: Gantry never looks up the name
-    #[arg(long)]
-    no_name_check: bool,
-    /// Deprecated and ignored: Gantry never checks whether the address is in use
-    #[arg(long)]
-    no_ip_check: bool,
+    #[command(flatten)]
+    checks: NameCheckArgs,
     #[command(flatten)]
     job: JobArgs,
+}
+
+/// Checks of a new name (C219).
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct NameCheckArgs {
+    /// Refuse a name that does not resolve on the master
+    #[arg(long)]
+    pub(super) name_check: bool,
+    /// With --name-check, also refuse it if a machine answers at its address
+    #[arg(long)]
+    pub(super) ip_check: bool,
+    /// Deprecated and ignored: this is the default
+    #[arg(long, conflicts_with = "name_check")]
+    no_name_check: bool,
+    /// Deprecated and ignored: this is the default
+    #[arg(long, conflicts_with = "ip_check")]
+    no_ip_check: bool,
+}
+
+impl NameCheckArgs {
+    pub(super) fn warn(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        let old = [(self.no_name_check, "--no-name-check"), (self.no_ip_check, "--no-ip-check")];
+        let mut given = old.into_iter().filter(|(given, _)| *given);
+        given.try_for_each(|(_, it)| ctx.warn(&format!("Warning: {it} is deprecated and ignored")))
+    }
 }
 
 /// Options of what is not there yet: known, so that whoever uses them is told why and what to do.
 #[derive(Clone, Debug, clap::Args)]
 struct LaterArgs {
-    /// Refused: names are not looked up
-    #[arg(long, hide = true)]
-    ip_check: bool,
-    /// Refused: names are not looked up
-    #[arg(long, hide = true)]
-    name_check: bool,
     /// Refused: comes with forthcoming instances
     #[arg(long, hide = true)]
     forthcoming: bool,
@@ -184,8 +199,6 @@ impl LaterArgs {
         let helper =
             self.helper_startup_timeout.is_some() || self.helper_shutdown_timeout.is_some();
         let given = [
-            (self.ip_check, "--ip-check", "name resolution", "leave it out"),
-            (self.name_check, "--name-check", "name resolution", "leave it out"),
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
             (self.commit, "--commit", "forthcoming instances", "leave it out"),
             (communicates, "--communication", "instance communication", "use -c no"),
@@ -227,7 +240,8 @@ impl Args {
             like::fill(given, other.hvparams);
         }
         like::fill(&mut self.backend_parameters.get_or_insert_default().0, other.beparams);
-        other.osparams.retain(|(key, _)| key != "os-image" || self.image.is_none());
+        let takes_image = self.image.is_none() && !self.disks.is_empty();
+        other.osparams.retain(|(key, _)| key != "os-image" || takes_image);
         let osparams = &mut self.os_parameters.get_or_insert_default().0;
         like::fill(osparams, other.osparams);
         // Like the other one, it has nothing to install.
@@ -245,13 +259,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if let Some(other) = args.like.clone() {
         args.copy(like::of(ctx, &other).await?);
     }
-    for (given, option) in
-        [(args.no_name_check, "--no-name-check"), (args.no_ip_check, "--no-ip-check")]
-    {
-        if given {
-            ctx.warn(&format!("Warning: {option} is deprecated and ignored"))?;
-        }
-    }
+    args.checks.warn(ctx)?;
     if let Some(driver) = args.file_driver.as_deref().filter(|driver| *driver != "loop") {
         let text = format!("--file-driver {driver}: only Xen supports this driver");
         return Err(
@@ -307,6 +315,8 @@ fn create(
     Ok(InstanceCreate {
         disks: collect_disks(disk_template, args.os_size.or(for_image), &args.disks)?,
         group_name: args.node_group,
+        name_check: args.checks.name_check,
+        ip_check: args.checks.ip_check,
         nics: collect_nics(args.no_nics, &args.net)?,
         conflicts_check: !args.no_conflicts_check,
         file_storage_dir: args.file_storage_dir,

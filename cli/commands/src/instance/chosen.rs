@@ -207,11 +207,13 @@ impl ChosenArgs {
     }
 }
 
-/// In the order in which they were typed.
+/// Each once, in the order in which they were typed.
 async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>, CommandError> {
     ctx.typed(Resource::Instance, names);
     let table = named(ctx, Resource::Instance, &["name", "hypervisor"], names).await?;
-    targets(&table, |_| true)
+    let (mut all, mut seen) = (targets(&table, |_| true)?, BTreeSet::new());
+    all.retain(|target| seen.insert(target.name.clone()));
+    Ok(all)
 }
 
 async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target>, CommandError> {

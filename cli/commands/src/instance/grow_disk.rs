@@ -5,9 +5,12 @@ use gantry_model::opcodes::InstanceGrowDisk;
 use gantry_model::units::MiB;
 
 use crate::context::Context;
-use crate::error::CommandError;
+use crate::error::{CommandError, Failure};
 use crate::jobs::run_one;
 use crate::options::{JobArgs, size_argument};
+
+const MAY_HAVE_GROWN: &str = "the disk may have its new size already; to repeat this safely, give \
+                              the whole size with --absolute";
 
 /// Make a disk of an instance larger
 ///
@@ -49,6 +52,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ignore_ipolicy: args.ignore_ipolicy,
     };
     let request = ctx.request(op, &args.job.op());
-    run_one(ctx, request, args.job.submit).await?;
-    Ok(())
+    run_one(ctx, request, args.job.submit).await.map(drop).map_err(|error| {
+        let has_acted = matches!(&*error.error, Failure::Job { fault, .. } if !fault.prerequisite);
+        if has_acted && !args.absolute { error.hint(MAY_HAVE_GROWN) } else { error }
+    })
 }

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use gantry_model::query::Resource;
-use gantry_model::transitions::TransitionCause;
 use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -18,7 +17,7 @@ use crate::output::python::python;
 use crate::output::time::format_time;
 use crate::parse::size::{Unit, format_size};
 use crate::past::AtArgs;
-use crate::past::cause_words;
+use crate::past::guest_event;
 use crate::records::{Record, filled, filled_with, leaf, records};
 
 /// What the tree is made of, without what the guest does now.
@@ -186,7 +185,9 @@ fn state(instance: &Record<'_>, is_static: bool) -> String {
     };
     let why = match instance.text("status.fault") {
         // The node has not said: its status says why.
-        fault if fault.is_empty() && actual == "unknown" => format!(" ({status})"),
+        fault if fault.is_empty() && actual == "unknown" && instance.value("status").is_some() => {
+            format!(" ({status})")
+        }
         fault if fault.is_empty() => fault,
         fault => format!(" ({fault})"),
     };
@@ -220,18 +221,13 @@ fn local_act(instance: &Record<'_>, zone: &TimeZone) -> String {
 fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
     let line = |event: &Value| {
         let at = event.get("at").and_then(Value::as_u64).unwrap_or_default();
-        let word = |field: &str| event.get(field).and_then(Value::as_str).unwrap_or_default();
-        let signal = event.get("signal").and_then(Value::as_u64);
+        let signal = event["signal"].as_i64().and_then(|signal| signal.try_into().ok());
+        let node = event["node"].as_str().unwrap_or("a node that was removed");
         let what = match serde_json::from_value(event["event"].clone()) {
-            Ok(TransitionCause::Stopped) if signal.is_some() => "stopped by force",
-            Ok(cause) => cause_words(cause),
-            Err(_) => word("event"),
+            Ok(cause) => guest_event(cause, signal, node),
+            Err(_) => format!("{} on {node}", event["event"]),
         };
-        let signal = signal.filter(|_| word("event") == "died");
-        let signal = signal.map(|signal| format!(" (signal {signal})")).unwrap_or_default();
-        let node = event.get("node").and_then(Value::as_str).unwrap_or("a node that was removed");
-        let at = format_time(Timestamp(at), zone);
-        Info::text(format!("{at} {what} on {node}{signal}"))
+        Info::text(format!("{} {what}", format_time(Timestamp(at), zone)))
     };
     Info::List(instance.items("events").iter().map(line).collect())
 }

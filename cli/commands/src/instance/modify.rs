@@ -53,7 +53,7 @@ pub(crate) struct Args {
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
     ///
     /// Keys: mode=ro|rw, name=TEXT|none, and for a new disk size=SIZE and vg=GROUP. Removing a disk
-    /// deletes its data; a running guest must release it first.
+    /// deletes its data, so unmount it in the guest first.
     #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change)]
     disk: Vec<DeviceChange<DiskValues>>,
     /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove

@@ -4,6 +4,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceRename;
 use gantry_model::query::Resource;
 
+use super::add::NameCheckArgs;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
@@ -23,21 +24,20 @@ pub(crate) struct Args {
     /// New name; no other instance may have it
     #[arg(value_name = "NEWNAME")]
     new_name: InstanceName,
-    /// Deprecated and ignored: Gantry never looks up the name
-    #[arg(long)]
-    no_name_check: bool,
-    /// Deprecated and ignored: Gantry never checks whether the address is in use
-    #[arg(long)]
-    no_ip_check: bool,
+    #[command(flatten)]
+    checks: NameCheckArgs,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, new_name, job, .. } = args;
+    let Args { instance_name, new_name, job, checks } = args;
+    checks.warn(ctx)?;
+    let NameCheckArgs { name_check, ip_check, .. } = checks;
     ctx.typed(Resource::Instance, &[instance_name.to_string()]);
     let done = format!("Instance '{instance_name}' renamed to '{new_name}'");
-    let request = ctx.request(InstanceRename { instance_name, new_name }, &job.op());
+    let request =
+        ctx.request(InstanceRename { instance_name, new_name, name_check, ip_check }, &job.op());
     match run_one(ctx, request, job.submit).await? {
         Some(_) if job.takes_effect() => ctx.say(&done),
         _ => Ok(()),

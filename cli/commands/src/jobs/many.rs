@@ -5,7 +5,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::follow_ups;
 use gantry_model::messages::NewJob;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{NEEDS_RESTART, OpRequest};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
@@ -180,7 +180,10 @@ impl Many {
         document["name"] = json!(name);
         self.documents.push(document);
         if is_success(&end) {
-            return Ok(());
+            let pairs = end.results.iter().filter_map(Value::as_array).flatten();
+            let mut pending = pairs.filter(|it| it[0] == NEEDS_RESTART).map(|it| leaf(&it[1]));
+            return pending
+                .try_for_each(|it| ctx.say(&format!("{name} needs a restart for {it}.")));
         }
         self.n_failed += 1;
         if let Some(fault) = &end.fault {

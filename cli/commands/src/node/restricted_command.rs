@@ -2,7 +2,7 @@
 
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::opcodes::RestrictedCommand;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -48,8 +48,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let end = run_one(ctx, ctx.request(op, &options), args.submit).await?;
     let pairs = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_array);
-    let mut failed = Vec::new();
+    let (mut failed, mut documents) = (Vec::new(), Vec::new());
     for (node, pair) in nodes.iter().zip(pairs.into_iter().flatten()) {
+        documents.push(json!({ "node": node, "succeeded": pair[0], "output": pair[1] }));
         if pair[0] != true {
             failed.push(node);
         }
@@ -57,6 +58,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ctx.say(RULE)?;
             show_output(ctx, node, pair[1].as_str().unwrap_or_default(), args.show_machine_names)?;
         }
+    }
+    if let Some(end) = &end {
+        ctx.set_document(json!({ "job": end.job, "nodes": documents }));
     }
     all_done(&failed, "the command failed on")
 }

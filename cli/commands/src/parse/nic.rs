@@ -133,16 +133,8 @@ fn mac(text: &str) -> Result<Option<String>, ParseError> {
 }
 
 fn ip(text: &str) -> Result<IpChoice, ParseError> {
-    match text {
-        "auto" => {
-            let expected = "available: names are not looked up; give the address, or none";
-            Err(ParseError::new("interface ip", text, expected))
-        }
-        text => {
-            let refuse = |_| ParseError::new("interface ip", text, "an IP address, pool or none");
-            text.parse().map_err(refuse)
-        }
-    }
+    let refuse = |_| ParseError::new("interface ip", text, "an IP address, pool, auto or none");
+    text.parse().map_err(refuse)
 }
 
 fn name(text: &str) -> Result<Option<String>, ParseError> {
@@ -210,7 +202,6 @@ mod tests {
             "x:mac=auto",
             "0:mac=aa",
             "0:ip=300.0.0.1",
-            "0:ip=auto",
             "0:mode=ext",
             "0:network=",
             "0:bridge=br0",

@@ -1,6 +1,6 @@
 //! `gantry history`
 
-use gantry_model::messages::{EVENTS_MAX, QueryHistory};
+use gantry_model::messages::{EVENTS_MAX, News, QueryHistory};
 use serde_json::json;
 
 use crate::context::Context;
@@ -26,10 +26,16 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { object, limit } = args;
-    let events = ctx.client().await?.history(&QueryHistory { object, limit }).await?;
+    let News { events, is_cut, .. } =
+        ctx.client().await?.history(&QueryHistory { object, limit }).await?;
     if ctx.json() {
-        ctx.set_document(json!(events));
+        ctx.set_document(json!({ "events": events, "is_cut": is_cut }));
         return Ok(());
+    }
+    if is_cut {
+        ctx.warn(
+            "Note: older events were lost in an import, or the master is still copying them.",
+        )?;
     }
     if events.is_empty() {
         return ctx.warn("The history has no such events.");

@@ -353,7 +353,7 @@ impl FakeCluster {
             QueryTable::WIRE_NAME => state.table(&decode(body).expect("decodes")),
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
-            QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Vec::new())),
+            QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Default::default())),
             QueryNews::WIRE_NAME => reply::<QueryNews>(&Ok(Default::default())),
             PutFile::WIRE_NAME => reply::<PutFile>(&Ok(())),
             RunShell::WIRE_NAME => reply::<RunShell>(&Ok(Ran { status: 0, output: "ok\n".into() })),

@@ -60,7 +60,6 @@ const INTERFACES: &[&str] = &[
     "gnt-instance add -t diskless --net 8 web3",
     "gnt-instance add -t diskless --net 0:mac=ab:00:00:00:00:01 web3",
     "gnt-instance add -t diskless --net 0:ip=300.0.0.1 web3",
-    "gnt-instance add -t diskless --net 0:ip=auto web3",
     "gnt-instance add -t diskless --net 0:mode=ext web3",
     "gnt-instance add -t diskless --net 0:bridge=br0 web3",
     "gnt-instance add -t diskless --net 0 --net 0 web3",
@@ -182,14 +181,8 @@ async fn what_was_pasted_by_mistake_does_not_hide_the_error() {
 // covers: C60 C219
 #[tokio::test(start_paused = true)]
 async fn options_of_what_comes_later_are_refused() {
-    for option in [
-        "--ip-check",
-        "--name-check",
-        "--forthcoming",
-        "--commit",
-        "--communication yes",
-        "--helper-startup-timeout 5",
-    ] {
+    for option in ["--forthcoming", "--commit", "--communication yes", "--helper-startup-timeout 5"]
+    {
         let session = Session::new();
         let ran = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
         let said = sentence(&ran).unwrap_or_else(|why| panic!("{option}: {why}: {ran:?}"));

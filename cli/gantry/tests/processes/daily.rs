@@ -44,15 +44,15 @@ fn a_command_runs_on_all_nodes_and_the_master_is_last() {
 
 // covers: S164 C17 T41
 #[test]
-fn a_file_of_several_pieces_arrives_whole() {
+fn a_file_of_several_pieces_arrives_whole_and_does_not_replace_itself() {
     use std::os::unix::fs::MetadataExt as _;
     let cluster = Cluster::of(2);
     let (file, content) = (cluster.place.join("hosts"), "0123456789".repeat(100_000));
     std::fs::write(&file, &content).expect("written");
-    // The nodes share this machine's files: the copy replaces the original.
+    // The nodes share this machine's files: a copy that differed would replace the original.
     let original = std::fs::File::open(&file).expect("opened");
     cluster.gantry(&["cluster", "copyfile", "-n", "node2", path(&file)]).success();
-    assert_ne!(file.metadata().expect("there").ino(), original.metadata().expect("open").ino());
+    assert_eq!(file.metadata().expect("there").ino(), original.metadata().expect("open").ino());
     assert!(std::fs::read_to_string(&file).expect("read") == content);
 }
 
@@ -90,6 +90,8 @@ fn an_emergency_power_off_stops_the_guests_and_brings_the_same_ones_back() {
         eventually(wanted, || (list(&cluster, "-o status") == wanted).then_some(()));
     };
     status("ERROR_down ERROR_down ADMIN_down");
+    let partly = run(&cluster, "cluster epo -f --on node1");
+    assert!(partly.success().contains("The watcher stays paused"), "{partly}");
     run(&cluster, "cluster epo -f --all --on --power-delay 0").success();
     status("running running ADMIN_down");
     let calls = std::fs::read_to_string(calls).expect("called");
@@ -131,8 +133,9 @@ fn the_configuration_before_a_change_is_shown_also_after_a_restart() {
     let mut cluster = Cluster::of_one();
     add(&cluster, 1, "a", "");
     run(&cluster, "instance modify -B vcpus=2 --reason ticket-7 a").success();
-    let events = cluster.json(&["history", "a"]);
-    let changes = events.as_array().expect("a list").iter().map(|it| &it["what"]["change"]);
+    let history = cluster.json(&["history", "a"]);
+    let changes =
+        history["events"].as_array().expect("a list").iter().map(|it| &it["what"]["change"]);
     let change = changes.into_iter().find(|it| it["author"]["reason"] == "ticket-7").expect("one");
     assert_eq!(change["changes"][0]["field"], "beparams.vcpus");
     run(&cluster, "instance remove -f a").success();
@@ -159,4 +162,40 @@ fn the_monitor_shows_jobs_changes_and_guests() {
     {
         eventually(text, || monitor.stdout().contains(text).then_some(()));
     }
+}
+
+// covers: C26
+#[test]
+fn new_disks_go_to_another_directory_once_the_node_lists_it() {
+    let cluster = Cluster::of_one();
+    let add = |name: &str| {
+        let words = "instance add -t sharedfile -s 1M -H fake --no-nics --no-install -B memory=32";
+        run(&cluster, &format!("{words} {name}")).success();
+    };
+    add("old");
+    let other = cluster.place.join("other");
+    let modify = format!("cluster modify --shared-file-storage-dir {}", path(&other));
+    assert!(run(&cluster, &modify).failure(1).contains("file-storage-paths"));
+    let list = cluster.node(1).state_dir.join("file-storage-paths");
+    let lines = std::fs::read_to_string(&list).expect("read") + path(&other);
+    std::fs::write(list, lines).expect("written");
+    assert!(run(&cluster, &modify).failure(1).contains(".gantry-cluster is missing"));
+    std::fs::create_dir(&other).expect("made");
+    let marks = [&cluster.shared_disks(), &other].map(|dir| dir.join(".gantry-cluster"));
+    std::fs::copy(&marks[0], &marks[1]).expect("copied");
+    run(&cluster, &modify).success();
+    add("new");
+    assert!(other.join("new").is_dir() && cluster.shared_disks().join("old").is_dir());
+    for name in ["old", "new"] {
+        run(&cluster, &format!("instance remove -f {name}")).success();
+    }
+    assert!(!other.join("new").exists());
+}
+
+// covers: C219
+#[test]
+fn an_address_at_which_a_machine_answers_is_refused() {
+    let words = "instance add -t diskless -H fake --no-nics --no-install --name-check --ip-check";
+    let refused = run(&Cluster::of_one(), &format!("{words} localhost"));
+    assert!(refused.failure(1).contains("IP 127.0.0.1 of instance localhost"), "{refused}");
 }

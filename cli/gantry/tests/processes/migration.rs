@@ -153,8 +153,11 @@ fn a_guest_whose_disks_have_come_and_gone_moves_with_them() {
     let cluster = with_guest(|_| "kvm".to_owned());
     for change in ["add:size=2M", "add:size=2M", "1:remove"] {
         let changed = cluster.gantry(&["instance", "modify", "--disk", change, NAME]);
-        assert!(!changed.success().contains("restart"), "{changed}");
+        let said = changed.success();
+        assert!(!said.contains("restart") && !said.contains("WARNING"), "{changed}");
     }
+    let files = std::fs::read_dir(cluster.shared_disks().join(NAME)).expect("its directory");
+    assert_eq!(files.count(), 2, "the file of the removed disk is gone");
     migrate(&cluster, "node3.t").success();
     assert_runs_on(&cluster, 3, 2);
     let grown = cluster.gantry(&["instance", "grow-disk", NAME, "1", "1M"]);
@@ -173,4 +176,19 @@ fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
     assert_runs_on(&cluster, 1, 2);
     cluster.gantry(&["node", "maintain", "-f", "--revert", "node2.t"]).success();
     assert_runs_on(&cluster, 2, 1);
+}
+
+#[test]
+fn a_start_without_the_master_has_the_disks_that_were_plugged() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = with_guest(|_| "kvm".to_owned());
+    for change in ["add:size=2M", "add:size=2M", "1:remove"] {
+        cluster.gantry(&["instance", "modify", "--disk", change, NAME]).success();
+    }
+    cluster.gantry_on(2, &["local", "stop", "--force", "--timeout", "0", NAME]).success();
+    cluster.gantry_on(2, &["local", "start", "--force", "--yes-do-it", NAME]).success();
+    let words = std::fs::read(format!("/proc/{}/cmdline", cluster.one_qemu(2).pid)).expect("read");
+    assert_eq!(String::from_utf8_lossy(&words).matches("virtio-blk-pci").count(), 2);
 }

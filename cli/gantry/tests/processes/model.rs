@@ -46,8 +46,8 @@ fn a_guest_boots_from_its_disk_after_it_was_changed_and_renamed() {
     let cluster = Cluster::of_one();
     cluster.add("web1.t", &[]).success();
     let changed = run(&cluster, "instance modify -B memory=48 --disk add:size=8M web1");
-    assert!(changed.success().contains("gets these changes at its next start"), "{changed}");
-    run(&cluster, "instance modify --disk remove web1").failure(1);
+    assert!(changed.success().contains("The guest needs a restart for be/maxmem"), "{changed}");
+    run(&cluster, "instance modify --no-hotplug --disk remove web1").failure(1);
     for line in ["shutdown --timeout 0 web1", "rename web1 db1.t", "startup db1"] {
         run(&cluster, &format!("instance {line}")).success();
     }

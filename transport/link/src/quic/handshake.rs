@@ -68,7 +68,7 @@ pub enum DialError {
         reason: String,
     },
     /// Another connection to the same peer is used instead.
-    #[error("another connection to {addr} is used instead")]
+    #[error("the connection to {addr} was interrupted")]
     Duplicate {
         /// The address.
         addr: SocketAddr,

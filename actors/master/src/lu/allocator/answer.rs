@@ -61,7 +61,7 @@ pub(super) fn refusal(allocator: &str, info: &str) -> Fault {
         named.map(|reason| format!("; {reason} means: {}", reason.meaning())).collect();
     let text = format!(
         "Can't compute nodes using iallocator '{allocator}': {info}{meanings}; name the node with \
-         -n to choose it yourself"
+         -n (in a batch: pnode) to choose it yourself"
     );
     Fault::new(FaultCode::InsufficientResources, text)
 }

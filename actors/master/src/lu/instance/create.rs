@@ -34,6 +34,7 @@ use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(super) use self::wipe::{wipe_disks, wipe_parts};
 use self::words::beginning;
+use super::name_check::NameCheck;
 use super::nics::network_locks;
 use super::osparams::{OS_IMAGE, OsParams};
 use super::policy::check_policy;
@@ -77,10 +78,15 @@ pub struct Plan {
     choice: Option<String>,
 }
 
+fn name_check(op: &InstanceCreate) -> NameCheck<'_> {
+    NameCheck { name: &op.instance_name, name_check: op.name_check, ip_check: op.ip_check }
+}
+
 impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
+        name_check(self).arguments()?;
         disks::check_arguments(self)?;
         mirrored::check_arguments(self)?;
         check_iallocator(self.iallocator.as_ref(), &[&self.pnode, &self.snode])?;
@@ -112,15 +118,17 @@ impl LogicalUnit for InstanceCreate {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         check_template(self, guest::cluster(state)?)?;
+        let mut queries = Vec::from_iter(name_check(self).query(state));
         if self.pnode.is_none() {
-            return placing::facts(self, state);
+            queries.extend(placing::facts(self, state)?);
+            return Ok(queries);
         }
         let node = find_node(self, state)?;
         // One that may not be used is not asked either: it might not answer.
         check_node(node)?;
         let node = node.uuid;
         let cluster = guest::cluster(state)?;
-        let mut queries = vec![(node, FactQuery::Node)];
+        queries.push((node, FactQuery::Node));
         if let Some(secondary) = find_secondary(self, state)? {
             check_secondary(secondary, node)?;
             queries.push((secondary.uuid, FactQuery::Node));
@@ -147,6 +155,7 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        NameCheck::check(state, facts)?;
         let plan = decide(self, state, facts)?;
         // Its ids depend on the time, so that it was asked about a guest with others.
         let mut answers = facts.answers.iter();

@@ -151,7 +151,8 @@ impl LogicalUnit for InstanceGrowDisk {
         steps.extend(disk.growth.map(|_| growth::finished(disk)));
         // From here on the disk has grown. A failure is a warning: the same command, given again
         // after a failed job, would add the amount once more.
-        if plan.runs {
+        // This step also tells the node that a start without the master is safe again.
+        if plan.runs || !disk.template().is_files() {
             let tell = InstanceResizeDisk { hypervisor: instance.hypervisor(), disk: on_primary };
             let name = format!("notify the guest of the new size of disk {}", disk.index);
             steps.push(Step::new(name, Act::call(instance.primary, tell)).may_fail());

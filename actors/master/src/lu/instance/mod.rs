@@ -10,6 +10,7 @@ mod growth;
 mod migrate;
 mod modify;
 mod moving;
+mod name_check;
 mod nics;
 mod osparams;
 mod policy;

@@ -82,6 +82,7 @@ impl Wiring<'_> {
             None => old.and_then(|old| old.ip),
             Some(IpChoice::None) => None,
             Some(IpChoice::Address(ip)) => Some(ip),
+            Some(IpChoice::Auto) => Some(super::name_check::resolved(self.facts)?),
             Some(IpChoice::Pool) => Some(self.free_address(network, others)?),
         };
         let mac = match old.filter(|_| request.mac.is_none()) {

@@ -14,11 +14,20 @@ use gantry_model::opcodes::InstanceRename;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde_json::{Value, json};
 
+use super::name_check::NameCheck;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, one_stage};
+
+fn name_check(op: &InstanceRename) -> NameCheck<'_> {
+    NameCheck { name: &op.new_name, name_check: op.name_check, ip_check: op.ip_check }
+}
 
 impl LogicalUnit for InstanceRename {
     /// The instance as it was.
     type Plan = Instance;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        name_check(self).arguments()
+    }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         guest::find(state, &self.instance_name)?;
@@ -29,7 +38,8 @@ impl LogicalUnit for InstanceRename {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
-        Ok(guest::elsewhere_queries(state, instance).chain([primary]).collect())
+        let others = guest::elsewhere_queries(state, instance);
+        Ok(others.chain([primary]).chain(name_check(self).query(state)).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Instance, Fault> {
@@ -38,6 +48,7 @@ impl LogicalUnit for InstanceRename {
             let text = format!("Instance '{}' is already in the cluster", self.new_name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
+        NameCheck::check(state, facts)?;
         guest::check_stopped(state, facts, instance, "rename")?;
         Ok(instance.as_ref().clone())
     }

@@ -156,6 +156,12 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "yes|no", hide_possible_values = true,
         help = later!("Stop guests that should not run on a node"))]
     maintain_node_health: Option<Choice>,
+    /// Directory for new disks of template `file`; each node must list it in file-storage-paths
+    #[arg(long, value_name = "DIR", value_parser = directory_argument)]
+    file_storage_dir: Option<String>,
+    /// Directory for new disks of template `sharedfile`; it must be listed in the same way
+    #[arg(long, value_name = "DIR", value_parser = directory_argument)]
+    shared_file_storage_dir: Option<String>,
     #[arg(long, value_name = "PATH", help = later!("Helper program that DRBD calls"))]
     drbd_usermode_helper: Option<String>,
     #[arg(long, value_name = "DIR", value_parser = directory_argument,
@@ -195,6 +201,8 @@ impl SettingChangeArgs {
             modify_etc_hosts: is(self.modify_etc_hosts),
             maintain_node_health: is(self.maintain_node_health),
             drbd_helper: self.drbd_usermode_helper,
+            file_storage_dir: self.file_storage_dir,
+            shared_file_storage_dir: self.shared_file_storage_dir,
             gluster_storage_dir: self.gluster_storage_dir,
             install_image: self.install_image,
             zeroing_image: self.zeroing_image,

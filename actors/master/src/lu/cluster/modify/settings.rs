@@ -33,6 +33,9 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     set(&mut new.enabled_hypervisors, &op.enabled_hypervisors);
     set(&mut new.enabled_disk_templates, &op.enabled_disk_templates);
     set(&mut new.mac_prefix, &op.mac_prefix.map(|prefix| prefix.to_string()));
+    let plain = |path: &String| path.trim_end_matches('/').to_owned();
+    set(&mut new.file_storage_dir, &op.file_storage_dir.as_ref().map(plain));
+    set(&mut new.shared_file_storage_dir, &op.shared_file_storage_dir.as_ref().map(plain));
     let own = &mut new.settings;
     set(&mut own.auto_failover, &op.auto_failover);
     set(&mut own.job_placement, &op.job_placement);
@@ -85,6 +88,16 @@ fn check_lists(op: &ClusterSetParams) -> Result<(), Fault> {
 fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
     if let Some(name) = op.vg_name.as_ref().filter(|name| !name.is_empty()) {
         check_group_name(name).map_err(|why| wrong_input(format!("vg_name: {name:?} {why}")))?;
+    }
+    let directories = [
+        ("file_storage_dir", &op.file_storage_dir),
+        ("shared_file_storage_dir", &op.shared_file_storage_dir),
+    ];
+    for (field, path) in directories {
+        let is_good = |path: &&String| is_plain_path(path.trim_end_matches('/'));
+        if let Some(path) = path.as_ref().filter(|path| !is_good(path)) {
+            return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
+        }
     }
     let paths =
         [("drbd_helper", &op.drbd_helper), ("gluster_storage_dir", &op.gluster_storage_dir)];

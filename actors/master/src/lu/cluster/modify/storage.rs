@@ -1,11 +1,11 @@
-//! Enabling and disabling disk templates and hypervisors, and another volume group.
+//! Enabling and disabling disk templates and hypervisors, and another directory or volume group.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::DiskKind;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Cluster, DiskTemplate, Instance};
+use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node};
 
 use super::usable::hosts;
 use crate::lu::{need, some_names, wrong_input, wrong_state};
@@ -28,9 +28,22 @@ pub(super) fn queries(
 ) -> Vec<(NodeUuid, FactQuery)> {
     let pools = new_pools(old, new).filter(|(_, pool)| !pool.is_empty());
     let of_nodes = pools.flat_map(|(template, pool)| {
-        hosts(state).map(move |node| (node.uuid, Question::storage_room(template, pool).into()))
+        let queries = [Question::storage_room(template, pool).into(), FactQuery::Node];
+        hosts(state).flat_map(move |node| queries.clone().map(|query| (node.uuid, query)))
     });
     of_nodes.collect()
+}
+
+/// A node only reports the free space of directories that it lists, not of those below them.
+fn check_listed(facts: &Facts, node: &Node, directory: &str) -> Result<(), Fault> {
+    if need(facts, node, &Question::node())?.pools.iter().any(|pool| pool.name == directory) {
+        return Ok(());
+    }
+    Err(wrong_state(format!(
+        "node {}: add the line {directory} to the file file-storage-paths in its state directory; \
+         it must not be below the old directory",
+        node.name
+    )))
 }
 
 /// Refuses to disable what is in use, and a pool that a node lacks. Returns warnings.
@@ -64,6 +77,9 @@ pub(super) fn check(
         let question = Question::storage_room(template, pool);
         for node in hosts(state) {
             match (need(facts, node, &question), facts.get(node.uuid, question.query())) {
+                (Ok(_), _) if template.is_files() && pool != (template.rules().pool)(old) => {
+                    check_listed(facts, node, pool)?;
+                }
                 (Ok(_), _) => {}
                 (Err(fault), Some(Fact::No { .. })) => return Err(fault),
                 (Err(fault), _) => warnings.push(format!(" - WARNING: {}", fault.message)),

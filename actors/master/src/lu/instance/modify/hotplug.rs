@@ -7,7 +7,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{Hotplug, InstanceHotplug, NodeCall};
-use gantry_model::objects::Nic;
+use gantry_model::objects::{Disk, Nic};
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
         let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
         let (nic, variables) = (nic.clone(), variables.unwrap_or_default());
-        add("nic", index, Hotplug::AddNic { nic, variables });
+        add("nic", index, Hotplug::AddNic { nic, index, variables });
     }
     Ok(plugs)
 }
@@ -56,8 +56,13 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
         Hotplug::AddDisk(_) | Hotplug::AddNic { .. } => format!("add {device} to the guest"),
         Hotplug::RemoveDisk(_) | Hotplug::RemoveNic(_) => format!("take {device} from the guest"),
     };
-    let (instance, hypervisor, change) = (plan.old.uuid, plan.old.hypervisor(), change.clone());
-    Step::new(name, Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change }))
+    let (instance, hypervisor) = (plan.old.uuid, plan.old.hypervisor());
+    let call = |change| Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
+    let undo = match change {
+        Hotplug::RemoveDisk(disk) => Some(call(Hotplug::AddDisk(disk.clone()))),
+        _ => None,
+    };
+    Step::new(name, call(change.clone())).undone_by(undo)
 }
 
 fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
@@ -89,9 +94,16 @@ pub(super) fn steps_after(plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
 
 /// The names of the changes that a running guest only gets at its next start.
 pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
+    let has_other_mode = |index: &str| {
+        let new = plan.new.disks.iter().find(|disk| disk.index.to_string() == index);
+        let differs =
+            |new: &Disk| plan.old.disks.iter().any(|it| it.uuid == new.uuid && it.mode != new.mode);
+        new.is_some_and(differs)
+    };
     let is_for_guest = |name: &&String| match name.split_once('/') {
         Some(("hv", _)) => plan.old.hvparams != plan.new.hvparams,
         Some(("be", "maxmem" | "vcpus")) => plan.old.beparams != plan.new.beparams,
+        Some(("disk", index)) if has_other_mode(index) => true,
         Some(("disk" | "nic", _)) => !plan.hotplugs,
         _ => false,
     };

@@ -1,0 +1,109 @@
+//! Where the files of disks may be. The cluster can change its directory, but only to one that the
+//! node's administrator has listed, so a master never chooses freely where a node writes.
+
+use std::path::{Path, PathBuf};
+
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+
+use super::{NAME_BYTES_MAX, PATH_BYTES_MAX, Place, io_error, is_plain};
+use crate::allowed_paths::AllowedPaths;
+use crate::error::StorageError;
+
+#[derive(Clone)]
+pub(super) struct Directory {
+    /// The cluster's directory when the node joined.
+    pub(super) path: PathBuf,
+    pub(super) template: DiskTemplate,
+    pub(super) allowed: Option<AllowedPaths>,
+}
+
+impl Directory {
+    /// The other directories in the node's list.
+    pub(super) fn others(&self) -> Result<Vec<PathBuf>, StorageError> {
+        let listed = self.allowed.as_ref().map(AllowedPaths::directories).transpose()?;
+        let listed = listed.into_iter().flatten();
+        Ok(listed.filter(|path| is_plain(path) && !path.starts_with(&self.path)).collect())
+    }
+
+    /// The directory that `path` belongs to: this one, or else the innermost one of the list.
+    pub(super) fn around(&self, path: &Path) -> Result<Self, StorageError> {
+        if path.starts_with(&self.path) {
+            return Ok(self.clone());
+        }
+        let others = self.others()?.into_iter().filter(|other| path.starts_with(other));
+        let innermost = others.max_by_key(|other| other.components().count());
+        Ok(Self { path: innermost.unwrap_or_else(|| self.path.clone()), ..self.clone() })
+    }
+
+    /// Where a disk is, if it may be there.
+    pub(super) fn place(&self, disk: &Volume) -> Result<Place, StorageError> {
+        let path = match &disk.location {
+            DiskLocation::File { path } | DiskLocation::SharedFile { path }
+                if disk.template() == self.template =>
+            {
+                path
+            }
+            _ => {
+                return Err(StorageError::WrongTemplate {
+                    disk: disk.uuid,
+                    expected: self.template,
+                    actual: disk.template(),
+                });
+            }
+        };
+        let place = PathBuf::from(path);
+        let directory = self.around(&place)?;
+        directory.check(&place)?;
+        let size_bytes = disk.size.bytes();
+        if disk.size.0 == 0 {
+            return Err(StorageError::BadSize { size: disk.size });
+        }
+        let (path, base, disk) = (place, directory.path, disk.clone());
+        Ok(Place { path, base, disk, size_bytes })
+    }
+
+    /// Refuses what is not inside.
+    pub(super) fn check(&self, place: &Path) -> Result<(), StorageError> {
+        if place.as_os_str().len() > PATH_BYTES_MAX
+            || place.iter().any(|name| name.len() > NAME_BYTES_MAX)
+        {
+            let accepted = format!(
+                "at most {PATH_BYTES_MAX} bytes long, and {NAME_BYTES_MAX} between two slashes"
+            );
+            return Err(StorageError::PathNotAllowed {
+                path: place.display().to_string(),
+                accepted,
+            });
+        }
+        let inside = place != self.path && place.starts_with(&self.path);
+        if is_plain(place) && inside && self.holds(place)? {
+            return Ok(());
+        }
+        let list = self.allowed.as_ref().map(|list| list.file().display());
+        let list = list.map(|list| format!(" or under a directory in {list}")).unwrap_or_default();
+        Err(StorageError::PathNotAllowed {
+            path: place.display().to_string(),
+            accepted: format!(
+                "an absolute path without . and .. under {}{list}",
+                self.path.display()
+            ),
+        })
+    }
+
+    /// Whether a path is inside also when symbolic links are followed.
+    fn holds(&self, place: &Path) -> Result<bool, StorageError> {
+        let real = |path: &Path| path.canonicalize().map_err(io_error("resolve", path));
+        if !self.path.exists() {
+            // Nothing is in it yet, so no link either.
+            return Ok(true);
+        }
+        if place.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink()) {
+            return Ok(false);
+        }
+        let parents = place.ancestors().skip(1);
+        let Some(existing) = parents.into_iter().find(|path| path.exists()) else {
+            return Ok(false);
+        };
+        Ok(real(existing)?.starts_with(real(&self.path)?))
+    }
+}
