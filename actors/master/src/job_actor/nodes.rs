@@ -150,7 +150,7 @@ async fn goes_down(context: &MasterContext, node: NodeUuid) {
             return;
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Whether another node has no connection to this one.

@@ -109,7 +109,8 @@ fn text(value: &Value) -> String {
 pub(super) fn fill(given: &mut KeyValues, mut copied: KeyValues) {
     let is_given = |key: &str| given.iter().any(|(given, _)| given == key);
     copied.retain(|(key, _)| {
-        !is_given(key) && !(matches!(key.as_str(), "minmem" | "maxmem") && is_given("memory"))
+        let is_memory = matches!(key.as_str(), "minmem" | "maxmem");
+        !(is_given(key) || is_memory && is_given("memory"))
     });
     given.extend(copied);
 }
