@@ -108,10 +108,13 @@ pub(super) async fn before(
     }
     walk.state.guests.clear();
     let note = match next {
-        Some((revision, author)) => format!(
-            "this is the configuration before change {revision}, which was made by {author}; the \
-             state of guests and nodes at that time is not shown"
-        ),
+        Some((revision, author)) => {
+            let made_by = if author.job.is_some() { "made by " } else { "" };
+            format!(
+                "this is the configuration before change {revision}, which was {made_by}{author}; \
+                 the state of guests and nodes at that time is not shown"
+            )
+        }
         None => format!("the configuration has not changed since revision {revision}"),
     };
     Ok((walk.state, note))

@@ -150,6 +150,16 @@ fn the_configuration_before_a_change_is_shown_also_after_a_restart() {
 }
 
 #[test]
+fn a_change_without_a_job_is_announced_as_such() {
+    let cluster = Cluster::of_one();
+    run(&cluster, "cluster watcher pause 1h").success();
+    let history = cluster.json(&["history", "-n", "1", "cluster"]);
+    let revision = &history["events"][0]["what"]["change"]["revision"];
+    let info = run(&cluster, &format!("cluster info --at {revision}"));
+    assert!(info.stderr.contains(", which was not made by a job;"), "{info}");
+}
+
+#[test]
 fn the_monitor_shows_jobs_changes_and_guests() {
     let cluster = Cluster::of_one();
     let monitor = cluster.spawn(1, &["monitor"]);
