@@ -112,7 +112,8 @@ pub(crate) struct Args {
     ///
     /// Keys: mac=ADDRESS|auto, ip=ADDRESS|pool|none, name=TEXT, and either network=NAME or
     /// mode=bridged|routed|openvswitch, link=NAME and vlan=ID. With ip=pool, the interface gets the
-    /// lowest free address of its network; with ip=auto and --name-check, that of the name.
+    /// lowest free address of its network. With ip=auto and --name-check, it gets the address that
+    /// the instance's name resolves to.
     #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
     net: Vec<NicOption>,
     /// Create the instance without network interfaces
