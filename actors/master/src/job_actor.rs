@@ -81,41 +81,38 @@ impl JobActor {
         placed_before: Arc<AtomicBool>,
         host: Option<NodeUuid>,
     ) -> Self {
-        let (side, attempt) = (Side::Master { cluster, locks }, JobAttempt(0));
-        let (machine, is_confirmed) = (None, false);
-        Self {
-            context,
-            side,
-            id,
-            trace,
-            attempt,
-            machine,
-            placed_before,
-            host,
-            is_confirmed,
-            names_silent_nodes: Cell::new(false),
-        }
+        let side = Side::Master { cluster, locks };
+        Self { host, ..Self::on(context, side, (id, JobAttempt(0)), trace, placed_before) }
     }
 
     /// For a placement that is carried out here for the master of another node.
     pub(crate) fn hosted(
         context: MasterContext,
         hosted: Hosted,
+        placement: Placement,
+        trace: Option<TraceId>,
+        placed_before: Arc<AtomicBool>,
+    ) -> Self {
+        Self::on(context, Side::Host(hosted), placement, trace, placed_before)
+    }
+
+    fn on(
+        context: MasterContext,
+        side: Side,
         (id, attempt): Placement,
         trace: Option<TraceId>,
         placed_before: Arc<AtomicBool>,
     ) -> Self {
-        let (side, machine, host, is_confirmed) = (Side::Host(hosted), None, None, false);
         Self {
             context,
             side,
             id,
             trace,
             attempt,
-            machine,
+            machine: None,
             placed_before,
-            host,
-            is_confirmed,
+            host: None,
+            is_confirmed: false,
             names_silent_nodes: Cell::new(false),
         }
     }

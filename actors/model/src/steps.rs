@@ -248,6 +248,12 @@ pub struct StepRecord {
 }
 
 impl StepRecord {
+    /// Whether the step has ended with a failure.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        matches!(self.result, Some(StepResult::Failed(_)))
+    }
+
     /// The call of this step, if it is of type `C`.
     #[must_use]
     pub fn call<C: Answered>(&self) -> Option<&C> {

@@ -79,11 +79,11 @@ pub(crate) fn show_output(
 }
 
 /// Fails if there are nodes for which an error has been printed.
-pub(crate) fn all_done(failed: &[&NodeName], what: &str) -> Result<(), CommandError> {
+pub(crate) fn all_done(failed: &[impl ToString], what: &str) -> Result<(), CommandError> {
     if failed.is_empty() {
         return Ok(());
     }
-    let names: Vec<&str> = failed.iter().map(|name| name.as_str()).collect();
+    let names: Vec<String> = failed.iter().map(ToString::to_string).collect();
     let text = format!("Failure: {what} {}", names.join(", "));
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)))
 }

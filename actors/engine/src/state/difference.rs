@@ -13,6 +13,7 @@ use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::past::Old;
 use super::{Change, ClusterState};
 
 /// Fields that jobs keep for themselves. The history leaves them out.
@@ -38,20 +39,14 @@ impl ClusterState {
         }
         let cluster = |_: &_| "the cluster".to_owned();
         compare(self.cluster.as_ref(), later.cluster.as_ref(), cluster, &mut changes)?;
-        let group = |group: &NodeGroup| format!("node group {}", group.name);
         compare_all(&self.groups, &later.groups, group, &mut changes)?;
-        let network = |net: &Network| format!("network {}", net.name);
         compare_all(&self.networks, &later.networks, network, &mut changes)?;
-        let node = |node: &Node| format!("node {}", node.name);
         compare_all(&self.nodes, &later.nodes, node, &mut changes)?;
-        let instance = |instance: &Instance| format!("instance {}", instance.name);
         compare_all(&self.instances, &later.instances, instance, &mut changes)?;
         changes.iter_mut().for_each(redact);
         Ok(changes)
     }
-}
 
-impl ClusterState {
     /// What a change did that led to this state, with names instead of ids.
     ///
     /// # Errors
@@ -66,22 +61,10 @@ impl ClusterState {
         if let Some(old) = &change.cluster {
             compare(Some(old), self.cluster.as_ref(), |_| cluster(), &mut all)?;
         }
-        for (id, old) in &change.groups {
-            let name = |it: &NodeGroup| format!("node group {}", it.name);
-            compare(old.as_ref(), self.groups.get(id), name, &mut all)?;
-        }
-        for (id, old) in &change.networks {
-            let name = |it: &Network| format!("network {}", it.name);
-            compare(old.as_ref(), self.networks.get(id), name, &mut all)?;
-        }
-        for (id, old) in &change.nodes {
-            let name = |it: &Node| format!("node {}", it.name);
-            compare(old.as_ref(), self.nodes.get(id), name, &mut all)?;
-        }
-        for (id, old) in &change.instances {
-            let name = |it: &Instance| format!("instance {}", it.name);
-            compare(old.as_ref(), self.instances.get(id), name, &mut all)?;
-        }
+        compare_replaced(&change.groups, &self.groups, group, &mut all)?;
+        compare_replaced(&change.networks, &self.networks, network, &mut all)?;
+        compare_replaced(&change.nodes, &self.nodes, node, &mut all)?;
+        compare_replaced(&change.instances, &self.instances, instance, &mut all)?;
         all.retain(|change| !BOOKKEEPING.contains(&change.field.as_str()));
         all.iter_mut().for_each(redact);
         let mut details = Vec::new();
@@ -100,6 +83,22 @@ impl ClusterState {
             *value = name.into();
         }
     }
+}
+
+fn group(group: &NodeGroup) -> String {
+    format!("node group {}", group.name)
+}
+
+fn network(network: &Network) -> String {
+    format!("network {}", network.name)
+}
+
+fn node(node: &Node) -> String {
+    format!("node {}", node.name)
+}
+
+fn instance(instance: &Instance) -> String {
+    format!("instance {}", instance.name)
 }
 
 /// One change for each value that differs inside a structure, such as `beparams.maxmem`.
@@ -155,6 +154,15 @@ fn compare_all<K: Ord + Clone, T: Serialize>(
         compare(None, Some(new), &name, changes)?;
     }
     Ok(())
+}
+
+fn compare_replaced<K: Ord, T: Serialize>(
+    before: &Old<K, T>,
+    after: &OrdMap<K, Arc<T>>,
+    name: impl Fn(&T) -> String,
+    changes: &mut Vec<PlannedChange>,
+) -> Result<(), serde_json::Error> {
+    before.iter().try_for_each(|(key, old)| compare(old.as_ref(), after.get(key), &name, changes))
 }
 
 fn compare<T: Serialize>(

@@ -20,7 +20,7 @@ use super::ClusterState;
 const TEXT_CHARS_MAX: usize = 200;
 
 /// Objects as they were; `None` for one that did not exist.
-type Old<K, T> = Vec<(K, Option<Arc<T>>)>;
+pub(super) type Old<K, T> = Vec<(K, Option<Arc<T>>)>;
 
 /// What one entry of the log has replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -145,7 +145,7 @@ async fn off(
         InstanceShutdown { instance_name, timeout, no_remember: true, force, ignore_offline_nodes }
             .into()
     };
-    let stopped = on_instances(ctx, nodes, may_run, stop).await;
+    let stopped = on_instances(ctx, &nodes.all, may_run, stop).await;
     stopped.map_err(|error| error.hint("no machine was switched off, because guests may run"))?;
     let is_left = |name: &&String| nodes.switched.iter().all(|it| it.as_str() != *name);
     let left: Vec<&str> = nodes.all.iter().filter(is_left).map(String::as_str).collect();
@@ -172,7 +172,6 @@ async fn on(
         let up;
         (up, waiting) = by_answer(&table);
         let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
-        let up = Selected { all: up, switched: Vec::new() };
         started = started.and(on_instances(ctx, &up, is_down, start).await);
         if !waiting.is_empty() {
             if told != waiting {
@@ -183,8 +182,7 @@ async fn on(
         }
     }
     end_pause(ctx, client, nodes).await?;
-    let late: Vec<NodeName> = waiting.iter().filter_map(|name| NodeName::new(name).ok()).collect();
-    let late = crate::reached::all_done(&late.iter().collect::<Vec<_>>(), "no answer from");
+    let late = crate::reached::all_done(&waiting, "no answer from");
     switched.and(started).and(late)
 }
 
@@ -224,15 +222,15 @@ fn by_answer(table: &Table) -> (Vec<String>, Vec<String>) {
 /// One job for each wanted instance of these nodes.
 async fn on_instances(
     ctx: &mut Context<'_>,
-    nodes: &Selected,
+    nodes: &[String],
     is_wanted: impl Fn(&Record<'_>) -> bool,
     op: impl Fn(InstanceName) -> OpCode,
 ) -> Result<(), CommandError> {
-    if nodes.all.is_empty() {
+    if nodes.is_empty() {
         return Ok(());
     }
     let table = ctx.client().await?.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
-    let rows = records(&table).filter(|row| nodes.all.contains(&row.text("pnode")));
+    let rows = records(&table).filter(|row| nodes.contains(&row.text("pnode")));
     let names = rows.filter(is_wanted).filter_map(|row| InstanceName::new(&row.text("name")).ok());
     let request =
         |name: InstanceName| (name.to_string(), ctx.request(op(name), &OpOptions::default()));

@@ -10,7 +10,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskGrow;
 use gantry_model::objects::{Disk, Instance, Volume};
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
@@ -49,9 +49,7 @@ impl Unfinished {
         let mut steps = Vec::new();
         for Open { disk, node, volume, wipe_from } in &self.0 {
             let grow = Act::call(*node, DiskGrow { disk: volume.clone() });
-            let has_failed = done.iter().any(|record| {
-                record.step.act == grow && matches!(record.result, Some(StepResult::Failed(_)))
-            });
+            let has_failed = done.iter().any(|it| it.step.act == grow && it.has_failed());
             let says = format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
             steps.push(Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(says));
             if has_failed {

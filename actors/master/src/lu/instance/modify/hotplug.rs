@@ -8,7 +8,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{Hotplug, InstanceHotplug, NodeCall};
 use gantry_model::objects::{Disk, Nic};
-use gantry_model::steps::{Act, Step, StepRecord, StepResult};
+use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, only_in};
@@ -68,7 +68,7 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
 fn has_failed(change: &Hotplug, done: &[StepRecord]) -> bool {
     done.iter().any(|record| {
         let Act::Call { call, .. } = &record.step.act else { return false };
-        matches!(record.result, Some(StepResult::Failed(_)))
+        record.has_failed()
             && matches!(call.as_ref(), NodeCall::InstanceHotplug(call) if call.change == *change)
     })
 }

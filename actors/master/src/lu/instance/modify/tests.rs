@@ -125,6 +125,8 @@ fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
     let results = [StepResult::Done(Default::default()), StepResult::Failed(wrong_state("kept"))];
     let record = |(step, result)| StepRecord { step, result: Some(result), undone: None };
     let done: Vec<_> = steps.into_iter().zip(results).map(record).collect();
-    let Ok(Next::Finish(result)) = crate::lu::next(&op, &plan, &done) else { panic!("goes on") };
+    let Ok(Next::Finish(result)) = crate::lu::next(&op, &plan, &done) else {
+        panic!("the job has not finished")
+    };
     assert_eq!(result[1], json!(["needs_restart", "nic/0"]));
 }
