@@ -136,6 +136,12 @@ pub trait Hypervisor: Send + Sync + 'static {
     /// What it is and can do on this node. Never fails: what is wrong is in the answer.
     fn node_facts(&self) -> BoxFuture<'_, HvFacts>;
 
+    /// [`HvFacts::version`] alone, which every report and most jobs ask for. A hypervisor whose
+    /// other facts take long to find out answers this without them.
+    fn version(&self) -> BoxFuture<'_, String> {
+        Box::pin(async { self.node_facts().await.version })
+    }
+
     /// The memory and processors that it can give to guests. `kernel` is what the daemon's own
     /// kernel sees, which under Xen is only dom0.
     ///

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 /// Why a resource could not be measured.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +54,9 @@ pub struct NodeResources {
     pub numa_nodes: u32,
 }
 
+/// The last measurement that included what only changes with the number of processors.
+static TOPOLOGY: Mutex<Option<NodeResources>> = Mutex::new(None);
+
 impl NodeResources {
     /// Measures.
     ///
@@ -64,12 +68,17 @@ impl NodeResources {
         let measured = Self::parse(&meminfo, &stat)?;
         // Not every kernel and container has these.
         let text = |path| std::fs::read_to_string(path).unwrap_or_default();
-        Ok(Self {
+        // The kernel asks every processor for /proc/cpuinfo, and each job measures its node.
+        let mut known = TOPOLOGY.lock().unwrap_or_else(PoisonError::into_inner);
+        let fixed = known.take().filter(|known| known.cpus == measured.cpus);
+        let fixed = known.insert(fixed.unwrap_or_else(|| Self {
             boot_id: boot_id(&text("/proc/sys/kernel/random/boot_id")),
             cpu_sockets: cpu_sockets(&text("/proc/cpuinfo")),
             numa_nodes: numa_nodes(Path::new("/sys/devices/system/node")),
             ..measured
-        })
+        }));
+        let Self { boot_id, cpu_sockets, numa_nodes, .. } = *fixed;
+        Ok(Self { boot_id, cpu_sockets, numa_nodes, ..measured })
     }
 
     fn parse(meminfo: &str, stat: &str) -> Result<Self, ResourceError> {

@@ -20,9 +20,12 @@ use crate::calls::{
 };
 use crate::env::{NodeEnv, pool_fault};
 
+/// The guests of the node at one moment. Every job asks for them, so their reports are shared.
+pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
+
 /// Answers one question. What cannot be found out is answered as *no*, with the reason: a unit must
 /// not decide on a guess. `here` are the guests as last seen.
-pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Arc<[GuestReport]>) -> Fact {
+pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
     let answer = match &query {
         FactQuery::Node => node_info(&env, here, WHOLE_ANSWER).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {
@@ -110,7 +113,11 @@ async fn guests(env: &NodeEnv) -> Result<Fact, Fault> {
     Ok(Fact::Guests(all))
 }
 
-async fn can_run(env: &NodeEnv, spec: &GuestSpec, here: &[GuestReport]) -> Result<Fact, Fault> {
+async fn can_run(
+    env: &NodeEnv,
+    spec: &GuestSpec,
+    here: &[Arc<GuestReport>],
+) -> Result<Fact, Fault> {
     let is_namesake = |guest: &GuestReport| {
         guest.name == spec.name && guest.instance != spec.instance && !guest.state.is_over()
     };
@@ -205,8 +212,8 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
     all
 }
 
-/// How long a hypervisor may take to say what it is while a node starts. Finding out whether KVM
-/// truly works takes seconds, once per daemon; guests are adopted and calls are taken meanwhile.
+/// How long a hypervisor may take to say what it is while a node starts. It has to run a program
+/// for that, once per daemon; guests are adopted and calls are taken meanwhile.
 /// Who asks for facts waits for as long as that takes.
 pub(crate) const START_PATIENCE: Duration = Duration::from_millis(50);
 
@@ -217,7 +224,7 @@ pub(crate) const WHOLE_ANSWER: Duration = Duration::from_secs(60);
 /// within `patience` is left out.
 pub(crate) async fn node_info(
     env: &NodeEnv,
-    guests: Arc<[GuestReport]>,
+    guests: Guests,
     patience: Duration,
 ) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
@@ -231,7 +238,9 @@ pub(crate) async fn node_info(
         let memory = |guest: &GuestReport| {
             occupied(guest).map(|bytes| GuestMemory::new(guest, MiB::whole(bytes)))
         };
-        machine.measure().map(|it| (it, guests.iter().filter_map(memory).collect::<Vec<_>>()))
+        machine
+            .measure()
+            .map(|it| (it, guests.iter().map(AsRef::as_ref).filter_map(memory).collect::<Vec<_>>()))
     };
     let measured = env.quick("measure the machine", measure).await;
     let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
@@ -239,8 +248,8 @@ pub(crate) async fn node_info(
         .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))?;
     let mut hypervisors = Vec::new();
     for hypervisor in env.hypervisors.iter() {
-        match tokio::time::timeout(patience, hypervisor.node_facts()).await {
-            Ok(facts) => hypervisors.push((hypervisor.kind(), facts.version)),
+        match tokio::time::timeout(patience, hypervisor.version()).await {
+            Ok(version) => hypervisors.push((hypervisor.kind(), version)),
             Err(_) => tracing::debug!(kind = %hypervisor.kind(), "still being probed"),
         }
     }

@@ -23,7 +23,7 @@ use crate::contract::{
     StoppedBy,
 };
 use crate::error::HvError;
-use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe};
+use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe, version};
 use crate::kvm::run_as::Reserved;
 use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
 use crate::kvm::scope::GuestScopes;
@@ -99,6 +99,8 @@ pub struct KvmHypervisor {
     pub(super) reserved_uids: Reserved,
     /// By program, with the time of its file: an upgrade replaces QEMU while the daemon runs.
     probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
+    /// The version of the first program, with its path and the time of its file.
+    version: AsyncMutex<Option<((PathBuf, Option<SystemTime>), String)>>,
     /// Machines that QEMU has made already, as command lines.
     pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
     /// Guests that ran when the first one without a directory was asked for. Later ones have a
@@ -113,9 +115,9 @@ impl KvmHypervisor {
         let (events, _) = broadcast::channel(EVENTS_KEPT);
         let slots = Mutex::new(BTreeMap::new());
         let probed = AsyncMutex::new(BTreeMap::new());
-        let good_machines = AsyncMutex::default();
+        let (version, good_machines) = (AsyncMutex::default(), AsyncMutex::default());
         let (reserved_uids, found_at_work) = (Reserved::default(), OnceCell::new());
-        Self { config, events, slots, reserved_uids, probed, good_machines, found_at_work }
+        Self { config, events, slots, reserved_uids, probed, version, good_machines, found_at_work }
     }
 
     pub(super) fn dir(&self, instance: InstanceUuid) -> RunDir {
@@ -338,6 +340,24 @@ impl KvmHypervisor {
         Ok(())
     }
 
+    fn first_program(&self) -> Result<Program, HvError> {
+        self.dir(InstanceUuid(Uuid::nil())).check_socket_paths()?;
+        Program::first(&self.config.programs)
+    }
+
+    /// Without the probe of KVM, which runs a guest and can take seconds.
+    async fn first_version(&self) -> Result<String, HvError> {
+        let program = self.first_program()?;
+        let path = program.path();
+        let file = (path.to_owned(), path.metadata().and_then(|file| file.modified()).ok());
+        let mut known = self.version.lock().await;
+        if let Some((_, version)) = known.as_ref().filter(|(then, _)| *then == file) {
+            return Ok(version.clone());
+        }
+        let found = version(&*self.config.runner, path).await?;
+        Ok(known.insert((file, found)).1.clone())
+    }
+
     async fn facts(&self) -> HvFacts {
         let unusable = |why: String| HvFacts {
             usable: false,
@@ -345,8 +365,7 @@ impl KvmHypervisor {
             accelerator: String::new(),
             notes: Vec::new(),
         };
-        let sockets = self.dir(InstanceUuid(Uuid::nil())).check_socket_paths();
-        let program = match sockets.and_then(|()| Program::first(&self.config.programs)) {
+        let program = match self.first_program() {
             Ok(program) => program,
             Err(error) => return unusable(error.to_string()),
         };
@@ -480,6 +499,10 @@ impl Hypervisor for KvmHypervisor {
 
     fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
         Box::pin(self.facts())
+    }
+
+    fn version(&self) -> BoxFuture<'_, String> {
+        Box::pin(async { self.first_version().await.unwrap_or_else(|why| why.to_string()) })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {

@@ -105,7 +105,7 @@ pub(super) async fn probe(
 }
 
 /// The first line of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
-async fn version(runner: &dyn CommandRunner, program: &Path) -> Result<String, HvError> {
+pub(super) async fn version(runner: &dyn CommandRunner, program: &Path) -> Result<String, HvError> {
     let missing = || HvError::ProgramMissing { program: program.to_owned(), package: QEMU_PACKAGE };
     let command = Command::new(program).arg("--version").timeout(VERSION_TIME_MAX);
     let output = match runner.run(command).await {

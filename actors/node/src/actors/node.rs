@@ -14,7 +14,7 @@ use gantry_model::messages::{
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::{GuestReport, NodeInfo};
+use gantry_model::report::NodeInfo;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Actor, ActorInfo, Context, Handler, Protocol, Reply, TimerHandle};
 use tokio::sync::{broadcast, watch};
@@ -158,14 +158,14 @@ impl NodeActor {
     }
 
     /// All guests, as last seen.
-    pub(super) fn guests(&self) -> Arc<[GuestReport]> {
-        self.feed.iter().flat_map(FeedState::guests).cloned().collect()
+    pub(super) fn guests(&self) -> facts::Guests {
+        self.feed.as_ref().map(FeedState::shared_guests).unwrap_or_default()
     }
 }
 
 async fn find_all(env: Arc<NodeEnv>) -> Result<(NodeInfo, AllGuests), Fault> {
     let all = list_all(&env).await?;
-    let guests = all.guests.as_slice().into();
+    let guests = all.guests.iter().cloned().map(Arc::new).collect();
     Ok((facts::node_info(&env, guests, facts::START_PATIENCE).await?, all))
 }
 

@@ -11,6 +11,7 @@
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
@@ -108,7 +109,7 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedState {
     info: NodeInfo,
-    guests: BTreeMap<InstanceUuid, GuestReport>,
+    guests: BTreeMap<InstanceUuid, Arc<GuestReport>>,
     unreadable: BTreeMap<InstanceUuid, UnreadableGuest>,
     /// Events that the leader has not confirmed, the last with number `next - 1`.
     queue: VecDeque<ReportEvent>,
@@ -181,13 +182,19 @@ impl FeedState {
 
     /// All guests, as last seen.
     pub fn guests(&self) -> impl Iterator<Item = &GuestReport> {
-        self.guests.values()
+        self.guests.values().map(AsRef::as_ref)
+    }
+
+    /// The same, for a task that outlives the next event.
+    #[must_use]
+    pub fn shared_guests(&self) -> Arc<[Arc<GuestReport>]> {
+        self.guests.values().cloned().collect()
     }
 
     /// A guest, as last seen.
     #[must_use]
     pub fn guest(&self, instance: InstanceUuid) -> Option<&GuestReport> {
-        self.guests.get(&instance)
+        self.guests.get(&instance).map(AsRef::as_ref)
     }
 
     /// The guests that could not be found out when that was last tried.
@@ -222,8 +229,8 @@ impl FeedState {
     }
 
     fn seen(&mut self, report: GuestReport) {
-        let former = self.guests.insert(report.instance, report.clone());
-        if former.as_ref() != Some(&report) {
+        let former = self.guests.insert(report.instance, Arc::new(report.clone()));
+        if former.as_deref() != Some(&report) {
             self.enqueue(ReportEvent::Guest(report));
         }
     }
@@ -261,7 +268,7 @@ impl FeedState {
             self.gone(instance, None);
         }
         for report in now.into_values() {
-            self.seen(report);
+            self.seen(Arc::unwrap_or_clone(report));
         }
     }
 
@@ -353,7 +360,7 @@ impl FeedState {
             self.queue.clear();
             self.enqueue(ReportEvent::Full {
                 info: self.info.clone(),
-                guests: self.guests.values().cloned().collect(),
+                guests: self.guests().cloned().collect(),
                 unreadable: self.unreadable.values().cloned().collect(),
             });
         }
@@ -371,6 +378,6 @@ impl FeedState {
     }
 }
 
-fn by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, GuestReport> {
-    guests.into_iter().map(|report| (report.instance, report)).collect()
+fn by_instance(guests: Vec<GuestReport>) -> BTreeMap<InstanceUuid, Arc<GuestReport>> {
+    guests.into_iter().map(|report| (report.instance, Arc::new(report))).collect()
 }
