@@ -29,6 +29,7 @@ fn command_stem(stem: &str) -> &str {
     match stem {
         "instance/create" => "instance/add",
         "test/delay" => "debug/delay",
+        "test/allocator" => "debug/iallocator",
         "tags/set" => "tags/add",
         "tags/del" => "tags/remove",
         other => other,

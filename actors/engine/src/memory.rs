@@ -6,6 +6,7 @@
 //! its guests may use ([`NodeInfo`]); the configuration knows who will be there.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::objects::{AdminState, Instance};
@@ -54,6 +55,14 @@ impl Promises {
     }
 }
 
+/// What the instances that are to run on a node may use together.
+#[must_use]
+pub fn promised(state: &ClusterState, node: NodeUuid) -> MiB {
+    let is_up_there =
+        |one: &&Arc<Instance>| one.primary == node && one.admin_state == AdminState::Up;
+    MiB(state.instances.values().filter(is_up_there).map(|one| may_use(state, one).0).sum())
+}
+
 /// What a node has left for one more instance.
 #[must_use]
 pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
@@ -83,14 +92,19 @@ pub fn free_for(
 
 /// What was promised and no guest has yet.
 fn owed(promises: impl Iterator<Item = (InstanceUuid, MiB)>, info: &NodeInfo) -> u64 {
-    let has = |instance| info.memory_guests.get(&instance).map_or(0, |memory| memory.0);
+    // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
+    let mut guests = info.memory_guests.iter().peekable();
+    let mut has = |instance| {
+        while guests.next_if(|(guest, _)| **guest < instance).is_some() {}
+        guests.next_if(|(guest, _)| **guest == instance).map_or(0, |(_, memory)| memory.0)
+    };
     promises.map(|(instance, memory)| memory.0.saturating_sub(has(instance))).sum()
 }
 
 fn may_use(state: &ClusterState, instance: &Instance) -> MiB {
-    let none = BackendParams::default();
-    let defaults = state.cluster.as_ref().map_or(&none, |cluster| &cluster.beparams);
-    MiB(u64::from(instance.beparams.over(defaults).maxmem))
+    let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.maxmem);
+    let maxmem = instance.beparams.maxmem.or_else(inherited);
+    MiB(u64::from(maxmem.unwrap_or_else(|| BackendParams::default().maxmem)))
 }
 
 #[cfg(test)]

@@ -14,8 +14,9 @@ use crate::job_filters::JobFilter;
 use crate::messages::NewJob;
 use crate::names::{GroupName, InstanceName};
 use crate::objects::{
-    Address, AdminState, Cluster, Disk, GroupSettings, Growth, Instance, JoinTokenRecord,
-    MasterIpSettings, Network, Nic, NicParams, Node, NodeChange, NodeGroup, OpenMigration,
+    Address, AdminState, Cluster, DetachedDisk, Disk, DiskTemplate, GroupSettings, Growth,
+    Instance, JoinTokenRecord, MasterIpSettings, Network, Nic, NicParams, Node, NodeChange,
+    NodeGroup, OpenMigration,
 };
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
@@ -97,8 +98,15 @@ pub enum ConfigDelta {
     Trust(Box<TrustChange>),
     /// An instance is added. Refused if its name or id exists.
     InstanceAdd(Box<Instance>),
+    /// Changes nothing. Refused if the instances that are to run on the node may use more than
+    /// `limit` together: another job has taken the memory since the decision.
+    MemoryCheck { node: NodeUuid, limit: MiB },
     /// An instance is removed.
     InstanceRemove { instance: InstanceUuid },
+    /// A disk that its instance has given up is kept.
+    DiskDetach(Box<DetachedDisk>),
+    /// A detached disk goes to an instance. Refused if it is not detached.
+    DiskAttach { disk: DiskUuid },
     /// Objects get tags and lose others. What is there already, or gone already, changes nothing.
     /// Refused if there would be too many.
     Tags {
@@ -204,8 +212,21 @@ pub enum InstanceChange {
 pub struct Hardware {
     pub hvparams: HvOverrides,
     pub beparams: BackendOverrides,
+    pub disk_template: DiskTemplate,
     pub disks: Vec<Disk>,
+    /// The node with the secondary replicas of the disks.
+    pub secondary: Option<NodeUuid>,
     pub nics: Vec<Nic>,
+}
+
+impl Hardware {
+    /// What an instance has.
+    #[must_use]
+    pub fn of(instance: &Instance) -> Self {
+        let Instance { hvparams, beparams, disk_template, disks, secondary, nics, .. } =
+            instance.clone();
+        Self { hvparams, beparams, disk_template, disks, secondary, nics }
+    }
 }
 
 impl InstanceChange {

@@ -18,7 +18,7 @@ const VERBS: [(&str, &[&str]); 4] = [
             "snapshot",
         ],
     ),
-    ("debug", &["allocator", "test-jobqueue", "wconfd"]),
+    ("debug", &["test-jobqueue", "wconfd"]),
 ];
 
 /// The name in Ganeti of a command that comes later. `words` are those behind `gantry`.

@@ -78,9 +78,10 @@ pub(crate) fn show(
     if ctx.json() {
         ctx.set_document(table_document(table));
     } else {
-        for line in format_answer(table, &args.style(units, ctx.io)) {
-            ctx.say(&line)?;
-        }
+        // One write for all lines: with thousands of rows, a write for each takes most of the time.
+        let mut lines = format_answer(table, &args.style(units, ctx.io));
+        lines.push(String::new());
+        ctx.print(&lines.join("\n"))?;
     }
     refuse_unknown(table.unknown_fields.clone())
 }

@@ -337,6 +337,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("NETWORK_SET_PARAMS", json!({ "network_name": "net1", "gateway": "none" })),
         ("NODE_EVACUATE", json!({ "node_name": node, "mode": "all" })),
         ("NODE_MIGRATE", json!({ "node_name": node })),
+        ("TEST_ALLOCATOR", json!({ "direction": "in", "mode": "allocate", "name": "web2" })),
     ]
 }
 

@@ -10,7 +10,7 @@ use gantry_model::objects::{
     AdminState, Cluster, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration,
     WatcherPause,
 };
-use gantry_model::units::Timestamp;
+use gantry_model::units::{MiB, Timestamp};
 
 use super::{ClusterState, not_known};
 
@@ -75,7 +75,13 @@ impl ClusterState {
             }
             ConfigDelta::Trust(change) => self.change_trust(change),
             ConfigDelta::InstanceAdd(instance) => self.add_instance(instance),
+            ConfigDelta::MemoryCheck { node, limit } => self.check_memory(*node, *limit),
             ConfigDelta::InstanceRemove { instance } => self.remove_instance(*instance),
+            ConfigDelta::DiskDetach(detached) => {
+                self.detached.insert(detached.disk.uuid, Arc::new(detached.as_ref().clone()));
+                Ok(())
+            }
+            ConfigDelta::DiskAttach { disk } => self.attach_disk(*disk),
             ConfigDelta::Tags { object, add, remove } => self.change_tags(*object, add, remove, at),
             ConfigDelta::InstanceChange { instance, expected, change } => {
                 self.change_instance(*instance, *expected, change, at)
@@ -87,6 +93,7 @@ impl ClusterState {
         if !self.instances.is_empty() {
             return refuse(FaultCode::WrongState, "the cluster still has instances");
         }
+        self.check_nothing_detached(None)?;
         self.destroyed = true;
         Ok(())
     }
@@ -114,6 +121,7 @@ impl ClusterState {
             let text = format!("instance {} is still on node {}", instance.name, node.name);
             return refuse(FaultCode::WrongState, text);
         }
+        self.check_nothing_detached(Some(uuid))?;
         let name = node.name.clone();
         self.node_names.remove(&name);
         self.nodes.remove(&uuid);
@@ -260,6 +268,18 @@ impl ClusterState {
         Ok(())
     }
 
+    fn check_memory(&self, node: NodeUuid, limit: MiB) -> Result<(), Fault> {
+        if crate::memory::promised(self, node) <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "not enough memory on node {}: instances that were created at the same time have \
+             taken it",
+            self.name_of_node(node)
+        );
+        refuse(FaultCode::InsufficientResources, text)
+    }
+
     /// Whether an instance can have these nodes.
     fn check_places(&self, primary: NodeUuid, secondary: Option<NodeUuid>) -> Result<(), Fault> {
         if secondary == Some(primary) {
@@ -352,11 +372,7 @@ impl ClusterState {
                 };
                 (found.size, found.growth) = (*size, *growth);
             }
-            InstanceChange::Hardware(hardware) => {
-                let Hardware { hvparams, beparams, disks, nics } = hardware.as_ref().clone();
-                (instance.hvparams, instance.beparams) = (hvparams, beparams);
-                (instance.disks, instance.nics) = (disks, nics);
-            }
+            InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
                 (instance.name, instance.disks) = (name.clone(), disks.clone());
             }
@@ -388,6 +404,7 @@ impl ClusterState {
         match change {
             InstanceChange::Hardware(hardware) => {
                 let Some(present) = present(self) else { return Ok(()) };
+                self.check_places(present.primary, hardware.secondary)?;
                 self.release(&present);
                 self.reserve(&Instance { nics: hardware.nics.clone(), ..Instance::clone(&present) })
             }
@@ -430,6 +447,13 @@ fn raise_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
     instance.run_epoch = epoch;
     instance.open_migration = instance.open_migration.filter(|open| open.epoch > epoch);
     Ok(())
+}
+
+fn fit_out(instance: &mut Instance, hardware: Hardware) {
+    let Hardware { hvparams, beparams, disk_template, disks, secondary, nics } = hardware;
+    (instance.hvparams, instance.beparams, instance.nics) = (hvparams, beparams, nics);
+    (instance.disk_template, instance.disks) = (disk_template, disks);
+    instance.secondary = secondary;
 }
 
 /// No other start may have the epoch of a guest that is being moved, whatever becomes of it.

@@ -12,6 +12,7 @@
 mod apply;
 mod command;
 mod config;
+mod detached;
 mod difference;
 mod fencing;
 mod find;
@@ -54,14 +55,14 @@ use std::io::Write;
 use std::sync::Arc;
 
 use gantry_model::ids::{
-    FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
+    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
 };
 use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{
-    Address, Cluster, Instance, JoinTokenRecord, Network, Node, NodeGroup,
+    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup,
 };
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_model::trust::{ClusterTrust, SealedSecret, SecretName};
@@ -113,6 +114,9 @@ pub struct ClusterState {
     pub instances: OrdMap<InstanceUuid, Arc<Instance>>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub instance_names: OrdMap<InstanceName, InstanceUuid>,
+    /// Disks that belong to no instance.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<DiskUuid, DetachedDisk>"))]
+    pub detached: OrdMap<DiskUuid, Arc<DetachedDisk>>,
     /// Instances by the MAC addresses of their interfaces: no two interfaces have the same.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub macs: OrdMap<String, InstanceUuid>,

@@ -473,6 +473,7 @@ impl ClusterActor {
                 holders: crate::duties::holders::shown(&self.context, &state),
                 master_ip: self.context.address.shown(),
                 unheard: self.unheard(&state),
+                detached: state.detached_by_name(),
             }),
             _ => Err(Fault::new(FaultCode::WrongState, "there is no cluster")),
         }

@@ -358,17 +358,17 @@ pub(super) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
     Step::new(name, Act::call(stray.node, stop))
 }
 
-/// The node has enough memory for the guest.
+/// The node has enough memory for the guest; returns what is left then.
 pub(super) fn has_memory(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
-) -> Result<(), Fault> {
+) -> Result<MiB, Fault> {
     let info = need(facts, node, &Question::node())?;
     let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
-    if free >= spec.memory {
-        return Ok(());
+    if let Some(left) = free.0.checked_sub(spec.memory.0) {
+        return Ok(MiB(left));
     }
     let text = format!(
         "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \

@@ -12,7 +12,7 @@ use crate::jobs::{JobRecord, JobStatus, LogLine};
 use crate::levels::{LevelStanding, Levels};
 use crate::messages::node::ActorRow;
 use crate::names::NodeName;
-use crate::objects::{Cluster, Node, NodeChange, NodeGroup, NodeTerms};
+use crate::objects::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
 use crate::opcodes::{OpRequest, Reason};
 use crate::plan::JobPlan;
 use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TablePlace};
@@ -309,6 +309,8 @@ pub struct ClusterInfo {
     /// Nodes from which a new master still expects the first report, by name: nobody knows yet what
     /// they have and run.
     pub unheard: Vec<String>,
+    /// Disks that belong to no instance, each with the names of its nodes.
+    pub detached: Vec<(DetachedDisk, Vec<String>)>,
 }
 
 /// What has become of the address of the master.

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::disks::{DiskLocation, DiskTemplate};
-use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
+use crate::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
+use crate::names::InstanceName;
 use crate::units::MiB;
 
 /// Most disks of an instance (row H146): Ganeti's limit (constant MAX_DISKS), on which names such
@@ -91,6 +92,18 @@ pub struct Disk {
     /// Set from the beginning of a growth until the disk has its size and is wiped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
+}
+
+/// A disk that belongs to no instance, and keeps its data until one attaches it (row O117).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DetachedDisk {
+    /// As its last instance had it.
+    pub disk: Disk,
+    /// The name of that instance.
+    pub owner: InstanceName,
+    /// The nodes that store it; none if all nodes reach it.
+    pub nodes: Vec<NodeUuid>,
 }
 
 /// A growth that has not finished. The real size is between `from` and [`Disk::size`].

@@ -18,7 +18,9 @@ pub use crate::disks::{DiskLocation, DiskTemplate};
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 pub use cluster::{Cluster, JoinTokenRecord, TOKEN_VALID_MAX};
 pub use defaults::Defaults;
-pub use disk::{DISKS_MAX, Disk, DiskMode, Growth, MirrorRole, MirrorState, Replica, Volume};
+pub use disk::{
+    DISKS_MAX, DetachedDisk, Disk, DiskMode, Growth, MirrorRole, MirrorState, Replica, Volume,
+};
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
 pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};

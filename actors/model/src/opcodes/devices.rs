@@ -10,8 +10,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::PARAMETER_DEFAULT;
+use crate::ids::DiskUuid;
 use crate::names::NetworkName;
-use crate::objects::{AddressError, DiskMode, NicMode, NicOverrides, OrDefault, OrNone};
+use crate::objects::{
+    AddressError, DiskMode, DiskTemplate, NicMode, NicOverrides, OrDefault, OrNone,
+};
 use crate::text::as_text;
 use crate::units::MiB;
 
@@ -46,12 +49,18 @@ pub struct DiskValues {
     pub size: Option<MiB>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<DiskMode>,
-    /// `none` removes the name.
+    /// `none` removes the name. For a disk that is attached, the name that it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Only for a new disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vg: Option<String>,
+    /// The template of the first disk of a diskless instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dev_type: Option<DiskTemplate>,
+    /// The detached disk that is attached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uuid: Option<DiskUuid>,
 }
 
 /// The IP address of an interface.
@@ -160,6 +169,10 @@ pub enum DeviceAction {
     Add,
     Modify,
     Remove,
+    /// A detached disk is added.
+    Attach,
+    /// A disk is removed from the instance, and keeps its data.
+    Detach,
 }
 
 /// A device of an instance.

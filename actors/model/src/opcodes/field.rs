@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use super::{
-    DeviceChange, DiskRequest, DiskValues, EvacuationMode, InstanceCreate, MigrationMode,
-    NicRequest, RebootType,
+    AllocatorDirection, AllocatorMode, DeviceChange, DiskRequest, DiskValues, EvacuationMode,
+    InstanceCreate, MigrationMode, NicRequest, RebootType,
 };
 use crate::ids::{GroupUuid, NodeUuid};
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
@@ -85,6 +85,9 @@ fields! {
     AllocPolicy: "preferred, last_resort or unallocable", such as "preferred";
     GroupPolicyChange: "an object as in the policy of a node group", such as {};
     EvacuationMode: "primary-only, secondary-only or all", such as "all";
+    AllocatorDirection: "in or out", such as "in";
+    AllocatorMode: "allocate, multi-allocate, relocate, node-evacuate or change-group",
+        such as "allocate";
     (u32, u32): "a pair of user ids", such as [1, 2];
     DeviceChange<NicRequest>: "[action, interface, values]", such as ["add", {}];
     DeviceChange<DiskValues>: "[action, disk, values]", such as ["remove", {}];

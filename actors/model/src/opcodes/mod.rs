@@ -46,7 +46,7 @@ pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
-pub use test::{DELAY_MAX, TestDelay};
+pub use test::{AllocatorDirection, AllocatorMode, DELAY_MAX, TestAllocator, TestDelay};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -298,6 +298,8 @@ opcodes! {
     TagsDel = "OP_TAGS_DEL", "tags/del";
     /// Waits.
     TestDelay = "OP_TEST_DELAY", "test/delay";
+    /// Shows what an allocator is asked, or what it answers.
+    TestAllocator = "OP_TEST_ALLOCATOR", "test/allocator";
 
     @next {
         /// An opcode of the version after this one, for tests of clusters with both.

@@ -1,7 +1,12 @@
-//! Opcodes for tests of the queue.
+//! Opcodes for tests of the queue and of allocators.
+
+use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
-use crate::names::NodeName;
+use super::{DiskRequest, EvacuationMode, NicRequest};
+use crate::names::{GroupName, InstanceName, NodeName};
+use crate::objects::DiskTemplate;
+use crate::params::HypervisorKind;
 use crate::units::{Millis, Seconds};
 
 /// Longest delay: a day. Longer is a mistake in the unit; it would hold locks for weeks.
@@ -36,6 +41,64 @@ impl Default for TestDelay {
             no_locks: true,
             interruptible: false,
         }
+    }
+}
+
+/// Which side of an allocator is shown (O115).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum AllocatorDirection {
+    /// The document that it is given.
+    In,
+    /// Its answer.
+    Out,
+}
+
+/// What an allocator is asked for (O115).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum AllocatorMode {
+    /// Nodes for a new instance.
+    Allocate,
+    /// Nodes for several new instances.
+    MultiAllocate,
+    /// Another secondary node, or another primary one if all nodes reach the disks.
+    Relocate,
+    /// Other nodes of the same group.
+    NodeEvacuate,
+    /// Nodes of another group.
+    ChangeGroup,
+}
+
+opcode! {
+    /// Answers with the input or output of an allocator, as text, and changes nothing (O67).
+    TestAllocator(name) {
+        direction: AllocatorDirection,
+        mode: AllocatorMode,
+        /// The new instance, or the one to relocate.
+        name: InstanceName,
+        /// The instances to evacuate, or to move to another group.
+        instances: Vec<InstanceName>,
+        /// `None` is the cluster's default.
+        iallocator: Option<String>,
+        /// Of a new instance, in MiB. Here and below, `None` is the cluster's default.
+        memory: Option<u32>,
+        vcpus: Option<u32>,
+        spindle_use: Option<u32>,
+        disk_template: Option<DiskTemplate>,
+        hypervisor: Option<HypervisorKind>,
+        disks: Vec<DiskRequest>,
+        nics: Vec<NicRequest>,
+        os: Option<String>,
+        tags: Vec<String>,
+        group_name: Option<GroupName>,
+        /// How many new instances there are in a multi-allocation.
+        count: u32 = 1,
+        evac_mode: EvacuationMode = EvacuationMode::All,
+        /// If empty, all other groups.
+        target_groups: Vec<GroupName>,
     }
 }
 

@@ -19,8 +19,8 @@ use crate::reached::{NodesArgs, RULE, all_done, show_output, why_not};
 /// Example: gantry cluster command -M 'uname -r'
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The command; put it in quotes if it has options
-    #[arg(value_name = "COMMAND", required = true)]
+    /// The command; all that follows its first word belongs to it
+    #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     words: Vec<String>,
     #[command(flatten)]
     nodes: NodesArgs,

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
 use gantry_model::objects::{
-    Cluster, ClusterSettings, DISK_PARAMETERS, Defaults, DiskTemplate, InstancePolicy,
-    InstanceSpec, JobPlacement, NicParams, SpecBounds,
+    Cluster, ClusterSettings, DISK_PARAMETERS, Defaults, DetachedDisk, DiskTemplate,
+    InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
@@ -59,6 +59,7 @@ fn document(info: &ClusterInfo) -> Value {
         "level": info.level,
         "holders": info.holders,
         "master_ip": info.master_ip,
+        "detached_disks": info.detached.iter().map(|(disk, _)| disk).collect::<Vec<_>>(),
     })
 }
 
@@ -120,7 +121,21 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     if let Some(held_back) = held_back(&info.level) {
         rows.push(("State level", Info::text(held_back)));
     }
+    if !info.detached.is_empty() {
+        rows.push(("Detached disks", Info::List(info.detached.iter().map(detached).collect())));
+    }
     Info::map(rows)
+}
+
+fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<String>)) -> Info {
+    Info::map(vec![
+        ("UUID", Info::text(disk.uuid)),
+        ("name", Info::text(disk.name.as_deref().unwrap_or("None"))),
+        ("template", Info::text(disk.template())),
+        ("size", Info::text(disk.size)),
+        ("nodes", if nodes.is_empty() { Info::text("all") } else { Info::words(nodes) }),
+        ("last instance", Info::text(owner)),
+    ])
 }
 
 /// Where clients reach the master, and whether they do.

@@ -3,6 +3,7 @@
 mod actors;
 mod delay;
 mod flight;
+mod iallocator;
 mod links;
 mod locks;
 mod nodes;
@@ -16,6 +17,7 @@ use crate::error::CommandError;
 pub(crate) enum DebugCommand {
     Delay(delay::Args),
     SubmitJob(submit_job::Args),
+    Iallocator(iallocator::Args),
     Locks(locks::Args),
     Actors(actors::Args),
     Flight(flight::Args),
@@ -27,6 +29,7 @@ impl DebugCommand {
         match self {
             Self::Delay(args) => delay::run(ctx, args).await,
             Self::SubmitJob(args) => submit_job::run(ctx, args).await,
+            Self::Iallocator(args) => iallocator::run(ctx, args).await,
             Self::Locks(args) => locks::run(ctx, args).await,
             Self::Actors(args) => actors::run(ctx, args).await,
             Self::Flight(args) => flight::run(ctx, args).await,

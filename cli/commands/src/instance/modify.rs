@@ -53,7 +53,11 @@ pub(crate) struct Args {
     /// Change a disk: add:size=SIZE, N:add,size=SIZE, N:modify,KEY=VALUE, N:remove or remove
     ///
     /// Keys: mode=ro|rw, name=TEXT|none, and for a new disk size=SIZE and vg=GROUP. Removing a disk
-    /// deletes its data, so unmount it in the guest first.
+    /// deletes its data, so unmount it in the guest first. The first disk of a diskless instance
+    /// takes dev_type=TEMPLATE.
+    ///
+    /// N:detach takes a disk from the instance and keeps its data. attach:name=NAME or
+    /// attach:uuid=UUID gives it to an instance on the same node.
     #[arg(long, value_name = "CHANGE[,KEY=VALUE...]", value_parser = parse_disk_change)]
     disk: Vec<DeviceChange<DiskValues>>,
     /// Change an interface: add[:KEY=VALUE], N:add, N:modify,KEY=VALUE, N:remove or remove

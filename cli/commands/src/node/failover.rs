@@ -39,7 +39,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
     if names.is_empty() {
         ctx.set_document(json!({ "jobs": [] }));
-        return ctx.say(&format!("No primary instances on node {node}."));
+        return ctx.warn(&format!("No primary instances on node {node}, exiting."));
     }
     if !args.force && args.job.takes_effect() {
         let question = format!("Fail over instance(s) {}?", names.join(", "));

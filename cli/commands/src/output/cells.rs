@@ -1,5 +1,7 @@
 //! Values of a query as text (C206, C207).
 
+use std::borrow::Cow;
+
 use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
 use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
@@ -33,7 +35,7 @@ pub fn format_answer(table: &Table, style: &ListStyle) -> Vec<String> {
         .iter()
         .map(|field| Column { title: field.title.clone(), align_right: is_right(field.kind) })
         .collect();
-    let rows: Vec<Vec<String>> = table
+    let rows: Vec<Vec<Cow<'_, str>>> = table
         .rows
         .iter()
         .map(|row| {
@@ -50,10 +52,13 @@ fn is_right(kind: FieldKind) -> bool {
     }
 }
 
-fn cell_text(cell: &Cell, field: &FieldDef, style: &ListStyle) -> String {
-    let mark = |mark: &str, word: &str| if style.verbose { word } else { mark }.to_owned();
+fn cell_text<'a>(cell: &'a Cell, field: &FieldDef, style: &ListStyle) -> Cow<'a, str> {
+    let mark = |mark, word| Cow::Borrowed(if style.verbose { word } else { mark });
     match cell {
-        Cell::Value(value) => value_text(value, field, style),
+        Cell::Value(Value::String(text)) if !text.bytes().any(|it| matches!(it, b'\n' | b'\r')) => {
+            Cow::Borrowed(text)
+        }
+        Cell::Value(value) => Cow::Owned(value_text(value, field, style)),
         Cell::Unknown => mark("??", "(unknown)"),
         Cell::NoData => mark("?", "(nodata)"),
         Cell::Unavailable => mark("-", "(unavail)"),
@@ -80,6 +85,11 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
                 format!("{name} ({mode}, {link}, {vlan})")
             };
             groups.iter().map(shown).collect::<Vec<_>>().join(", ")
+        }
+        // Ganeti writes those of a node as a dictionary, and only those of a group like this.
+        (_, Value::Object(values)) if field.title == "NDParams" => {
+            let pair = |(key, value)| format!("{key}={}", plain(value));
+            values.iter().map(pair).collect::<Vec<_>>().join(", ")
         }
         (_, value @ Value::Array(_)) if JOINED.contains(&field.name.as_str()) => joined(value, ","),
         (_, Value::Array(values)) if MOMENTS.contains(&field.name.as_str()) => {

@@ -26,46 +26,62 @@ impl Column {
 /// Lays out a table: with a separator for machines, in aligned columns for people. The last column
 /// is not padded unless it stands to the right.
 #[must_use]
-pub fn format_table(
+pub fn format_table<T: AsRef<str>>(
     columns: &[Column],
-    rows: &[Vec<String>],
+    rows: &[Vec<T>],
     headers: bool,
     separator: Option<&str>,
 ) -> Vec<String> {
-    let titles: Vec<String> = columns.iter().map(|column| column.title.clone()).collect();
-    let all = headers.then_some(&titles).into_iter().chain(rows);
-    if let Some(separator) = separator {
-        return all.map(|row| row.join(separator)).collect();
-    }
+    let titles: Vec<&str> = columns.iter().map(|column| column.title.as_str()).collect();
+    let titles = headers.then_some(titles.as_slice());
     let mut widths = vec![0; columns.len()];
-    for row in all.clone() {
-        for (width, value) in widths.iter_mut().zip(row) {
-            *width = (*width).max(value.chars().count());
-        }
+    if separator.is_none() {
+        titles.iter().for_each(|titles| widen(&mut widths, titles));
+        rows.iter().for_each(|row| widen(&mut widths, row));
     }
     if let (Some(width), Some(column)) = (widths.last_mut(), columns.last())
         && !column.align_right
     {
         *width = 0;
     }
-    all.map(|row| aligned(columns, &widths, row)).collect()
+    let layout = Layout { columns, widths, separator: separator.unwrap_or(" ") };
+    let header = titles.map(|titles| layout.line(titles));
+    header.into_iter().chain(rows.iter().map(|row| layout.line(row))).collect()
 }
 
-fn aligned(columns: &[Column], widths: &[usize], row: &[String]) -> String {
-    let cells: Vec<String> = row
-        .iter()
-        .zip(columns)
-        .zip(widths)
-        .map(|((value, column), &width)| {
-            // Not by `{:width$}`, which panics where a value has more than 65,535 characters.
-            let blanks = " ".repeat(width.saturating_sub(value.chars().count()));
-            match column.align_right {
-                true => blanks + value,
-                false => value.clone() + &blanks,
+fn widen(widths: &mut [usize], row: &[impl AsRef<str>]) {
+    for (width, value) in widths.iter_mut().zip(row) {
+        *width = (*width).max(value.as_ref().chars().count());
+    }
+}
+
+struct Layout<'a> {
+    columns: &'a [Column],
+    /// In characters; 0 for a column that is not padded.
+    widths: Vec<usize>,
+    separator: &'a str,
+}
+
+impl Layout<'_> {
+    fn line(&self, row: &[impl AsRef<str>]) -> String {
+        let mut line = String::with_capacity(self.widths.iter().sum::<usize>() + 4 * row.len());
+        let cells = row.iter().map(AsRef::as_ref).zip(self.columns).zip(&self.widths);
+        for (index, ((value, column), width)) in cells.enumerate() {
+            if index > 0 {
+                line.push_str(self.separator);
             }
-        })
-        .collect();
-    cells.join(" ")
+            // Not by `{:width$}`, which panics where a value has more than 65,535 characters.
+            let blanks = std::iter::repeat_n(' ', width.saturating_sub(value.chars().count()));
+            if column.align_right {
+                line.extend(blanks);
+                line.push_str(value);
+            } else {
+                line.push_str(value);
+                line.extend(blanks);
+            }
+        }
+        line
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
-//! Changes of disks and interfaces (C202): `add:…`, `remove`, or `DEVICE:[add|modify|remove],…`.
+//! Changes of disks and interfaces (C202): `add:…`, `remove`, or `DEVICE:[ACTION],…`.
 
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, DiskValues, NicRequest};
 
 use super::ParseError;
@@ -12,6 +14,8 @@ fn action_of(word: &str) -> Option<DeviceAction> {
         "add" => Some(DeviceAction::Add),
         "modify" => Some(DeviceAction::Modify),
         "remove" => Some(DeviceAction::Remove),
+        "attach" => Some(DeviceAction::Attach),
+        "detach" => Some(DeviceAction::Detach),
         _ => None,
     }
 }
@@ -31,7 +35,7 @@ fn change<V>(
         [] => DeviceAction::Modify,
         [action] => *action,
         _ => {
-            return Err(ParseError::new("change", text, "with only one of add, modify and remove"));
+            return Err(ParseError::new("change", text, "with only one action, such as add"));
         }
     };
     Ok(DeviceChange { action, device, values: values(pairs)? })
@@ -58,7 +62,18 @@ fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
             "mode" => values.mode = Some(disk_mode(&value)?),
             "name" => values.name = Some(disk_name(&value)?.unwrap_or(value)),
             "vg" => values.vg = Some(value),
-            _ => return Err(ParseError::unknown_key("disk".into(), &key, "size, mode, name, vg")),
+            "dev_type" => {
+                let unknown = || ParseError::new("dev_type", &value, "a disk template");
+                values.dev_type = Some(DiskTemplate::from_word(&value).ok_or_else(unknown)?);
+            }
+            "uuid" => {
+                let uuid = value.parse().map_err(|_| ParseError::new("disk", &value, "a UUID"))?;
+                values.uuid = Some(DiskUuid(uuid));
+            }
+            _ => {
+                let known = "size, mode, name, vg, dev_type, uuid";
+                return Err(ParseError::unknown_key("disk".into(), &key, known));
+            }
         }
     }
     Ok(values)

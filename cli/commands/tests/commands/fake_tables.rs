@@ -400,5 +400,6 @@ pub(crate) fn cluster() -> ClusterInfo {
             learners: vec!["node2.example".to_owned()],
         },
         unheard: Vec::new(),
+        detached: Vec::new(),
     }
 }

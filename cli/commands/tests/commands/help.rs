@@ -89,6 +89,7 @@ fn every_opcode_has_a_command() {
             "instance/create" => "instance/add".to_owned(),
             "tags/set" => "instance/add-tags".to_owned(),
             "tags/del" => "instance/remove-tags".to_owned(),
+            "test/allocator" => "debug/iallocator".to_owned(),
             "test/delay" => "debug/delay".to_owned(),
             stem => stem.replace('_', "-"),
         };

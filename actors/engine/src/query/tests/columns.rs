@@ -335,6 +335,7 @@ fn every_column_of_the_cluster() {
         master_ip: MasterIpStanding::default(),
         holders: LogHolders::default(),
         unheard: Vec::new(),
+        detached: Vec::new(),
     });
     let expected = json!({
         "architecture": ["64bit", "x86_64"],

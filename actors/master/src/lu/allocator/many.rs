@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::EvacuationMode;
 use gantry_placement::description::Description;
 use gantry_placement::evacuate::EvacuateMode;
 use gantry_placement::index::GroupIdx;
@@ -36,7 +37,12 @@ pub(super) fn request(leaving: &Leaving<'_>, description: &Description) -> Resul
     let instances = leaving.instances.iter().map(|instance| position(description, instance));
     let instances = instances.collect::<Result<_, _>>()?;
     let Some(groups) = &leaving.groups else {
-        return Ok(Request::NodeEvacuate { instances, mode: EvacuateMode::Primary });
+        let mode = match leaving.mode {
+            EvacuationMode::PrimaryOnly => EvacuateMode::Primary,
+            EvacuationMode::SecondaryOnly => EvacuateMode::Secondary,
+            EvacuationMode::All => EvacuateMode::All,
+        };
+        return Ok(Request::NodeEvacuate { instances, mode });
     };
     let wanted: Vec<String> = groups.iter().map(ToString::to_string).collect();
     let groups = description.groups.iter().enumerate().filter(|(_, it)| wanted.contains(&it.uuid));

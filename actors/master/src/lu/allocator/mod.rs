@@ -13,6 +13,7 @@ mod description;
 mod many;
 mod request;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
@@ -25,7 +26,7 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{
     Cluster, Defaults, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup, Ratio,
 };
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
 use gantry_model::search_paths::is_program_name;
 use gantry_placement::allocate::AllocateOptions;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
@@ -163,7 +164,7 @@ pub(super) fn question<'a>(
 pub(super) enum Wanted<'a> {
     /// A new instance.
     New(&'a InstanceCreate),
-    /// An instance that every node can run, and that is to leave its own.
+    /// An instance that is to leave a node: its secondary one if it has one, or else its primary.
     Other(&'a Instance),
     /// Several new instances.
     Many(&'a [InstanceCreate]),
@@ -174,6 +175,8 @@ pub(super) enum Wanted<'a> {
 /// Instances that are evacuated together.
 pub(super) struct Leaving<'a> {
     pub(super) instances: Vec<&'a Instance>,
+    /// Which of their nodes they leave, if they stay in their group.
+    pub(super) mode: EvacuationMode,
     /// Where they may go; `None` is other nodes of their own group.
     pub(super) groups: Option<Vec<GroupUuid>>,
     /// Whether the ratios of the policy may be exceeded.
@@ -224,18 +227,33 @@ impl Choice<'_> {
 
     /// The fit nodes to which one of several new instances may go.
     fn fit_for(&self, op: &InstanceCreate) -> Vec<String> {
+        let fit: BTreeSet<&str> = self.fit.iter().map(String::as_str).collect();
         let nodes = eligible(op, self.state).unwrap_or_default();
-        let names = nodes.into_iter().map(|node| node.name.to_string());
-        names.filter(|name| self.fit.contains(name)).collect()
+        let names = nodes.into_iter().map(|node| node.name.as_str());
+        names.filter(|name| fit.contains(name)).map(str::to_owned).collect()
     }
 
     /// The groups with only one usable node. Nothing can take its instances over, so there is no
     /// point in checking whether something could.
     fn lone_groups(&self) -> Vec<GroupIdx> {
-        let all = takers(self.state);
-        let is_lone = |group: &GroupUuid| all.iter().filter(|it| it.group == *group).count() == 1;
+        let mut sizes = BTreeMap::<GroupUuid, usize>::new();
+        takers(self.state).iter().for_each(|node| *sizes.entry(node.group).or_default() += 1);
+        let is_lone = |group: &GroupUuid| sizes.get(group) == Some(&1);
         let groups = self.state.groups.keys().enumerate();
         groups.filter(|(_, group)| is_lone(group)).map(|(at, _)| GroupIdx::of(at)).collect()
+    }
+
+    /// The document that a program is given.
+    pub(super) fn input(&self) -> String {
+        request::document(self).to_string()
+    }
+
+    /// The allocator's answer as it is, whatever it says.
+    pub(super) fn output(&self) -> Result<String, Fault> {
+        match self.allocator {
+            BUILT_IN => Ok(serde_json::json!(self.run_here()?).to_string()),
+            _ => self.answer().map(str::to_owned),
+        }
     }
 
     /// The question to the program.
@@ -243,7 +261,7 @@ impl Choice<'_> {
         let query = FactQuery::Allocator {
             program: self.allocator.to_owned(),
             options: program_options(self.cluster),
-            request: request::document(self).to_string(),
+            request: self.input(),
         };
         Some((self.state.master?, query))
     }
@@ -344,11 +362,13 @@ impl Choice<'_> {
             Wanted::Away(leaving) => many::request(leaving, description),
             Wanted::Other(instance) => {
                 let idx = position(description, instance)?;
-                let from = description.instance(idx).primary;
+                let described = description.instance(idx);
+                let (primary, from) =
+                    (described.primary, described.secondary.unwrap_or(described.primary));
                 // There is no other way to say that they are not fit.
                 for (at, node) in description.nodes.iter_mut().enumerate() {
-                    let is_out = NodeIdx::of(at) != from && !self.fit.contains(&node.name);
-                    node.is_offline |= is_out;
+                    let is_own = [primary, from].contains(&NodeIdx::of(at));
+                    node.is_offline |= !is_own && !self.fit.contains(&node.name);
                 }
                 Ok(Request::Relocate { instance: idx, n_nodes: 1, from: vec![from] })
             }

@@ -76,7 +76,7 @@ impl<'a> Promised<'a> {
             Wanted::New(_) | Wanted::Many(_) | Wanted::Away(_) => false,
             Wanted::Other(instance) => {
                 let is_fit = self.choice.fit.iter().any(|name| name == node.name.as_str());
-                node.uuid != instance.primary && !is_fit
+                instance.nodes().all(|own| own != node.uuid) && !is_fit
             }
         };
         let info = facts.answer(node.uuid, &Question::node());
@@ -184,14 +184,14 @@ fn wanted(choice: &Choice<'_>) -> Value {
                 ops.iter().map(|op| new(choice, op, &choice.fit_for(op))).collect();
             json!({ "type": "multi-allocate", "instances": all })
         }
-        Wanted::Away(Leaving { instances, groups, .. }) => {
+        Wanted::Away(Leaving { instances, mode, groups, .. }) => {
             let names: Vec<_> = instances.iter().map(|instance| &instance.name).collect();
             match groups {
                 Some(groups) => {
                     json!({ "type": "change-group", "instances": names, "target_groups": groups })
                 }
                 None => json!({
-                    "type": "node-evacuate", "instances": names, "evac_mode": "primary-only",
+                    "type": "node-evacuate", "instances": names, "evac_mode": mode,
                 }),
             }
         }
@@ -200,7 +200,9 @@ fn wanted(choice: &Choice<'_>) -> Value {
             "name": instance.name,
             "disk_space_total": instance.disks.iter().map(|disk| disk.size.0).sum::<u64>(),
             "required_nodes": 1,
-            "relocate_from": [choice.state.name_of_node(instance.primary)],
+            "relocate_from": [
+                choice.state.name_of_node(instance.secondary.unwrap_or(instance.primary)),
+            ],
         }),
     }
 }

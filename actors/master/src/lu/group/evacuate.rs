@@ -6,7 +6,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::opcodes::{Dependency, GroupEvacuate};
+use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ fn leaving<'a>(op: &GroupEvacuate, state: &'a ClusterState) -> Result<Leaving<'a
     let group = super::find(state, &op.group_name)?.uuid;
     let groups = Some(evacuation::target_groups(state, Some(group), &op.target_groups)?);
     let instances = state.instances_in(group).map(AsRef::as_ref).collect();
-    Ok(Leaving { instances, groups, ignore_ratios: false })
+    Ok(Leaving { instances, mode: EvacuationMode::All, groups, ignore_ratios: false })
 }
 
 impl LogicalUnit for GroupEvacuate {

@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::InstanceChangeGroup;
+use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -17,7 +17,12 @@ fn leaving<'a>(op: &InstanceChangeGroup, state: &'a ClusterState) -> Result<Leav
     let instance = guest::find(state, &op.instance_name)?;
     let from = state.group_of(instance.primary);
     let groups = Some(evacuation::target_groups(state, from, &op.target_groups)?);
-    Ok(Leaving { instances: vec![instance], groups, ignore_ratios: false })
+    Ok(Leaving {
+        instances: vec![instance],
+        mode: EvacuationMode::All,
+        groups,
+        ignore_ratios: false,
+    })
 }
 
 impl LogicalUnit for InstanceChangeGroup {

@@ -28,7 +28,8 @@ use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub(super) use self::disks::{check_disk, create_disk, reads_as_zeros};
+pub(in crate::lu) use self::disks::check_disk;
+pub(super) use self::disks::{create_disk, reads_as_zeros};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
@@ -68,6 +69,8 @@ pub struct Plan {
     may_start: bool,
     /// The volumes that become its disks; empty if new ones are made.
     adopted: Vec<DiskLocation>,
+    /// What the node's other instances may be promised at most, if it is started.
+    memory_limit: Option<MiB>,
     /// Whether its disks are wiped.
     wipes: bool,
     /// Whether a secondary node was named and there is nothing to do for it.
@@ -113,11 +116,15 @@ impl LogicalUnit for InstanceCreate {
         let secondary = find_secondary(self, state)?.map(|node| node.uuid);
         let nodes = std::iter::once(find_node(self, state)?.uuid).chain(secondary);
         let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
-        Ok(one_stage(std::iter::once(instance).chain(guest::node_locks(nodes)).chain(networks)))
+        // Without disks it only takes memory, which the log checks again. So creations on one node
+        // need not wait for each other, and share the flushes of the log.
+        let mode = if self.disks.is_empty() { LockMode::Shared } else { LockMode::Exclusive };
+        let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
+        Ok(one_stage(std::iter::once(instance).chain(nodes).chain(networks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        check_template(self, guest::cluster(state)?)?;
+        check_enabled(self.disk_template, guest::cluster(state)?)?;
         let mut queries = Vec::from_iter(name_check(self).query(state));
         if self.pnode.is_none() {
             queries.extend(placing::facts(self, state)?);
@@ -198,7 +205,7 @@ impl LogicalUnit for InstanceCreate {
             steps.splice(..0, reserve_addresses(instance));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
-        let mut adds = add_to_config(instance);
+        let mut adds = add_to_config(plan);
         match steps.first_mut() {
             Some(first) => {
                 first.says = Some(beginning(self, plan));
@@ -280,7 +287,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     check_node(node)?;
     let secondary = other_replica(op, state, node, facts)?;
     let hvparams = choose_hypervisor(op, cluster)?;
-    check_template(op, cluster)?;
+    check_enabled(op.disk_template, cluster)?;
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
@@ -300,9 +307,9 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     }
     let may_start = !op.no_install;
     check_hypervisor(node, &spec, facts)?;
-    if op.start && may_start {
-        guest::has_memory(state, facts, node, &spec)?;
-    }
+    let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
+    let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
+    let memory_limit = spare.transpose()?.filter(|_| op.disks.is_empty()).map(limit);
     let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
     let node = node.as_ref().clone();
@@ -313,6 +320,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         image,
         may_start,
         adopted,
+        memory_limit,
         wipes,
         ignores_secondary,
         chosen: Vec::new(),
@@ -415,15 +423,14 @@ fn choose_hypervisor(op: &InstanceCreate, cluster: &Cluster) -> Result<HvOverrid
     Err(Fault::new(FaultCode::WrongState, text))
 }
 
-fn check_template(op: &InstanceCreate, cluster: &Cluster) -> Result<(), Fault> {
-    if cluster.enabled_disk_templates.contains(&op.disk_template) {
+pub(super) fn check_enabled(template: DiskTemplate, cluster: &Cluster) -> Result<(), Fault> {
+    if cluster.enabled_disk_templates.contains(&template) {
         return Ok(());
     }
     let enabled: Vec<&str> =
         cluster.enabled_disk_templates.iter().copied().map(DiskTemplate::as_str).collect();
     let text = format!(
-        "Disk template '{}' is not enabled in cluster. Enabled disk templates are: {}",
-        op.disk_template,
+        "Disk template '{template}' is not enabled in cluster. Enabled disk templates are: {}",
         enabled.join(",")
     );
     Err(Fault::new(FaultCode::WrongState, text))
@@ -521,8 +528,11 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &str) -> St
 }
 
 /// From here on the instance is there, whatever becomes of its first start (row I1).
-fn add_to_config(instance: &Instance) -> Step {
-    let add = Act::change(ConfigDelta::InstanceAdd(Box::new(instance.clone())));
+fn add_to_config(Plan { instance, memory_limit, .. }: &Plan) -> Step {
+    let check =
+        memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
+    let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));
+    let add = Act::Config(check.into_iter().chain([add]).collect());
     Step::new(format!("add instance {}", instance.name), add)
         .keeps(kept_locks(instance, false))
         .settles()

@@ -22,3 +22,5 @@ mod shutdown;
 mod startup;
 
 pub(in crate::lu) use policy::{check_networks, newly_violating};
+
+pub(super) use self::create::check_disk;

@@ -4,6 +4,7 @@
 //! forgotten them. A running guest gets its devices at once, and all else at its next start.
 
 mod devices;
+mod disks;
 mod hotplug;
 mod new_primary;
 mod values;
@@ -13,10 +14,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::DiskRemove;
-use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
+use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,14 @@ pub struct Plan {
     wipes: bool,
     /// Names and values of what changes, as the command prints them.
     changes: Vec<(String, String)>,
+    /// The devices and parameters that change, such as `nic/0` and `be/vcpus`.
+    touched: Vec<String>,
+    /// The disks that leave the instance and keep their data.
+    detached: Vec<DetachedDisk>,
+    /// The new disks that exist already.
+    attached: Vec<DiskUuid>,
+    /// The steps that move these from their last instance to this one.
+    renames: Vec<Step>,
     /// For the job's log.
     lines: Vec<String>,
     /// Whether there is a guest.
@@ -52,19 +61,30 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Adds a line to the answer, with Ganeti's label.
+    fn show(&mut self, label: impl ToString, value: impl ToString) {
+        self.changes.push((label.to_string(), value.to_string()));
+    }
+
+    /// The same for a parameter, whose label is its name.
     fn note(&mut self, name: impl ToString, value: impl ToString) {
-        self.changes.push((name.to_string(), value.to_string()));
+        self.touched.push(name.to_string());
+        self.show(name, value);
     }
 
     /// Whether a running guest differs from one that is started afterwards.
     fn changes_guest(&self) -> bool {
-        hardware(&self.old) != hardware(&self.new)
+        Hardware::of(&self.old) != Hardware::of(&self.new)
     }
-}
 
-fn hardware(instance: &Instance) -> Hardware {
-    let Instance { hvparams, beparams, disks, nics, .. } = instance.clone();
-    Hardware { hvparams, beparams, disks, nics }
+    fn created(&self) -> impl Iterator<Item = &Disk> {
+        only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
+    }
+
+    fn deleted(&self) -> impl Iterator<Item = &Disk> {
+        let is_kept = |disk: &Disk| self.detached.iter().any(|it| it.disk.uuid == disk.uuid);
+        only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
+    }
 }
 
 /// The disks that only the first instance has.
@@ -82,7 +102,8 @@ impl LogicalUnit for InstanceSetParams {
         if self.pnode.is_some() && !(Self { pnode: None, ..self.clone() }).changes_nothing() {
             return Err(wrong_input("pnode: a new primary node must be the only change"));
         }
-        devices::check_arguments(self)
+        devices::check_arguments(self)?;
+        disks::check_arguments(self)
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -101,7 +122,7 @@ impl LogicalUnit for InstanceSetParams {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let mut queries = devices::queries(self, state, instance)?;
+        let mut queries = disks::queries(self, state, instance)?;
         queries.extend(new_primary::queries(self, state, instance)?);
         if !guest::primary_even_if_offline(state, instance)?.offline {
             queries.extend(
@@ -159,24 +180,24 @@ impl LogicalUnit for InstanceSetParams {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, node, .. } = plan;
-        let mut steps = Vec::new();
-        for disk in only_in(new, old) {
+        let mut steps = plan.renames.clone();
+        for disk in plan.created() {
             steps.push(create_disk(new, node, disk));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
-        let dirty = only_in(new, old).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
+        let dirty = plan.created().filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, node.uuid)).collect();
         let wipes = wipe_disks(dirty.iter().cloned(), node);
         steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
-            let replicas = only_in(new, old).map(|disk| new.volume(disk, secondary)).collect();
+            let replicas = plan.created().map(|disk| new.volume(disk, secondary)).collect();
             steps.extend(Replicas::among(replicas, secondary).await_sync());
         }
         steps.extend(hotplug::steps_before(plan));
         let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
         steps.extend(hotplug::steps_after(plan, done));
-        for disk in only_in(old, new) {
+        for disk in plan.deleted() {
             steps.extend(old.nodes().map(|node| {
                 let remove = Act::call(node, DiskRemove { disk: old.volume(disk, node) });
                 Step::new(format!("remove disk {}", disk.index), remove).may_fail()
@@ -207,10 +228,14 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,
         changes: Vec::new(),
+        touched: Vec::new(),
+        detached: Vec::new(),
+        attached: Vec::new(),
+        renames: Vec::new(),
         lines: Vec::new(),
     };
     new_primary::change(op, state, facts, &mut plan)?;
-    devices::change_disks(op, state, facts, &mut plan)?;
+    disks::change(op, state, facts, &mut plan)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
     Ok(plan)
@@ -240,7 +265,7 @@ fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
     let (primary, epoch, stopped) = (new.primary, new.run_epoch, !plan.node.offline);
     let changes = [
         // Also if nothing differs, so that the serial is always checked.
-        Some(InstanceChange::Hardware(Box::new(hardware(new)))),
+        Some(InstanceChange::Hardware(Box::new(Hardware::of(new)))),
         Some(os(new)).filter(|change| *change != os(old)),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
         (primary != old.primary).then_some(InstanceChange::Move {
@@ -256,7 +281,9 @@ fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
         expected: expected.take(),
         change,
     };
-    changes.into_iter().flatten().map(delta).collect()
+    let detached = plan.detached.iter().map(|it| ConfigDelta::DiskDetach(Box::new(it.clone())));
+    let attached = plan.attached.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
+    changes.into_iter().flatten().map(delta).chain(detached).chain(attached).collect()
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::InstanceName;
 use gantry_model::node_calls::DiskRename;
-use gantry_model::objects::{Instance, Volume};
+use gantry_model::objects::{Disk, Instance, Volume};
 use gantry_model::opcodes::InstanceRename;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde_json::{Value, json};
@@ -19,6 +20,25 @@ use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, one_stage};
 
 fn name_check(op: &InstanceRename) -> NameCheck<'_> {
     NameCheck { name: &op.new_name, name_check: op.name_check, ip_check: op.ip_check }
+}
+
+/// Gives a disk of `instance` the location that goes with another name of its owner. Returns the
+/// step that moves it there, if its storage records that name.
+pub(super) fn give_to(
+    instance: &Instance,
+    disk: &mut Disk,
+    (old_owner, new_owner): (&InstanceName, &InstanceName),
+) -> Option<Step> {
+    let location = disk.location.for_owner(new_owner).filter(|_| old_owner != new_owner)?;
+    let old = instance.volume(disk, instance.primary);
+    disk.location = location;
+    let new = instance.volume(disk, instance.primary);
+    let rename = |from: &Volume, to: &Volume, owner: &InstanceName| {
+        let (from, owner) = (from.location.clone(), Some(owner.clone()));
+        Act::call(instance.primary, DiskRename { disk: to.clone(), from, owner })
+    };
+    let step = Step::new(format!("rename disk {}", disk.index), rename(&old, &new, new_owner));
+    Some(step.undone_by(rename(&new, &old, old_owner)))
 }
 
 impl LogicalUnit for InstanceRename {
@@ -64,17 +84,7 @@ impl LogicalUnit for InstanceRename {
     fn steps(&self, instance: &Instance, _done: &[StepRecord]) -> Vec<Step> {
         let (mut steps, mut disks) = (Vec::new(), instance.disks.clone());
         for disk in &mut disks {
-            let Some(location) = disk.location.for_owner(&self.new_name) else { continue };
-            let old = instance.volume(disk, instance.primary);
-            disk.location = location;
-            let new = instance.volume(disk, instance.primary);
-            let rename = |from: &Volume, to: &Volume, owner| {
-                let call = DiskRename { disk: to.clone(), from: from.location.clone(), owner };
-                Act::call(instance.primary, call)
-            };
-            let act = rename(&old, &new, Some(self.new_name.clone()));
-            let undo = rename(&new, &old, Some(instance.name.clone()));
-            steps.push(Step::new(format!("rename disk {}", disk.index), act).undone_by(undo));
+            steps.extend(give_to(instance, disk, (&instance.name, &self.new_name)));
         }
         let change = InstanceChange::Rename { name: self.new_name.clone(), disks };
         let name = format!("rename instance {} to {}", instance.name, self.new_name);

@@ -33,7 +33,8 @@ fn leaving<'a>(op: &NodeEvacuate, state: &'a ClusterState) -> Result<Leaving<'a>
             op.node_name
         )));
     }
-    Ok(Leaving { instances, groups: None, ignore_ratios: op.ignore_soft_errors })
+    let mode = EvacuationMode::PrimaryOnly;
+    Ok(Leaving { instances, mode, groups: None, ignore_ratios: op.ignore_soft_errors })
 }
 
 impl LogicalUnit for NodeEvacuate {

@@ -53,6 +53,7 @@ impl LogicalUnit for NodeRemove {
             );
             return refuse(text);
         }
+        state.check_nothing_detached(Some(node.uuid))?;
         let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
         let warning = promoted.warning(state, node.uuid, None);
         Ok(Plan { node: node.uuid, promoted, warning })

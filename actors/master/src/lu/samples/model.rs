@@ -62,6 +62,13 @@ pub(in crate::lu) fn with_movable() -> Rig {
     rig
 }
 
+/// The second disk of `web1` is detached, and named `data`.
+pub(in crate::lu) fn with_detached() -> Rig {
+    let mut rig = Rig::with_instance();
+    rig.run(modify(json!({ "disks": [[1, { "name": "data" }], ["detach", "data", {}]] })));
+    rig
+}
+
 /// These instances without disks, wherever there is room.
 pub(in crate::lu) fn batch(names: &[&str], memory: u32) -> OpCode {
     let one = |name: &&str| {
@@ -84,15 +91,12 @@ pub(super) fn all() -> Vec<Sample> {
     let pool = json!({ "network": "net1", "ip": "pool" });
     let (net1, web1) = (json!({ "network_name": "net1" }), json!({ "instance_name": "web1" }));
     let disks = json!({ "disks": [["add", 0, { "size": 64 }], ["remove", 1, {}]] });
+    let with_ovs = json!({ "group_name": "rack2", "ndparams": { "ovs": true } });
     vec![
         sample("CLUSTER_RENAME", json!({ "name": "new.example" }), Rig::new()),
         sample("CLUSTER_REDIST_CONF", json!({}), Rig::new()),
         sample("GROUP_ADD", json!({ "group_name": "rack2" }), Rig::new()),
-        sample(
-            "GROUP_SET_PARAMS",
-            json!({ "group_name": "rack2", "ndparams": { "ovs": true } }),
-            rack(),
-        ),
+        sample("GROUP_SET_PARAMS", with_ovs, rack()),
         named("assign nodes", assign("rack2", &["node2"]), rack()),
         sample("GROUP_REMOVE", json!({ "group_name": "rack2" }), empty),
         sample("GROUP_EVACUATE", json!({ "group_name": "default", "sequential": true }), rack()),
@@ -131,6 +135,16 @@ pub(super) fn all() -> Vec<Sample> {
         ),
         named("replace a disk", modify(disks.clone()), Rig::with_instance()),
         named("replace a mirrored disk", modify(disks), with_mirrored_down()),
+        named(
+            "attach a disk",
+            modify(json!({ "disks": [["attach", { "name": "data" }], ["add", { "size": 64 }]] })),
+            with_detached(),
+        ),
+        sample(
+            "TEST_ALLOCATOR",
+            json!({ "direction": "out", "mode": "relocate", "name": "web1" }),
+            with_movable(),
+        ),
         named("record another node", modify(json!({ "pnode": "node3" })), stopped),
     ]
 }

@@ -29,6 +29,7 @@ fn info() -> ClusterInfo {
         holders: LogHolders::default(),
         master_ip: MasterIpStanding::default(),
         unheard: Vec::new(),
+        detached: Vec::new(),
     }
 }
 

@@ -86,12 +86,16 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     {
         return None;
     }
+    let mut kvm =
+        change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm;
+    // Interfaces belong to instances, so a default cannot be blamed for their absence.
+    if nic.is_none() && kvm.boot_order == "network" {
+        kvm.boot_order = "disk".to_owned();
+    }
     Some(GuestSpec {
         instance: InstanceUuid(Uuid::nil()),
         name: InstanceName::new("defaults").ok()?,
-        hvparams: HvParams::from(
-            change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm,
-        ),
+        hvparams: HvParams::from(kvm),
         memory: MEMORY,
         vcpus: 1,
         disks: Vec::new(),

@@ -40,7 +40,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
 }
 
 /// Checks what is said of one new disk.
-pub(in crate::lu::instance) fn check_disk(
+pub(in crate::lu) fn check_disk(
     template: DiskTemplate,
     idx: usize,
     disk: &DiskRequest,
@@ -243,6 +243,15 @@ pub(super) fn find_adopted(
         let is_its = |disk: &Disk| disk.location.id() == found.location.id();
         if let Some(owner) = known.find(|instance| instance.disks.iter().any(is_its)) {
             let text = format!("{} is a disk of instance {}", found.location, owner.name);
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        }
+        let mut detached = state.detached.values().filter(|it| it.nodes.contains(&node.uuid));
+        if let Some(detached) = detached.find(|it| is_its(&it.disk)) {
+            let text = format!(
+                "{} is a detached disk; `gnt-instance modify --disk attach:uuid={}` adds it to an \
+                 instance",
+                found.location, detached.disk.uuid
+            );
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
         let room = need(facts, node, &Question::disk_room(found.clone()))?;

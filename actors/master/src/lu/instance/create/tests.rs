@@ -499,3 +499,18 @@ fn a_guest_that_its_node_cannot_run_gets_no_disks() {
     assert!(text.contains("node node2: there is no bridge br7"), "{text}");
     rig.run(InstanceCreate { start: false, ..create() });
 }
+
+#[test]
+fn of_two_diskless_instances_that_were_checked_together_only_one_gets_the_last_memory() {
+    let mut rig = Rig::new();
+    let large = |name: &str| -> gantry_model::opcodes::OpCode {
+        let mut op = InstanceCreate { start: true, ..crate::lu::samples::diskless() };
+        (op.instance_name, op.beparams.maxmem) = (name.parse().expect("valid"), Some(1500));
+        op.into()
+    };
+    assert!(rig.locks(large("a")).concat().contains(&"node-res/node2 Hold(Shared)".to_owned()));
+    let late = crate::lu::rig::all_steps(&large("b"), &rig.check(&large("b")).expect("fits"));
+    rig.run(large("a"));
+    let refusal = rig.act(&late[0].act).expect_err("the memory is taken");
+    assert_eq!(refusal.code, FaultCode::InsufficientResources, "{refusal}");
+}

@@ -107,7 +107,7 @@ pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
         Some(("disk" | "nic", _)) => !plan.hotplugs,
         _ => false,
     };
-    let names = plan.changes.iter().map(|(name, _)| name).filter(is_for_guest);
+    let names = plan.touched.iter().filter(is_for_guest);
     let failed = plan.plugs.iter().filter(|plug| has_failed(&plug.change, done));
     let mut names: Vec<String> = names.chain(failed.map(|plug| &plug.device)).cloned().collect();
     names.sort();

@@ -3,13 +3,13 @@
 use gantry_engine::jobs::Next;
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
-use gantry_model::objects::AdminState;
+use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;
 
-use crate::lu::rig::{Rig, all_steps};
-use crate::lu::samples::model::{modify, op, with_movable, with_network};
-use crate::lu::samples::startup;
+use crate::lu::rig::{Rig, all_steps, node_id};
+use crate::lu::samples::model::{modify, op, with_detached, with_movable, with_network};
+use crate::lu::samples::{remove, remove_node, startup, with_mirrored_down};
 use crate::lu::wrong_state;
 
 // covers: O48 P18
@@ -17,7 +17,7 @@ use crate::lu::wrong_state;
 fn a_parameter_is_set_and_restored_to_the_default() {
     let mut rig = Rig::with_running();
     let result = rig.run(modify(json!({ "beparams": { "memory": 512 } })));
-    let changes = [["be/maxmem", "512"], ["be/minmem", "512"], ["needs_restart", "be/maxmem"]];
+    let changes = [["be/memory", "512"], ["needs_restart", "be/maxmem"]];
     assert_eq!(result, json!(changes));
     assert_eq!(rig.instance().beparams.maxmem, Some(512));
     rig.run(modify(json!({ "beparams": { "memory": "default" } })));
@@ -48,6 +48,54 @@ fn each_change_of_disks_sees_those_before_it() {
     assert_eq!((disks[0].uuid, disks[0].index), (kept, 0));
     assert_eq!((disks[1].index, disks[1].size.0, disks[1].mode.as_str()), (1, 64, "ro"));
     assert!(disks[1].location.pool().starts_with("/srv/disks/web1/"), "{}", disks[1].location);
+}
+
+// covers: O117 C202
+#[test]
+fn a_detached_disk_keeps_its_data_and_moves_to_the_instance_that_attaches_it() {
+    let mut rig = with_detached();
+    let kept = rig.state.detached.values().next().expect("detached").disk.uuid;
+    assert_eq!(rig.instance().disks.len(), 1);
+    assert!(rig.nodes.disks.contains_key(&(node_id(2), kept)));
+    rig.run(op("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "db1" })));
+    let attach = json!({ "instance_name": "db1", "disks": [["attach", 0, { "name": "data" }]] });
+    rig.run(op("INSTANCE_SET_PARAMS", attach));
+    let disk = &rig.state.find_instance("db1").expect("renamed").disks[0];
+    assert_eq!((disk.uuid, disk.location.pool()), (kept, "/srv/disks/db1/1"));
+    assert!(rig.state.detached.is_empty());
+}
+
+#[test]
+fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
+    let attach = || modify(json!({ "disks": [["attach", { "name": "data" }]] }));
+    let mut rig = with_detached();
+    let steps = all_steps(&attach(), &rig.check(&attach()).expect("planned"));
+    let mut late = rig.clone();
+    late.state.detached.clear();
+    let refused = late.act(&steps.last().expect("the change").act).expect_err("another has it");
+    assert!(refused.message.contains("no longer detached"), "{refused}");
+    rig.run(modify(json!({ "pnode": "node3" })));
+    assert!(rig.refusal(attach()).1.starts_with("the disk is on node2"));
+}
+
+#[test]
+fn a_detached_disk_keeps_its_node_in_the_cluster() {
+    let mut rig = with_detached();
+    rig.run(remove());
+    assert!(rig.refusal(remove_node(2)).1.contains("detached from instance web1"));
+}
+
+#[test]
+fn an_instance_is_diskless_without_its_last_disk_and_can_get_one_again() {
+    let mut rig = with_mirrored_down();
+    rig.run(modify(json!({ "disks": [["remove", {}], ["remove", {}]], "ignore_ipolicy": true })));
+    let shape = |rig: &Rig| (rig.instance().disk_template, rig.instance().secondary);
+    assert_eq!(shape(&rig), (DiskTemplate::Diskless, None));
+    assert!(rig.nodes.disks.is_empty());
+    rig.run(modify(json!({ "disks": [["add", { "size": 1024 }]] })));
+    assert_eq!(shape(&rig), (DiskTemplate::File, None));
+    let other = modify(json!({ "disks": [["add", { "size": 1024, "dev_type": "fake" }]] }));
+    assert!(rig.refusal(other).1.contains("two templates"));
 }
 
 #[test]

@@ -33,8 +33,9 @@ pub(super) fn change(
             let set =
                 if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
             set.map_err(|error| guest::refused(&error))?;
-            plan.note(format!("be/{name}"), value);
+            plan.touched.push(format!("be/{name}"));
         }
+        plan.show(format!("be/{name}"), value);
     }
     if op.hvparams.is_some() || op.beparams.is_some() {
         check_sizes(&plan.new.beparams)?;

@@ -1,0 +1,43 @@
+//! Disks that belong to no instance. They keep their nodes and the cluster from being removed.
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::objects::DetachedDisk;
+
+use super::ClusterState;
+use super::config::refuse;
+
+impl ClusterState {
+    /// All detached disks, each with the names of its nodes.
+    #[must_use]
+    pub fn detached_by_name(&self) -> Vec<(DetachedDisk, Vec<String>)> {
+        let names = |of: &DetachedDisk| of.nodes.iter().map(|it| self.name_of_node(*it)).collect();
+        self.detached.values().map(|disk| (DetachedDisk::clone(disk), names(disk))).collect()
+    }
+
+    /// Checks that a node, or the whole cluster, has no detached disk.
+    ///
+    /// # Errors
+    /// When there is one; the fault says how to delete it.
+    pub fn check_nothing_detached(&self, node: Option<NodeUuid>) -> Result<(), Fault> {
+        let mut all = self.detached.values();
+        let Some(found) = all.find(|it| node.is_none_or(|node| it.nodes.contains(&node))) else {
+            return Ok(());
+        };
+        let (disk, owner) = (found.disk.uuid, &found.owner);
+        let place =
+            node.map_or("the cluster".into(), |it| format!("node {}", self.name_of_node(it)));
+        let text = format!(
+            "{place} still has a disk that was detached from instance {owner}; to delete it, run \
+             `gnt-instance modify --disk attach:uuid={disk} INSTANCE` and remove it there"
+        );
+        refuse(FaultCode::WrongState, text)
+    }
+
+    pub(super) fn attach_disk(&mut self, disk: DiskUuid) -> Result<(), Fault> {
+        match self.detached.remove(&disk) {
+            Some(_) => Ok(()),
+            None => refuse(FaultCode::WrongState, format!("disk {disk} is no longer detached")),
+        }
+    }
+}
