@@ -42,6 +42,8 @@ pub struct Question {
 pub enum Budget {
     /// The ratio to the peer is at most this.
     RatioMax(f64),
+    /// The ratio to the peer is at least this.
+    RatioMin(f64),
     /// The figure is at most this, in its own unit.
     Max(f64),
     /// The figure is at least this, in its own unit.
@@ -96,6 +98,7 @@ impl Figure {
     pub fn is_met(&self) -> Option<bool> {
         match self.budget? {
             Budget::RatioMax(max) => self.ratio.map(|ratio| ratio <= max),
+            Budget::RatioMin(min) => self.ratio.map(|ratio| ratio >= min),
             Budget::Max(max) => Some(self.ours <= max),
             Budget::Min(min) => Some(self.ours >= min),
         }
@@ -108,6 +111,7 @@ impl Figure {
         let budget = match self.budget {
             None => "-".into(),
             Some(Budget::RatioMax(max)) => format!("<= {max}x"),
+            Some(Budget::RatioMin(min)) => format!(">= {min}x"),
             Some(Budget::Max(max)) => format!("<= {} {}", number(max), self.unit),
             Some(Budget::Min(min)) => format!(">= {} {}", number(min), self.unit),
         };

@@ -9,6 +9,7 @@
 mod child;
 mod config_write;
 mod daemon_rig;
+mod earlier;
 mod fsync_floor;
 mod ganeti;
 mod harness;
@@ -51,6 +52,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "snapshot", run: snapshot::run },
     Question { name: "steady", run: steady::run },
     Question { name: "large", run: large::run },
+    Question { name: "earlier", run: earlier::run },
     Question { name: "ganeti", run: ganeti::run },
     Question { name: "placement", run: placement::run },
 ];

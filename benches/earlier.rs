@@ -1,0 +1,78 @@
+//! How do the creation and the list of instances compare with an earlier commit?
+//!
+//! [`FOLDER_VARIABLE`] names the folder with that commit's `gantry` and `gantry-benches`. Each
+//! harness measures its own program, because the protocols differ; they take turns.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use serde_json::Value;
+
+use crate::child::command;
+use crate::harness::{Budget, Figure, Options};
+
+const FOLDER_VARIABLE: &str = "GANTRY_BENCH_EARLIER";
+
+/// A figure of another question.
+struct Compared {
+    question: &'static str,
+    /// The beginning and the end of its name; the number of instances is between them.
+    what: (&'static str, &'static str),
+    unit: &'static str,
+    n_passes: usize,
+    budget: Budget,
+}
+
+const COMPARED: [Compared; 2] = [
+    Compared {
+        question: "lists",
+        what: ("instance add, ", " in a batch"),
+        unit: "jobs/s",
+        n_passes: 3,
+        budget: Budget::RatioMin(3.0),
+    },
+    // One pass takes minutes, and is itself the median of seven lists.
+    Compared {
+        question: "large",
+        what: ("instance list at ", ", CPU"),
+        unit: "ms",
+        n_passes: 1,
+        budget: Budget::RatioMax(0.5),
+    },
+];
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
+        return Ok(vec![Figure::alone(format!("skipped: {FOLDER_VARIABLE} is not set"), "-", 0.0)]);
+    };
+    let (own, earlier) = (std::env::current_exe()?, folder.join("gantry-benches"));
+    let mut figures = Vec::new();
+    for compared in &COMPARED {
+        let (mut what, mut ours, mut theirs) = (String::new(), Vec::new(), Vec::new());
+        for _ in 0..options.passes(compared.n_passes) {
+            theirs.push(measure(&earlier, compared, options)?.1);
+            let (name, value) = measure(&own, compared, options)?;
+            what = name;
+            ours.push(value);
+        }
+        let figure = Figure::of_passes(what, compared.unit, &ours, ("earlier", &theirs));
+        figures.push(figure.budget(compared.budget));
+    }
+    Ok(figures)
+}
+
+/// The name and the value of the figure.
+fn measure(harness: &Path, of: &Compared, options: &Options) -> anyhow::Result<(String, f64)> {
+    let mut command = command(harness);
+    command.args([of.question, "--json"]).args(options.quick.then_some("--quick"));
+    let output = command.output().with_context(|| format!("run {}", harness.display()))?;
+    if !output.status.success() {
+        bail!("{} failed: {}", harness.display(), String::from_utf8_lossy(&output.stderr));
+    }
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    let figures = report["questions"][of.question].as_array().into_iter().flatten();
+    let mut figures = figures.filter_map(|it| Some((it["what"].as_str()?, it["ours"].as_f64()?)));
+    let found = figures.find(|(what, _)| what.starts_with(of.what.0) && what.ends_with(of.what.1));
+    let (what, value) = found.with_context(|| format!("no figure {:?}", of.what))?;
+    Ok((what.to_owned(), value))
+}
