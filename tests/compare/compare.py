@@ -10,7 +10,7 @@ its master, for example "ssh master --" or an nsenter; without it the commands r
 such cluster the script says so and ends with 0.
 
 A Gantry of as many nodes, with the same names, is started in a temporary directory and ended afterwards.
-scenario.txt and rules.txt have the commands; one marked with = is asked for every field that the real one lists, and each of
+The files in FILES have the commands; one marked with = is asked for every field that the real one lists, and each of
 them is compared by itself; one marked with ~ takes away what may have been made, and is not compared. From both outputs goes what must differ (ids, times, job numbers, digits of
 measured sizes); every line that differs then has to be named in kept.txt with the reason, or the script ends with 1.
 """
@@ -34,7 +34,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 # A command that needs longer hangs: the slowest of the scenario waits three seconds.
 COMMAND_SECONDS = 120
 # The commands, in this order on one cluster.
-FILES = ["scenario.txt", "rules.txt"]
+FILES = ["scenario.txt", "rules.txt", "model.txt"]
 # A word before the command that is put into its environment.
 VARIABLE = re.compile(r"[A-Z_]+=")
 # A daemon is ready in less than a second; on a loaded machine it may take some.

@@ -17,6 +17,7 @@ mod disk_full;
 mod grow_disk;
 mod guest_death;
 mod guest_start;
+mod guide;
 mod joining;
 mod leader_death;
 mod local_access;

@@ -296,9 +296,8 @@ impl Cluster {
 
     /// Starts a command that reads its input from a file.
     pub(crate) fn spawn_with(&self, node: usize, words: &[&str], stdin: Option<&Path>) -> Program {
-        let mut all = vec![GANTRY];
+        let mut all = vec![GANTRY, "--state-dir", path(&self.node(1).state_dir)];
         all.extend(words);
-        all.extend(["--state-dir", path(&self.node(1).state_dir)]);
         if node != 1 {
             all.extend(["--endpoint", &self.node(node).address]);
         }

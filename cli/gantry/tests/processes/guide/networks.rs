@@ -1,0 +1,67 @@
+//! "Network Management".
+
+use super::Shell;
+use crate::rig::Cluster;
+
+const NIC: &str = "nic.ip/1,nic.mode/1,nic.link/1,nic.network.name/1";
+
+/// The network `test` is connected to both groups, and `instance1` has a second interface in it.
+fn with_interface() -> Shell {
+    let shell = Shell::with_instance(Cluster::of_one());
+    shell.ok("gnt-group add nodegroup1");
+    shell.ok("gnt-network add --network=192.0.2.0/24 --gateway=192.0.2.1 test");
+    shell
+        .ok("gnt-network connect --nic-parameters mode=bridged,link=br100 test default nodegroup1");
+    shell.ok("gnt-instance modify --net -1:add,ip=pool,network=test instance1");
+    shell
+}
+
+// covers: S122 S123 S124 S125 S127 S128 C94 C99 P26
+#[test]
+fn an_interface_gets_the_first_free_address_and_the_link_of_its_network() {
+    let shell = with_interface();
+    assert_eq!(shell.list("instance", NIC), "192.0.2.2 bridged br100 test");
+    assert_eq!(shell.list("network", "group_cnt,free_count"), "2 252");
+    let again = "gnt-instance modify --net -1:add,ip=192.0.2.2,network=test instance1";
+    assert!(shell.refused(again).contains("192.0.2.2"));
+}
+
+// covers: S129 S130
+#[test]
+fn an_interface_that_moves_to_another_network_gives_its_address_back() {
+    let shell = with_interface();
+    shell.ok("gnt-network add --network=198.51.100.0/24 test1");
+    shell.ok("gnt-network connect --nic-parameters mode=bridged,link=br101 test1");
+    shell.ok("gnt-instance modify --net -1:ip=none,network=test1 instance1");
+    assert_eq!(shell.list("instance", NIC), "- bridged br101 test1");
+    assert_eq!(shell.list("network", "name,free_count"), "test 253\ntest1 254");
+}
+
+// covers: S131 P71
+#[test]
+fn addresses_of_nodes_are_reserved_unless_conflicts_are_ignored() {
+    let shell = Shell::new(Cluster::of_one());
+    let own = shell.list("node", "pip");
+    let subnet = format!("{}.0/24", own.rsplit_once('.').expect("IPv4").0);
+    for (option, is_reserved) in [("", true), ("--no-conflicts-check", false)] {
+        shell.ok(&format!("gnt-network add {option} --network={subnet} test"));
+        let reserved = shell.list("network", "external_reservations");
+        assert_eq!(reserved.split(", ").any(|ip| ip == own), is_reserved, "{reserved}");
+        shell.confirmed("gnt-network remove test");
+    }
+}
+
+// covers: S132 S133 P74
+#[test]
+fn an_address_inside_a_network_that_it_does_not_belong_to_is_a_conflict() {
+    let shell = Shell::with_instance(Cluster::of_one());
+    shell.ok("gnt-instance modify --net 0:ip=192.0.2.9 instance1");
+    shell.ok("gnt-network add --network=192.0.2.0/24 test");
+    for line in [
+        "gnt-network connect --nic-parameters mode=bridged,link=br100 test default",
+        "gnt-instance modify --net 0:ip=192.0.2.10 instance1",
+    ] {
+        shell.refused(line);
+        shell.ok(&format!("{line} --no-conflicts-check"));
+    }
+}

@@ -1,0 +1,86 @@
+//! "Node operations".
+
+use super::Shell;
+use super::instances::with_guest;
+use crate::rig::{Cluster, eventually, has_qemu};
+
+/// Does on the new machine what `gnt-node add` has printed.
+fn join(shell: &mut Shell, node: usize, printed: &str) {
+    let token = printed.split_whitespace().find(|word| word.starts_with("gantry-join"));
+    shell.cluster.join(node, token.expect("a token")).success();
+    shell.cluster.start(node);
+    shell.cluster.wait_for_reports();
+}
+
+// covers: S138 S139 S149
+#[test]
+fn a_node_is_added_added_again_and_removed() {
+    let mut shell = Shell::new(Cluster::of_one());
+    let node = shell.cluster.add_place_for_node();
+    let printed = shell.ok("gnt-node add node2.t");
+    join(&mut shell, node, &printed);
+    let uuids = shell.list("node", "name,uuid");
+    shell.cluster.kill(node);
+    std::fs::remove_dir_all(&shell.cluster.node(node).state_dir).expect("reinstalled");
+    let printed = shell.ok("gnt-node add --readd node2.t");
+    join(&mut shell, node, &printed);
+    assert_eq!(shell.list("node", "name,uuid"), uuids);
+    shell.confirmed("gnt-node remove node2");
+    shell.cluster.wait_end(node).success();
+    assert_eq!(shell.list("node", "name"), "node1.t");
+}
+
+// covers: S140 S160
+#[test]
+fn a_candidate_takes_the_master_role_and_every_node_knows() {
+    let shell = Shell::new(Cluster::of_voters(3));
+    let next = shell.cluster.all_but(shell.cluster.master(1))[0];
+    shell.run_on(next, "gnt-cluster master-failover").success();
+    for node in 1..=3 {
+        eventually("the new master is known", || {
+            let said = shell.run_on(node, "gnt-cluster getmaster");
+            (said.success().trim() == format!("node{next}.t")).then_some(())
+        });
+    }
+}
+
+// covers: S141 S142
+#[test]
+fn a_node_takes_each_role() {
+    let shell = Shell::new(Cluster::of(2));
+    let refused = shell.run_on(2, "gnt-cluster master-failover");
+    assert!(!refused.is_success(), "{refused}");
+    for (options, role) in
+        [("-C yes", "C"), ("-D yes", "D"), ("-O yes", "O"), ("-O no -D no -C no", "R")]
+    {
+        shell.ok(&format!("gnt-node modify {options} node2"));
+        assert_eq!(shell.list("node", "role"), format!("M\n{role}"), "{options}");
+    }
+}
+
+// covers: S144 C107 C108 C109
+#[test]
+fn each_bulk_command_moves_the_instances_off_a_node() {
+    if !has_qemu() {
+        return;
+    }
+    let shell = with_guest(Cluster::of(2));
+    for (line, node) in [
+        ("gnt-node migrate node1", "node2.t"),
+        ("gnt-node evacuate -I hail node2", "node1.t"),
+        ("gnt-node failover node1", "node2.t"),
+    ] {
+        shell.confirmed(line);
+        assert_eq!(shell.list("instance", "pnode,status"), format!("{node} running"), "{line}");
+    }
+}
+
+// covers: S152 S153
+#[test]
+fn a_replication_network_starts_on_the_master() {
+    let shell = Shell::new(Cluster::of(2));
+    assert!(shell.refused("gnt-node modify -s 127.9.0.2 node2").contains("--force"));
+    shell.ok("gnt-node modify --force -s 127.9.0.1 node1");
+    shell.ok("gnt-node modify -s 127.9.0.2 node2");
+    assert_eq!(shell.list("node", "sip"), "127.9.0.1\n127.9.0.2");
+}
