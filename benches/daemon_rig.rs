@@ -212,6 +212,7 @@ fn create(number: usize) -> anyhow::Result<OpRequest> {
         conflicts_check: true,
         name_check: false,
         ip_check: false,
+        wait_for_sync: true,
         group_name: None,
         file_storage_dir: None,
         // A mebibyte each, so that 20,000 fit; the least that a policy can ask for is four.

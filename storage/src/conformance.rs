@@ -23,7 +23,7 @@ use gantry_model::objects::{MirrorRole, Volume};
 use gantry_model::units::MiB;
 
 use crate::content::Content;
-use crate::contract::{DiskIntent, Storage};
+use crate::contract::{DiskIntent, Room, Storage};
 use crate::error::StorageError;
 
 /// A place to test a storage in.
@@ -166,7 +166,7 @@ async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
             assert_eq!(bytes.len() as u64, disk.size.bytes());
             Some(bytes)
         }
-        Device::Record => {
+        Device::Record | Device::Network => {
             assert!(storage.capabilities().records.is_some());
             storage.detach(disk).await.expect("detaches");
             None
@@ -243,6 +243,9 @@ pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
     let pool = disk.location.pool().to_owned();
     let storage = bench.storage();
     let before = storage.room(&pool).await.expect("measures").free;
+    if before == Room::UNLIMITED.free {
+        return;
+    }
     let error = storage.create(&new_disk(&disk)).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(error.code(), FaultCode::InsufficientResources);
@@ -410,7 +413,10 @@ pub async fn a_lost_removal_is_resolved(bench: &mut dyn Bench) {
 pub async fn free_space_is_part_of_all_space(bench: &mut dyn Bench) {
     let storage = bench.storage();
     let pools = storage.pools().await.expect("measures");
-    assert!(!pools.is_empty());
+    if pools.is_empty() {
+        let pool = bench.disk(SIZE).location.pool().to_owned();
+        assert_eq!(storage.room(&pool).await.expect("answers"), Room::UNLIMITED);
+    }
     for (name, room) in pools {
         assert!(room.total.0 > 0 && room.free <= room.total, "{name}: {room:?}");
         let measured = storage.room(&name).await.expect("the same pool");

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
+use gantry_model::objects::MirrorRole::Secondary;
 use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
@@ -113,7 +114,8 @@ impl Content {
         copied.and(from.detach(source).await)
     }
 
-    /// Attaches a disk, works on its device, and detaches it again.
+    /// Attaches a disk, works on its device, and detaches it again. A disk that was in use
+    /// before stays so: a guest has it while the space of a growth is wiped.
     async fn on_device(
         &self,
         storage: &dyn Storage,
@@ -121,17 +123,22 @@ impl Content {
         attempt: &'static str,
         work: impl FnOnce(&Path) -> Result<(), StorageError> + Send + 'static,
     ) -> Result<(), StorageError> {
+        let was_in_use = match storage.capabilities().mirror {
+            Some(mirror) => mirror.state(disk).await?.role.is_some_and(|role| role != Secondary),
+            None => storage.find(disk).await?.is_some_and(|found| found.in_use),
+        };
         let device = attach(storage, disk).await?;
         let done = self.work(attempt, move || {
             let _mine = Busy::wait_for(&device);
             work(&device)
         });
         let done = done.await;
-        let detached = storage.detach(disk).await;
+        let detached = if was_in_use { Ok(()) } else { storage.detach(disk).await };
         done.and(detached)
     }
 
-    fn work<'a, T: Send + 'static>(
+    /// Does blocking work on a thread of the pool.
+    pub fn work<'a, T: Send + 'static>(
         &'a self,
         attempt: &'static str,
         work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
@@ -146,7 +153,7 @@ impl Content {
 async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
     match storage.attach(disk).await? {
         Device::Path(path) => Ok(path),
-        Device::Record => {
+        Device::Record | Device::Network => {
             storage.detach(disk).await.and(Err(StorageError::NoData(disk.template())))
         }
     }

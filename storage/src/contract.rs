@@ -13,6 +13,9 @@ use std::path::Path;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
+use gantry_model::disks::DiskTrouble;
+use gantry_model::errors::Fault;
+use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{
     Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
@@ -34,6 +37,11 @@ pub struct Room {
     pub total: MiB,
     /// What new disks can have.
     pub free: MiB,
+}
+
+impl Room {
+    /// Of a storage that allocates on demand or does not tell: only a creation can fail.
+    pub const UNLIMITED: Self = Self { total: MiB(1 << 40), free: MiB(1 << 40) };
 }
 
 /// What a disk has got: all of a new one, or what an existing one was extended by.
@@ -132,6 +140,15 @@ pub trait Storage: Send + Sync + 'static {
     /// When that cannot be found out.
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>>;
 
+    /// The disks on this node that are not healthy, for the reports of the node. Empty for a
+    /// storage that only finds that out by using a disk.
+    ///
+    /// # Errors
+    /// When that cannot be found out.
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// The space of one pool, measured now.
     ///
     /// # Errors
@@ -163,6 +180,17 @@ pub trait Storage: Send + Sync + 'static {
     /// When it does not exist or is smaller than `disk` says.
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>>;
 
+    /// The same for a guest, whose hypervisor may not need a device.
+    ///
+    /// # Errors
+    /// As [`Storage::attach`].
+    fn attach_for_guest<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Device, StorageError>> {
+        self.attach(disk)
+    }
+
     /// Takes back [`Storage::attach`].
     ///
     /// # Errors
@@ -171,4 +199,50 @@ pub trait Storage: Send + Sync + 'static {
 
     /// How an intent ended, asked of the world. Never a guess.
     fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery>;
+}
+
+/// How an intent ended, for a storage whose operations are all or nothing: `find` tells.
+/// A change of the owner is made again.
+pub(crate) async fn recover_by_finding(
+    storage: &dyn Storage,
+    intent: DiskIntent<'_>,
+    reads_as_zeros: bool,
+) -> Recovery {
+    let disk = match intent {
+        DiskIntent::Create(create) => &create.disk,
+        DiskIntent::Remove(remove) => &remove.disk,
+        DiskIntent::Grow(grow) => &grow.disk,
+        DiskIntent::Rename(_) => return Recovery::NotStarted,
+    };
+    let size_bytes = match storage.find(disk).await {
+        Ok(found) => found.map(|found| found.size_bytes),
+        Err(error) => {
+            let fault = Fault::from_error(error.code(), "ask what became of a disk", &error);
+            return Recovery::Unknown(fault.one_line());
+        }
+    };
+    match (intent, size_bytes) {
+        (DiskIntent::Remove(_), None) => Recovery::Done(CallOutcome::default()),
+        (DiskIntent::Create(_) | DiskIntent::Grow(_), Some(size_bytes))
+            if size_bytes >= disk.size.bytes() =>
+        {
+            Recovery::Done(Allocated { size_bytes, reads_as_zeros }.outcome())
+        }
+        (DiskIntent::Create(_), Some(_)) => {
+            Recovery::Unknown(format!("{} exists, but is too small", disk.location))
+        }
+        _ => Recovery::NotStarted,
+    }
+}
+
+/// The size of a disk that was found, if it is large enough.
+pub(crate) fn check_holds(disk: &Volume, size_bytes: Option<u64>) -> Result<u64, StorageError> {
+    let (place, expected_bytes) = (disk.location.to_string(), disk.size.bytes());
+    match size_bytes {
+        None => Err(StorageError::NotFound { disk: disk.uuid, place }),
+        Some(actual_bytes) if actual_bytes < expected_bytes => {
+            Err(StorageError::Conflict { path: place.into(), expected_bytes, actual_bytes })
+        }
+        Some(actual_bytes) => Ok(actual_bytes),
+    }
 }

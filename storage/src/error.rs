@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::objects::{DiskTemplate, ReplicaTrouble, Volume};
 use gantry_model::units::MiB;
 
 use crate::image::{ImageFormat, ImageProblem};
@@ -97,6 +97,58 @@ pub enum StorageError {
         #[source]
         source: Box<gantry_host::CommandError>,
     },
+    /// A command of DRBD has failed. Its command line is left out, because it can have a secret.
+    #[error("DRBD could not {attempt} disk {disk}: {said}")]
+    Drbd {
+        /// A verb.
+        attempt: &'static str,
+        disk: DiskUuid,
+        /// The exit status, if the command has ended by itself.
+        status: Option<i32>,
+        said: String,
+    },
+    /// A program that manages external storage has failed.
+    #[error("{program} could not {attempt} {name}{hint}")]
+    Tool {
+        /// For people: `rbd`, `provider zfs`.
+        program: String,
+        /// A verb.
+        attempt: &'static str,
+        name: String,
+        /// What to do, with the punctuation that leads to it; may be empty.
+        hint: &'static str,
+        #[source]
+        source: Box<gantry_host::CommandError>,
+    },
+    /// The storage is not set up on this node as the disk needs it.
+    #[error("{why}")]
+    NotSetUp {
+        /// A sentence that says what to do.
+        why: String,
+    },
+    /// This node cannot run DRBD as it is set up.
+    #[error("DRBD is not usable on this node: {why}")]
+    DrbdUnusable {
+        /// With what to do.
+        why: String,
+    },
+    /// DRBD would truncate the disk.
+    #[error(
+        "the DRBD metadata of disk {disk} describe at most \
+         {size_max}; `gnt-instance replace-disks` \
+         with -s and then with -p creates metadata for twice the present size"
+    )]
+    MetadataTooSmall { disk: DiskUuid, size_max: MiB },
+    /// Both replicas are needed.
+    #[error("the replica of disk {disk} on this node {}", trouble_words(*.trouble))]
+    ReplicaInTrouble { disk: DiskUuid, trouble: ReplicaTrouble },
+    /// Two guests would write to one disk.
+    #[error(
+        "disk {disk} is in use on its other node; `gnt-instance \
+         deactivate-disks` releases it if no \
+         guest runs there"
+    )]
+    InUseElsewhere { disk: DiskUuid },
     /// A disk that cannot be.
     #[error("a disk of {size} is too small: it must have at least 1 MiB")]
     BadSize {
@@ -248,7 +300,28 @@ pub enum StorageError {
     },
 }
 
+fn trouble_words(trouble: ReplicaTrouble) -> &'static str {
+    match trouble {
+        ReplicaTrouble::StorageFailed => {
+            "has lost its storage; `gnt-instance replace-disks --auto` rebuilds it"
+        }
+        ReplicaTrouble::Disconnected => {
+            "does not reach the other one; check the replication network and the other node, then \
+             run `gnt-instance activate-disks`"
+        }
+        ReplicaTrouble::StandAlone => {
+            "refuses the other one, usually after a split brain (see the kernel's log); \
+             `gnt-instance replace-disks --on-secondary` discards the data of the secondary node"
+        }
+    }
+}
+
 impl StorageError {
+    /// A storage of template `expected` was asked about another kind of disk.
+    pub(crate) fn not_of(expected: DiskTemplate, disk: &Volume) -> Self {
+        Self::WrongTemplate { disk: disk.uuid, expected, actual: disk.template() }
+    }
+
     /// What kind of failure it is for others.
     #[must_use]
     pub fn code(&self) -> FaultCode {
@@ -272,6 +345,9 @@ impl StorageError {
             Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
             Self::NotFound { .. }
             | Self::Outdated { .. }
+            | Self::MetadataTooSmall { .. }
+            | Self::ReplicaInTrouble { .. }
+            | Self::InUseElsewhere { .. }
             | Self::NotShared { .. }
             | Self::StillShared { .. }
             | Self::InUse { .. }
@@ -279,6 +355,10 @@ impl StorageError {
             Self::NotRegistered(_)
             | Self::NoGroup { .. }
             | Self::Lvm { .. }
+            | Self::Tool { .. }
+            | Self::NotSetUp { .. }
+            | Self::Drbd { .. }
+            | Self::DrbdUnusable { .. }
             | Self::Io { .. }
             | Self::NoThread { .. }
             | Self::Injected { .. } => FaultCode::EnvironmentError,

@@ -1,7 +1,10 @@
 //! Volume storage: the trait, its implementations, the conformance suites.
 //!
 //! It owns: what a storage promises ([`Storage`]), the one per template on a node
-//! ([`StorageRegistry`]), disks that are files ([`FileStorage`]) or volumes ([`LvmStorage`]),
+//! ([`StorageRegistry`]), disks that are files ([`FileStorage`]) or volumes ([`LvmStorage`],
+//! [`ThinStorage`]), disks outside the nodes ([`RbdStorage`], [`GlusterStorage`], [`ExtStorage`],
+//! [`BlockdevStorage`]), their way to another node ([`PartReader`], [`PartWriter`]),
+//! volumes that DRBD replicates ([`DrbdStorage`]),
 //! images that are copied onto disks ([`ImageFile`]), nothing at all ([`DisklessStorage`]), disks
 //! that are only records ([`fake`]), what is asked of disks with replicas ([`Mirror`]) or that can
 //! become larger ([`Grow`]), and the tests that every storage passes ([`conformance`]). Called by
@@ -13,36 +16,48 @@
 #![warn(missing_docs)]
 
 mod allowed_paths;
+mod blockdev;
 mod busy;
 pub mod conformance;
 mod content;
 mod contract;
 mod diskless;
+mod drbd;
 mod error;
+mod ext;
 pub mod fake;
 mod file;
+mod gluster;
 mod groups;
 mod grow;
 mod image;
 mod lvm;
 mod mirror;
+mod rbd;
 mod registry;
 mod rename;
 mod shared_mark;
 mod snapshot;
+mod transfer;
 
 pub use allowed_paths::AllowedPaths;
+pub use blockdev::BlockdevStorage;
 pub use content::Content;
 pub use contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
 pub use diskless::DisklessStorage;
+pub use drbd::DrbdStorage;
 pub use error::StorageError;
+pub use ext::ExtStorage;
 pub use file::FileStorage;
+pub use gluster::GlusterStorage;
 pub use groups::VolumeGroups;
 pub use grow::Grow;
 pub use image::{ImageFile, ImageFormat, ImageProblem};
-pub use lvm::{LvmStorage, create_group, machine_disks};
+pub use lvm::{LvmStorage, ThinStorage, create_group, machine_disks};
 pub use mirror::Mirror;
+pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;
 pub use rename::Rename;
 pub use shared_mark::SharedMark;
 pub use snapshot::Snapshot;
+pub use transfer::{PartReader, PartWriter};

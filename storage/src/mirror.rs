@@ -9,8 +9,11 @@
 //!   migration that could not close the new node's replica leaves both shared, and its guest runs
 //!   on.
 //! - A replica that lacks something is not used, unless the other one is there to give it.
+//! - A replica that is in use keeps its role through every [`ReplicaChange`], and its guest runs
+//!   on.
 
 use futures_util::future::BoxFuture;
+use gantry_model::node_calls::ReplicaChange;
 use gantry_model::objects::{MirrorRole, MirrorState, Volume};
 
 use crate::error::StorageError;
@@ -29,6 +32,23 @@ pub trait Mirror: Send + Sync {
         role: MirrorRole,
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>>;
+
+    /// Makes a change of this replica; done again, it changes nothing. [`ReplicaChange::Verify`]
+    /// only connects: the caller looks at the state.
+    ///
+    /// # Errors
+    /// When its storage is missing, or a renewal would take the only current data from a guest.
+    fn change<'a>(
+        &'a self,
+        disk: &'a Volume,
+        change: &'a ReplicaChange,
+    ) -> BoxFuture<'a, Result<(), StorageError>>;
+
+    /// Stops this replica, which has no role afterwards. Its data stay.
+    ///
+    /// # Errors
+    /// When something has it open.
+    fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
 
     /// How this replica stands now. What it still has to get changes as long as it gets something:
     /// whoever waits for it gives up otherwise.

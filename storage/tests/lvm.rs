@@ -106,7 +106,7 @@ async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
     let Some(mut bench) = LvmBench::new() else { return };
     let disk = bench.disk(MiB(1));
     bench.storage().create(&new_disk(&disk)).await.expect("has room");
-    let name = disk.location.id().iter().map(|(_, part)| *part).collect::<Vec<_>>().join("/");
+    let name = disk.location.id().into_iter().map(|(_, part)| part).collect::<Vec<_>>().join("/");
     let tags = async || {
         let list = Command::new("/sbin/lvm").args(["lvs", "--noheadings", "-o", "lv_tags", &name]);
         RealRunner.run(list).await.expect("lists").text().trim().to_owned()

@@ -57,6 +57,7 @@ pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
         conflicts_check: true,
         name_check: false,
         ip_check: false,
+        wait_for_sync: true,
         group_name: None,
         file_storage_dir: None,
         ignore_ipolicy: false,

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 pub enum Device {
     /// A file or a block device.
     Path(PathBuf),
+    /// The hypervisor connects to the storage by itself, as the location of the disk says.
+    Network,
     /// No data: an entry in the list of a fake storage.
     Record,
 }

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statfs::{FUSE_SUPER_MAGIC, fstatfs};
 use nix::unistd::{Whence, lseek};
 
 /// Makes a part of a file read as zeros. Its space stays reserved.
@@ -22,7 +23,12 @@ pub fn zero(file: &File, part: Range<u64>) -> io::Result<()> {
     let [start, size] = [part.start, length].map(i64::try_from);
     let too_large = |_| io::Error::from(io::ErrorKind::FileTooLarge);
     let (start, size) = (start.map_err(too_large)?, size.map_err(too_large)?);
-    match fallocate(file, FallocateFlags::FALLOC_FL_ZERO_RANGE, start, size) {
+    // Gluster reports success and leaves the data as they are (findings/gluster-zero-range.sh).
+    let zeroed = match fstatfs(file)?.filesystem_type() {
+        FUSE_SUPER_MAGIC => Err(Errno::EOPNOTSUPP),
+        _ => fallocate(file, FallocateFlags::FALLOC_FL_ZERO_RANGE, start, size),
+    };
+    match zeroed {
         Ok(()) => Ok(()),
         // Some file systems cannot do it, and block devices only for whole sectors.
         Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => {
@@ -53,6 +59,15 @@ pub fn next_data(file: &File, from: u64) -> io::Result<Option<Range<u64>>> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Makes the kernel forget what it has cached of a flushed file, so that a read asks the storage.
+///
+/// # Errors
+/// The system's.
+pub fn drop_cache(file: &File) -> io::Result<()> {
+    let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+    Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
 #[cfg(test)]

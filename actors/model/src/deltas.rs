@@ -66,6 +66,10 @@ pub enum ConfigDelta {
     AddressesReserve { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
     /// They are free again, because the instance was not created.
     AddressesRelease { instance: InstanceUuid, addresses: Vec<(NetworkUuid, Address)> },
+    /// Ports are set aside for disks that are being created. Refused if another instance has one.
+    PortsReserve { instance: InstanceUuid, ports: Vec<u16> },
+    /// They are free again, because the disks were not created.
+    PortsRelease { instance: InstanceUuid, ports: Vec<u16> },
     /// A job filter is added or replaced. Its watermark becomes the number of the last job.
     FilterSet(Box<JobFilter>),
     /// A job filter is removed. Refused if it does not exist.
@@ -137,6 +141,11 @@ impl ConfigDelta {
                 expected: *expected,
                 change: change.redacted(),
             },
+            Self::DiskDetach(detached) => {
+                let mut detached = detached.clone();
+                detached.disk.location.redact();
+                Self::DiskDetach(detached)
+            }
             Self::JobsSubmit(jobs) => {
                 let mut jobs = jobs.clone();
                 jobs.iter_mut().flat_map(|job| &mut job.ops).for_each(|op| op.op.redact());
@@ -231,19 +240,21 @@ impl Hardware {
 
 impl InstanceChange {
     fn redacted(&self) -> Self {
-        match self {
-            Self::Os { os, osparams, osparams_private } => Self::Os {
-                os: os.clone(),
-                osparams: osparams.clone(),
-                osparams_private: osparams_private.redacted(),
-            },
-            other @ (Self::AdminState(_)
+        let mut shown = self.clone();
+        let disks = match &mut shown {
+            Self::Os { osparams_private, .. } => {
+                *osparams_private = osparams_private.redacted();
+                &mut [][..]
+            }
+            Self::Hardware(hardware) => &mut hardware.disks,
+            Self::Rename { disks, .. } => disks,
+            Self::AdminState(_)
             | Self::Start { .. }
             | Self::Move { .. }
             | Self::BeginMigration(_)
-            | Self::DiskSize { .. }
-            | Self::Hardware(_)
-            | Self::Rename { .. }) => other.clone(),
-        }
+            | Self::DiskSize { .. } => &mut [],
+        };
+        disks.iter_mut().for_each(|disk| disk.location.redact());
+        shown
     }
 }

@@ -85,6 +85,18 @@ impl LockName {
         Self { level: LockLevel::Network, member: LockMember::One(network.to_string()) }
     }
 
+    /// An IP address that belongs to no network.
+    #[must_use]
+    pub fn address(ip: std::net::IpAddr) -> Self {
+        Self { level: LockLevel::Network, member: LockMember::One(ip.to_string()) }
+    }
+
+    /// The disks that belong to no instance. No instance can have this name.
+    #[must_use]
+    pub fn detached_disks() -> Self {
+        Self { level: LockLevel::Instance, member: LockMember::One("(detached)".to_owned()) }
+    }
+
     /// All locks of a level.
     #[must_use]
     pub fn set(level: LockLevel) -> Self {

@@ -19,13 +19,17 @@ pub const LABEL_BYTES_MAX: usize = 63;
 const DEVICE_NAME_BYTES_MAX: usize = 255;
 
 /// What a name of a disk or an interface is.
-pub const DEVICE_NAME: &str = "a name of at most 255 bytes, or none";
+pub const DEVICE_NAME: &str = "a name of at most 255 bytes other than a number, or none";
 
 /// Whether a disk or an interface may be called so.
 #[must_use]
 pub fn is_device_name(text: &str) -> bool {
     let is_short = text.len() <= DEVICE_NAME_BYTES_MAX;
-    is_short && !text.is_empty() && !text.chars().any(char::is_control)
+    // A number means the place of a device.
+    is_short
+        && !text.is_empty()
+        && text.parse::<i64>().is_err()
+        && !text.chars().any(char::is_control)
 }
 
 /// Why a text is not a name.

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::disks::DiskTemplate;
+use crate::disks::DiskTrouble;
+use crate::ids::DiskUuid;
 use crate::ids::{InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::objects::Cluster;
@@ -26,6 +28,8 @@ pub struct NodeInfo {
     pub memory_guests: BTreeMap<InstanceUuid, MiB>,
     /// Where disks can be, with the space there.
     pub pools: Vec<PoolReport>,
+    /// The disks on this node that are not healthy.
+    pub troubles: BTreeMap<DiskUuid, DiskTrouble>,
     pub cpus: u32,
     /// When it was booted.
     pub booted: Timestamp,

@@ -95,10 +95,10 @@ impl Act {
             Self::Config(deltas) => {
                 Self::Config(deltas.iter().map(ConfigDelta::redacted).collect())
             }
-            other @ (Self::Call { .. }
-            | Self::Wait { .. }
-            | Self::AwaitHolder { .. }
-            | Self::AwaitMasterIp) => other.clone(),
+            Self::Call { node, call } => Self::call(*node, call.redacted()),
+            other @ (Self::Wait { .. } | Self::AwaitHolder { .. } | Self::AwaitMasterIp) => {
+                other.clone()
+            }
         }
     }
 }

@@ -48,8 +48,7 @@ impl StorageKind {
         match template {
             DiskTemplate::File => Some(Self::File),
             DiskTemplate::SharedFile => Some(Self::SharedFile),
-            DiskTemplate::Plain => Some(Self::LvmVg),
-            _ => None,
+            other => other.is_on_lvm().then_some(Self::LvmVg),
         }
     }
 

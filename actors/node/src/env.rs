@@ -65,6 +65,8 @@ pub(crate) struct NodeEnv {
     pub(crate) arrivals: Arrivals,
     /// Guests that are sent to other nodes.
     pub(crate) departures: Departures,
+    /// Disks that other nodes may read.
+    pub(crate) offers: crate::calls::Offers,
     /// For what goes to other nodes beside the messages. Weak, because it holds this.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
@@ -102,6 +104,7 @@ impl NodeEnv {
             stops: Stops::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),
+            offers: crate::calls::Offers::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),

@@ -1,13 +1,16 @@
 //! Answers to the questions that logical units ask before they decide. Looks only, changes nothing,
 //! but for the socket of a delay, which goes by itself when no delay comes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_hv::{GuestMemory, KernelView};
+use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery};
+use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
@@ -212,6 +215,21 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
     all
 }
 
+/// The disks of all storages that are not healthy.
+async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
+    let mut all = BTreeMap::new();
+    for storage in env.storage.iter() {
+        match storage.troubles().await {
+            Ok(found) => all.extend(found),
+            Err(error) => {
+                let (template, error) = (storage.template(), ErrorChain(&error));
+                tracing::warn!(%template, %error, "the health of disks could not be checked");
+            }
+        }
+    }
+    all
+}
+
 /// How long a hypervisor may take to say what it is while a node starts. It has to run a program
 /// for that, once per daemon; guests are adopted and calls are taken meanwhile.
 /// Who asks for facts waits for as long as that takes.
@@ -265,6 +283,7 @@ pub(crate) async fn node_info(
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
         pools: pools(env).await,
+        troubles: troubles(env).await,
         cpus: resources.cpus,
         booted: Timestamp(machine.boot_time_seconds * 1_000_000),
         boot_id: Uuid::from_u128(machine.boot_id),

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::arrivals::{GuestMemory, receive};
+use crate::calls::{DiskPart, send_part};
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
@@ -140,11 +141,30 @@ impl NodeSide {
                 }
             },
         )?;
+        self.offer_disks()?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));
         }
         Ok(())
+    }
+
+    fn offer_disks(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<DiskPart>(
+            move |peer, part| match check.upgrade() {
+                Some(env) => env.offers.device(peer, part).map(drop),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |peer, part, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Ok(device) = env.offers.device(peer, &part) else { return };
+                let send = send_part(env, device, part, stream);
+                // The other node sees its stream end, and its job asks again.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
+            },
+        )
     }
 
     /// Reports to the leader at once, whoever it is now, and waits at most `patience` until it has

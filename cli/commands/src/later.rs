@@ -4,20 +4,9 @@
 const NOUNS: [&str; 3] = ["backup", "os", "storage"];
 
 /// Verbs that come later, by noun.
-const VERBS: [(&str, &[&str]); 4] = [
+const VERBS: [(&str, &[&str]); 3] = [
     ("cluster", &["repair-disk-sizes", "upgrade", "verify", "verify-disks"]),
-    ("node", &["list-drbd"]),
-    (
-        "instance",
-        &[
-            "activate-disks",
-            "deactivate-disks",
-            "move",
-            "recreate-disks",
-            "replace-disks",
-            "snapshot",
-        ],
-    ),
+    ("instance", &["snapshot"]),
     ("debug", &["test-jobqueue", "wconfd"]),
 ];
 
@@ -39,11 +28,11 @@ mod tests {
     #[test]
     fn only_commands_that_are_missing_come_later() {
         assert_eq!(
-            comes_later(&["node", "list-drbd", "n1"]).as_deref(),
-            Some("gnt-node list-drbd")
+            comes_later(&["cluster", "verify", "-v"]).as_deref(),
+            Some("gnt-cluster verify")
         );
         assert_eq!(comes_later(&["backup", "list"]).as_deref(), Some("gnt-backup"));
-        assert_eq!(comes_later(&["node", "list-drb"]), None);
+        assert_eq!(comes_later(&["cluster", "verif"]), None);
         let gantry = crate::app::command_of(crate::program::Program::Gantry);
         for (noun, verbs) in VERBS {
             let noun = gantry.find_subcommand(noun).expect("a noun that is there");

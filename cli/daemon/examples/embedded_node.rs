@@ -106,6 +106,7 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
         conflicts_check: true,
         name_check: false,
         ip_check: false,
+        wait_for_sync: true,
         group_name: None,
         file_storage_dir: None,
         ignore_ipolicy: false,

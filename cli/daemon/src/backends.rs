@@ -1,14 +1,17 @@
 //! The hypervisors and storages of a real node.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gantry_host::{Pool, RealRunner};
 use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::FakeHypervisor;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
+use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXTSTORAGE_SEARCH_PATH};
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{
-    AllowedPaths, DisklessStorage, FileStorage, LvmStorage, SharedMark, StorageRegistry,
+    AllowedPaths, BlockdevStorage, DisklessStorage, DrbdStorage, ExtStorage, FileStorage,
+    GlusterStorage, LvmStorage, RbdStorage, SharedMark, StorageRegistry, ThinStorage,
 };
 
 use crate::error::DaemonError;
@@ -25,6 +28,22 @@ pub(crate) fn hypervisors(
             .map_err(DaemonError::part("open the world of the fake hypervisor"))?;
     let fake = FakeHypervisor::new(&world, file.name.as_str());
     Ok(HypervisorRegistry::new().with(Arc::new(kvm)).with(Arc::new(fake)))
+}
+
+/// Those whose disks are outside the nodes.
+fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegistry {
+    let (runner, pool, own) = (Arc::new(RealRunner), Arc::new(Pool), state_dir.path());
+    let providers = match own == Path::new(DEFAULT_STATE_DIR) {
+        true => EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec(),
+        false => vec![own.join("extstorage")],
+    };
+    let ext = ExtStorage::new(runner.clone(), pool.clone(), providers, own.join("attached"));
+    let allowed = AllowedPaths::new(state_dir.storage_paths());
+    registry
+        .with(Arc::new(ext))
+        .with(Arc::new(GlusterStorage::new(runner.clone(), pool.clone(), allowed)))
+        .with(Arc::new(RbdStorage::new(runner)))
+        .with(Arc::new(BlockdevStorage::new(pool)))
 }
 
 /// All storages there are.
@@ -49,8 +68,12 @@ pub(crate) fn storage(
     }
     // LVM works for root only.
     if nix::unistd::geteuid().is_root() {
-        registry = registry.with(Arc::new(LvmStorage::new(Arc::new(RealRunner))));
+        let lvm = Arc::new(LvmStorage::new(Arc::new(RealRunner)));
+        let drbd = DrbdStorage::new(Arc::new(RealRunner), Arc::clone(&lvm));
+        let thin = ThinStorage::new(Arc::clone(&lvm));
+        registry = registry.with(lvm).with(Arc::new(drbd)).with(Arc::new(thin));
     }
+    registry = with_external(registry, state_dir);
     let fakes = registry.with(Arc::new(fake)).with(Arc::new(mirrored));
     Ok(fakes.with(Arc::new(files)).with(Arc::new(DisklessStorage)))
 }

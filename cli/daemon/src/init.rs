@@ -146,7 +146,7 @@ fn check_secondary(address: Option<IpAddr>) -> Result<(), DaemonError> {
 /// A cluster whose first node lacks the volume group could not create a disk.
 async fn check_volume_group(options: &InitOptions) -> Result<(), DaemonError> {
     let group = options.settings.vg_name.as_deref();
-    let wanted = group.filter(|_| options.enabled_disk_templates.contains(&DiskTemplate::Plain));
+    let wanted = group.filter(|_| options.enabled_disk_templates.iter().any(|it| it.is_on_lvm()));
     let Some(group) = wanted else { return Ok(()) };
     let lvm = LvmStorage::new(Arc::new(RealRunner));
     match lvm.room(group).await {

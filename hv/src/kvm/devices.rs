@@ -1,6 +1,7 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
 use gantry_host::Command;
+use gantry_model::objects::{DiskLocation, DiskTemplate};
 use gantry_model::objects::{DiskMode, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
@@ -188,7 +189,10 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
         Bus::Ide => format!("ide-hd,bus=ide.{},unit={}", disk_idx / 2, disk_idx % 2),
         Bus::Scsi(device) => format!("{device},bus=scsi.0,scsi-id={disk_idx}"),
         Bus::Virtio => {
-            format!("virtio-blk-pci,addr={:#x}", FIRST_SLOT + disk_idx)
+            // QEMU would ask Gluster to zero a range, which it confirms without doing it.
+            let is_gluster = disk.template() == DiskTemplate::Gluster;
+            let zeroes = if is_gluster { ",write-zeroes=off" } else { "" };
+            format!("virtio-blk-pci,addr={:#x}{zeroes}", FIRST_SLOT + disk_idx)
         }
     };
     let boot = boot_index(params, "disk", disk_idx == 0);
@@ -205,20 +209,31 @@ pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
     let node = disk_node(place);
     let driver = if at.block_device { "host_device" } else { "file" };
     let mut file = json!({ "driver": driver, "filename": at.path.to_string_lossy() });
+    if params.disk_aio != "threads" {
+        file["aio"] = json!(params.disk_aio);
+    }
+    if let DiskLocation::Rbd { pool, namespace, name, user, userspace: true } = &disk.location {
+        file = json!({ "driver": "rbd", "pool": pool, "image": name });
+        for (key, value) in [("namespace", namespace), ("user", user)] {
+            if !value.is_empty() {
+                file[key] = json!(value);
+            }
+        }
+    }
     let mut format = json!({
         "driver": "raw",
         "node-name": node,
         "read-only": disk.mode == DiskMode::Ro,
     });
-    // Two nodes must not each have their own idea of what is on a shared disk (row H43).
-    let direct = params.disk_cache == "none" || disk.template().is_everywhere();
+    // Two nodes must not each have their own idea of what is on a shared disk (row H43). And a
+    // write to a full thin pool must fail at once: QEMU then pauses the guest and repeats it later.
+    let template = disk.template();
+    let is_shared = template.is_everywhere() || template.is_mirrored();
+    let direct = params.disk_cache == "none" || is_shared || template == DiskTemplate::Thin;
     if direct {
         let cache = json!({ "direct": true, "no-flush": false });
         file["cache"] = cache.clone();
         format["cache"] = cache;
-    }
-    if params.disk_aio != "threads" {
-        file["aio"] = json!(params.disk_aio);
     }
     if params.disk_discard == "unmap" {
         file["discard"] = json!("unmap");

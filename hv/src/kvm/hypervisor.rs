@@ -89,6 +89,9 @@ impl KvmConfig {
 
 type Slot = Arc<AsyncMutex<Option<Attached>>>;
 
+/// A program, and when it was last changed.
+type ProgramFile = (PathBuf, Option<SystemTime>);
+
 /// Runs guests under QEMU. One per state directory at a time.
 pub struct KvmHypervisor {
     pub(super) config: KvmConfig,
@@ -100,7 +103,7 @@ pub struct KvmHypervisor {
     /// By program, with the time of its file: an upgrade replaces QEMU while the daemon runs.
     probed: AsyncMutex<BTreeMap<PathBuf, (Option<SystemTime>, Probed)>>,
     /// The version of the first program, with its path and the time of its file.
-    version: AsyncMutex<Option<((PathBuf, Option<SystemTime>), String)>>,
+    version: AsyncMutex<Option<(ProgramFile, String)>>,
     /// Machines that QEMU has made already, as command lines.
     pub(super) good_machines: AsyncMutex<BTreeSet<String>>,
     /// Guests that ran when the first one without a directory was asked for. Later ones have a

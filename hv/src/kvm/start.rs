@@ -366,8 +366,10 @@ fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvErr
 }
 
 pub(super) fn disk_path(device: &Device) -> Result<DiskPath, HvError> {
-    let Device::Path(path) = device else {
-        return Err(invalid("disk", "a fake disk", "a file or block device"));
+    let path = match device {
+        Device::Path(path) => path,
+        Device::Network => return Ok(DiskPath { path: "".into(), block_device: false }),
+        Device::Record => return Err(invalid("disk", "a fake disk", "a file or block device")),
     };
     let kind = std::fs::metadata(path).map_err(io_error("use disk", path))?.file_type();
     if !path.is_absolute() || !(kind.is_file() || kind.is_block_device()) {

@@ -5,7 +5,7 @@ use gantry_model::node_calls::{DiskGrow, Recovery};
 use gantry_model::objects::Volume;
 
 use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
-use crate::contract::{Allocated, DiskIntent};
+use crate::contract::{Allocated, DiskIntent, Room};
 use crate::error::StorageError;
 
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
@@ -63,6 +63,9 @@ pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
 /// All or nothing.
 pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Bench) {
     let disk = made(bench).await;
+    if bench.storage().room(disk.location.pool()).await.expect("measures") == Room::UNLIMITED {
+        return;
+    }
     let before = size(bench, &disk).await;
     let too_large = Volume { size: bench.too_large().size, ..disk.clone() };
     let error = grow(bench, &too_large).await.expect_err("no room");

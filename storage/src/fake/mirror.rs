@@ -170,6 +170,26 @@ impl View<'_, '_> {
         Ok(())
     }
 
+    /// Starts a replica that has no role.
+    pub(super) fn connect(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+        self.change_replica(node, disk, |replica| {
+            replica.role = replica.role.or(Some(MirrorRole::Secondary));
+        })?;
+        self.sync_replicas(disk)
+    }
+
+    /// Empties a replica. The world lets it happen also where no other one has the data.
+    pub(super) fn renew(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+        if !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync) {
+            self.violate(&format!(
+                "the last current replica of disk {disk} was emptied on {node}"
+            ))?;
+        }
+        self.change(node, disk, |record| record.image = None)?;
+        self.change_replica(node, disk, |replica| replica.in_sync = false)?;
+        self.connect(node, disk)
+    }
+
     /// The machine of a replica loses its power. A replica that is used elsewhere goes on without
     /// it.
     pub(super) fn lose_power(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {

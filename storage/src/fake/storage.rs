@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
+use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
 use gantry_model::objects::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
 
@@ -123,8 +123,9 @@ impl FakeStorage {
             return Err(StorageError::NoSpace { path, size, source: None });
         }
         let (mirrored, is_source) = (self.mirrored, disk.replica == Some(Replica::Primary));
+        let replica = mirrored.then(|| disk.replica.unwrap_or(Replica::Secondary));
         let reserve =
-            move |view: &mut View<'_, '_>, node: &str| view.reserve(node, uuid, size, mirrored);
+            move |view: &mut View<'_, '_>, node: &str| view.reserve(node, uuid, size, replica);
         self.effect(FakeStoreEffect::Reserve, uuid, reserve).await?;
         let finish = move |view: &mut View<'_, '_>, node: &str| {
             view.change(node, uuid, |record| record.whole = true)?;
@@ -222,7 +223,34 @@ impl FakeStorage {
             .await?;
         let in_sync = replica.is_some_and(|replica| replica.in_sync);
         let missing = if in_sync { MiB(0) } else { disk.size };
-        Ok(MirrorState { role: replica.and_then(|replica| replica.role), in_sync, missing })
+        let role = replica.and_then(|replica| replica.role);
+        Ok(MirrorState { role, in_sync, missing, trouble: None })
+    }
+
+    /// A record is not a volume that another template could take over, so a conversion makes new
+    /// disks instead of adopting or releasing these.
+    async fn change_replica(
+        &self,
+        disk: &Volume,
+        change: &ReplicaChange,
+    ) -> Result<(), StorageError> {
+        let (uuid, effect) = (disk.uuid, FakeStoreEffect::SetRole);
+        match change {
+            // The world knows which replica is behind.
+            ReplicaChange::Connect | ReplicaChange::Verify | ReplicaChange::Outdate => {
+                self.existing(disk).await?;
+                self.effect(effect, uuid, move |view, node| view.connect(node, uuid)).await
+            }
+            ReplicaChange::Renew { .. } => {
+                self.create_disk(&Volume { replica: Some(Replica::Secondary), ..disk.clone() })
+                    .await?;
+                self.effect(effect, uuid, move |view, node| view.renew(node, uuid)).await
+            }
+            ReplicaChange::DropOld => self.check(disk),
+            ReplicaChange::Adopt { .. } | ReplicaChange::Release => {
+                Err(StorageError::NoData(self.template()))
+            }
+        }
     }
 
     async fn give_role(
@@ -317,6 +345,21 @@ impl Mirror for FakeStorage {
         force: bool,
     ) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(self.give_role(disk, role, force, FakeStoreEffect::SetRole))
+    }
+
+    fn change<'a>(
+        &'a self,
+        disk: &'a Volume,
+        change: &'a ReplicaChange,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(self.change_replica(disk, change))
+    }
+
+    fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        let uuid = disk.uuid;
+        Box::pin(
+            self.effect(FakeStoreEffect::Detach, uuid, move |view, at| view.lose_power(at, uuid)),
+        )
     }
 
     fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {

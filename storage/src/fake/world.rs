@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
 use gantry_model::ids::DiskUuid;
+use gantry_model::objects::Replica;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -237,11 +238,12 @@ impl View<'_, '_> {
         node: &str,
         disk: DiskUuid,
         size: MiB,
-        mirrored: bool,
+        replica: Option<Replica>,
     ) -> io::Result<()> {
         let there = self.disks_of(disk)?;
         let others: Vec<&FakeDisk> = there.iter().filter(|other| other.node != node).collect();
-        let n_others_max = usize::from(mirrored);
+        // A new secondary replica is made before the old one is removed.
+        let n_others_max = replica.map_or(0, |it| if it == Replica::Primary { 1 } else { 2 });
         if others.len() > n_others_max {
             let at: Vec<&str> = others.iter().map(|other| other.node.as_str()).collect();
             let at = at.join(" and ");
@@ -258,7 +260,7 @@ impl View<'_, '_> {
             attached: false,
             image: None,
             wiped: MiB(0),
-            replica: mirrored.then_some(FakeReplica { role: None, in_sync: false }),
+            replica: replica.map(|_| FakeReplica { role: None, in_sync: false }),
         };
         self.put(&disk_name(node, disk), &record)
     }

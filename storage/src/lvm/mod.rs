@@ -4,10 +4,12 @@
 //! attached. Each has a tag with the name of its instance, for the administrator.
 
 mod groups;
-mod report;
+mod health;
+pub(crate) mod report;
 mod snapshot;
 mod strap;
-mod tools;
+mod thin;
+pub(crate) mod tools;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,13 +17,16 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
+use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::Fault;
+use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;
 pub use self::strap::{create_group, machine_disks};
+pub use self::thin::ThinStorage;
 use self::tools::{Name, Tools};
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
@@ -35,12 +40,13 @@ use crate::rename::Rename;
 const POOLS_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Ganeti's tag for the instance that a volume was made for (row D52).
-const OWNER_TAG: &str = "originstname+";
+pub(crate) const OWNER_TAG: &str = "originstname+";
 
 /// Volumes of all groups of a machine.
 pub struct LvmStorage {
-    tools: Tools,
+    pub(crate) tools: Tools,
     pools: Mutex<Option<Measured>>,
+    listed: Mutex<Option<health::Listing>>,
 }
 
 /// The space of all groups at some time.
@@ -53,7 +59,7 @@ impl LvmStorage {
     /// Through this runner.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        Self { tools: Tools::new(runner), pools: Mutex::default() }
+        Self { tools: Tools::new(runner), pools: Mutex::default(), listed: Mutex::default() }
     }
 
     fn known_pools(&self) -> Option<Vec<(String, Room)>> {
@@ -62,7 +68,7 @@ impl LvmStorage {
         fresh.map(|measured| measured.pools.clone())
     }
 
-    fn remember_pools(&self, pools: Option<Vec<(String, Room)>>) {
+    pub(crate) fn remember_pools(&self, pools: Option<Vec<(String, Room)>>) {
         let pools = pools.map(|pools| Measured { at: Instant::now(), pools });
         *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = pools;
     }
@@ -105,7 +111,7 @@ impl LvmStorage {
             return Err(StorageError::NoSpace { path, size: disk.size, source: None });
         }
         let stripes = stripes_of(disk).min(group.n_usable);
-        self.tools.create(name, disk.size, stripes, &format!("{OWNER_TAG}{}", new.owner)).await?;
+        self.tools.create(name, disk.size, stripes, &[format!("{OWNER_TAG}{}", new.owner)]).await?;
         self.created(disk).await?.ok_or_else(|| missing(disk, name))
     }
 
@@ -185,7 +191,9 @@ impl LvmStorage {
 
 fn name_of(disk: &Volume) -> Result<Name<'_>, StorageError> {
     match &disk.location {
-        DiskLocation::Plain { group, name, .. } => Ok(Name { group, volume: name }),
+        DiskLocation::Plain { group, name, .. } | DiskLocation::Thin { group, name } => {
+            Ok(Name { group, volume: name })
+        }
         _ => Err(StorageError::WrongTemplate {
             disk: disk.uuid,
             expected: DiskTemplate::Plain,
@@ -240,6 +248,11 @@ impl Storage for LvmStorage {
             self.remember_pools(Some(pools.clone()));
             Ok(pools)
         })
+    }
+
+    /// Also those of thin volumes.
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+        Box::pin(async { Ok(health::troubles(&self.listing().await?)) })
     }
 
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {

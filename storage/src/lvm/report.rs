@@ -8,71 +8,93 @@ use serde::{Deserialize, Deserializer, de};
 /// A report, with the rows that were asked for.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     /// Physical volumes.
-    pub(super) pv: Vec<PhysicalVolume>,
+    pub(crate) pv: Vec<PhysicalVolume>,
     /// Logical volumes.
-    pub(super) lv: Vec<LogicalVolume>,
+    pub(crate) lv: Vec<LogicalVolume>,
 }
 
 /// A disk or partition that LVM may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub(super) struct PhysicalVolume {
-    pub(super) pv_name: String,
+pub(crate) struct PhysicalVolume {
+    pub(crate) pv_name: String,
     /// Its volume group; empty if it is in none.
-    pub(super) vg_name: String,
+    pub(crate) vg_name: String,
     #[serde(deserialize_with = "number")]
-    pub(super) pv_size: u64,
+    pub(crate) pv_size: u64,
     #[serde(deserialize_with = "number")]
-    pub(super) pv_free: u64,
+    pub(crate) pv_free: u64,
     #[serde(deserialize_with = "number")]
-    pub(super) pv_used: u64,
+    pub(crate) pv_used: u64,
     /// Whether new volumes may be on it.
     #[serde(deserialize_with = "flag")]
-    pub(super) pv_allocatable: bool,
+    pub(crate) pv_allocatable: bool,
     /// Whether its group lacks it.
     #[serde(deserialize_with = "flag")]
-    pub(super) pv_missing: bool,
+    pub(crate) pv_missing: bool,
 }
 
 /// A volume, with the fields that were asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub(super) struct LogicalVolume {
-    pub(super) vg_name: String,
-    pub(super) lv_name: String,
+pub(crate) struct LogicalVolume {
+    pub(crate) vg_name: String,
+    pub(crate) lv_name: String,
     /// The volume that it is a snapshot of; empty if it is none.
-    pub(super) origin: String,
+    pub(crate) origin: String,
     /// `partial` if a device is missing that has data of it.
-    pub(super) lv_health_status: String,
+    pub(crate) lv_health_status: String,
+    /// Ten letters, of which the first is its kind.
+    pub(crate) lv_attr: String,
+    /// The thin pool that it is in; empty if it is no thin volume.
+    pub(crate) pool_lv: String,
+    /// Of an active thin pool: `error` or `queue`.
+    pub(crate) lv_when_full: String,
+    /// Of a thin pool: whether it clears new blocks.
+    #[serde(deserialize_with = "flag")]
+    pub(crate) zero: bool,
+    /// Of an active thin pool, rounded down.
+    #[serde(deserialize_with = "percent")]
+    pub(crate) data_percent: u8,
+    #[serde(deserialize_with = "percent")]
+    pub(crate) metadata_percent: u8,
     /// Of one segment: where it begins on each of its devices.
     #[serde(deserialize_with = "list")]
-    pub(super) devices: Vec<String>,
+    pub(crate) devices: Vec<String>,
     #[serde(deserialize_with = "number")]
-    pub(super) lv_size: u64,
+    pub(crate) lv_size: u64,
     /// Whether its device exists.
     #[serde(deserialize_with = "flag")]
-    pub(super) lv_active: bool,
+    pub(crate) lv_active: bool,
     /// Whether something has its device open.
     #[serde(deserialize_with = "flag")]
-    pub(super) lv_device_open: bool,
+    pub(crate) lv_device_open: bool,
     #[serde(deserialize_with = "list")]
-    pub(super) lv_tags: Vec<String>,
+    pub(crate) lv_tags: Vec<String>,
     /// Of its group: sizes are multiples of it.
     #[serde(deserialize_with = "number")]
-    pub(super) vg_extent_size: u64,
+    pub(crate) vg_extent_size: u64,
 }
 
-pub(super) const PHYSICAL_FIELDS: &str =
+impl LogicalVolume {
+    pub(crate) fn is_thin_pool(&self) -> bool {
+        self.lv_attr.starts_with('t')
+    }
+}
+
+pub(crate) const HEALTH_FIELDS: &str =
+    "vg_name,lv_name,lv_size,lv_attr,lv_health_status,pool_lv,data_percent,metadata_percent";
+pub(crate) const PHYSICAL_FIELDS: &str =
     "pv_name,vg_name,pv_size,pv_free,pv_used,pv_allocatable,pv_missing";
-pub(super) const LOGICAL_FIELDS: &str =
-    "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,origin";
+pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,\
+     origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent";
 /// With a row for each segment.
-pub(super) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices";
+pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices";
 
 /// Reads a report in JSON.
-pub(super) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {
+pub(crate) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {
     #[derive(Deserialize)]
     struct Document {
         report: Vec<Report>,
@@ -85,6 +107,13 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     match String::deserialize(from)?.as_str() {
         "" => Ok(0),
         text => text.parse().map_err(de::Error::custom),
+    }
+}
+
+fn percent<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    match String::deserialize(from)?.split('.').next() {
+        None | Some("") => Ok(0),
+        Some(whole) => whole.parse().map_err(de::Error::custom),
     }
 }
 

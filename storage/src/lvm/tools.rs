@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{Command, CommandError, CommandRunner, Output};
+use gantry_model::disks::THIN_POOL;
 use gantry_model::units::MiB;
 
 use super::report::{
-    LOGICAL_FIELDS, LogicalVolume, PHYSICAL_FIELDS, PhysicalVolume, Report, SEGMENT_FIELDS, read,
+    HEALTH_FIELDS, LOGICAL_FIELDS, LogicalVolume, PHYSICAL_FIELDS, PhysicalVolume, Report,
+    SEGMENT_FIELDS, read,
 };
 use crate::contract::Room;
 use crate::error::StorageError;
 
 /// All commands of LVM are in this program.
-pub(super) const LVM: &str = "/sbin/lvm";
+pub(crate) const LVM: &str = "/sbin/lvm";
 
 /// How long a command may take. LVM waits for its own locks without a limit, so lower fails jobs
 /// while an administrator moves data; higher keeps an instance locked for a group that hangs.
@@ -28,9 +30,9 @@ const REMOVE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The name of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Name<'a> {
-    pub(super) group: &'a str,
-    pub(super) volume: &'a str,
+pub(crate) struct Name<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) volume: &'a str,
 }
 
 impl std::fmt::Display for Name<'_> {
@@ -41,16 +43,16 @@ impl std::fmt::Display for Name<'_> {
 
 /// A volume group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Group {
-    pub(super) room: Room,
-    pub(super) used: MiB,
+pub(crate) struct Group {
+    pub(crate) room: Room,
+    pub(crate) used: MiB,
     /// How many physical volumes can take new data.
-    pub(super) n_usable: u32,
+    pub(crate) n_usable: u32,
 }
 
 /// LVM's commands.
 #[derive(Clone)]
-pub(super) struct Tools {
+pub(crate) struct Tools {
     runner: Arc<dyn CommandRunner>,
 }
 
@@ -69,7 +71,7 @@ fn says(error: &CommandError, words: &str) -> bool {
 }
 
 impl Tools {
-    pub(super) fn new(runner: Arc<dyn CommandRunner>) -> Self {
+    pub(crate) fn new(runner: Arc<dyn CommandRunner>) -> Self {
         Self { runner }
     }
 
@@ -103,7 +105,7 @@ impl Tools {
     }
 
     /// All devices of the machine that LVM uses.
-    pub(super) async fn devices(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
+    pub(crate) async fn devices(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
         if !Path::new(LVM).exists() {
             return Ok(Vec::new());
         }
@@ -112,12 +114,12 @@ impl Tools {
     }
 
     /// All volume groups of the machine.
-    pub(super) async fn groups(&self) -> Result<BTreeMap<String, Group>, StorageError> {
+    pub(crate) async fn groups(&self) -> Result<BTreeMap<String, Group>, StorageError> {
         Ok(sum(self.devices().await?))
     }
 
     /// The segments of all volumes.
-    pub(super) async fn volumes(&self) -> Result<Vec<LogicalVolume>, StorageError> {
+    pub(crate) async fn volumes(&self) -> Result<Vec<LogicalVolume>, StorageError> {
         if !Path::new(LVM).exists() {
             return Ok(Vec::new());
         }
@@ -125,7 +127,32 @@ impl Tools {
         Ok(report.map_err(failed("list", &"volumes"))?.lv)
     }
 
-    pub(super) async fn set_allocatable(
+    /// All volumes, with what can be wrong with them.
+    pub(crate) async fn health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
+        if !Path::new(LVM).exists() {
+            return Ok(Vec::new());
+        }
+        Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(failed("list", &"volumes"))?.lv)
+    }
+
+    /// By default a write to a full pool hangs for a minute before it fails.
+    pub(crate) async fn fail_when_full(&self, pool: Name<'_>) -> Result<(), StorageError> {
+        let changed = self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await;
+        changed.map(drop).map_err(failed("change", &pool))
+    }
+
+    pub(crate) async fn create_thin(
+        &self,
+        name: Name<'_>,
+        size: MiB,
+        tag: &str,
+    ) -> Result<(), StorageError> {
+        let (bytes, pool) = (format!("{}b", size.bytes()), format!("{}/{THIN_POOL}", name.group));
+        let arguments = ["-y", "-T", &pool, "-V", &bytes, "-n", name.volume, "--addtag", tag];
+        self.run("lvcreate", arguments).await.map(drop).map_err(failed("create", &name))
+    }
+
+    pub(crate) async fn set_allocatable(
         &self,
         device: &str,
         allocatable: bool,
@@ -135,7 +162,7 @@ impl Tools {
         changed.map(drop).map_err(failed("change", &device))
     }
 
-    pub(super) async fn remove_missing(
+    pub(crate) async fn remove_missing(
         &self,
         group: &str,
         remove_volumes: bool,
@@ -152,13 +179,13 @@ impl Tools {
     }
 
     /// One of them.
-    pub(super) async fn group(&self, name: &str) -> Result<Group, StorageError> {
+    pub(crate) async fn group(&self, name: &str) -> Result<Group, StorageError> {
         let missing = || StorageError::NoGroup { name: name.to_owned() };
         self.groups().await?.remove(name).ok_or_else(missing)
     }
 
     /// Makes a group of disks that are erased.
-    pub(super) async fn create_group(
+    pub(crate) async fn create_group(
         &self,
         name: &str,
         disks: &[String],
@@ -169,7 +196,7 @@ impl Tools {
     }
 
     /// A volume, if it exists.
-    pub(super) async fn find(&self, name: Name<'_>) -> Result<Option<LogicalVolume>, StorageError> {
+    pub(crate) async fn find(&self, name: Name<'_>) -> Result<Option<LogicalVolume>, StorageError> {
         let select = format!("lv_name=\"{}\"", name.volume);
         let found = self.report("lvs", LOGICAL_FIELDS, &["--select", &select, name.group]).await;
         match found {
@@ -183,19 +210,20 @@ impl Tools {
     }
 
     /// Makes a volume, with fewer stripes where there is no space for as many.
-    pub(super) async fn create(
+    pub(crate) async fn create(
         &self,
         name: Name<'_>,
         size: MiB,
         stripes: u32,
-        tag: &str,
+        tags: &[String],
     ) -> Result<(), StorageError> {
         let bytes = format!("{}b", size.bytes());
         for stripes in (1..=stripes.max(1)).rev() {
             let stripes_word = stripes.to_string();
             // Active, because only then the signatures of what was there before are wiped.
             let arguments = ["-y", "-Wy", "-Zy", "-i", &stripes_word, "-L", &bytes, "-n"];
-            let rest = [name.volume, "--addtag", tag, name.group];
+            let tags = tags.iter().flat_map(|tag| ["--addtag", tag]);
+            let rest = [name.volume].into_iter().chain(tags).chain([name.group]);
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
                 Ok(_) => return Ok(()),
                 Err(error) if says(&error, "nsufficient") => {
@@ -212,7 +240,7 @@ impl Tools {
     }
 
     /// Makes a volume larger, near its other parts if possible.
-    pub(super) async fn extend(&self, name: Name<'_>, size: MiB) -> Result<(), StorageError> {
+    pub(crate) async fn extend(&self, name: Name<'_>, size: MiB) -> Result<(), StorageError> {
         let (bytes, place) = (format!("{}b", size.bytes()), name.to_string());
         for policy in ["contiguous", "cling", "normal"] {
             let arguments = ["-y", "--alloc", policy, "-L", &bytes, &place];
@@ -226,7 +254,7 @@ impl Tools {
     }
 
     /// Takes a read-only snapshot that has `size` for what is overwritten in its origin.
-    pub(super) async fn snapshot(
+    pub(crate) async fn snapshot(
         &self,
         origin: Name<'_>,
         name: &str,
@@ -242,13 +270,13 @@ impl Tools {
         }
     }
 
-    pub(super) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {
+    pub(crate) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {
         let activated = self.run("lvchange", ["-y", "-ay", &name.to_string()]).await;
         activated.map(drop).map_err(failed("activate", &name))
     }
 
     /// Removes a volume. One that is not there is removed.
-    pub(super) async fn remove(&self, name: Name<'_>) -> Result<(), StorageError> {
+    pub(crate) async fn remove(&self, name: Name<'_>) -> Result<(), StorageError> {
         for _ in 0..REMOVE_TRIES {
             if self.find(name).await?.is_none() {
                 return Ok(());
@@ -263,7 +291,7 @@ impl Tools {
     }
 
     /// Takes some tags off a volume and gives it another.
-    pub(super) async fn tag<'a>(
+    pub(crate) async fn tag<'a>(
         &self,
         name: Name<'_>,
         old: impl Iterator<Item = &'a str>,
@@ -279,7 +307,7 @@ impl Tools {
         self.run("lvchange", arguments).await.map(drop).map_err(failed("tag", &name))
     }
 
-    pub(super) async fn rename(&self, name: Name<'_>, new: &str) -> Result<(), StorageError> {
+    pub(crate) async fn rename(&self, name: Name<'_>, new: &str) -> Result<(), StorageError> {
         let renamed = self.run("lvrename", ["-y", name.group, name.volume, new]).await;
         renamed.map(drop).map_err(failed("rename", &name))
     }

@@ -25,6 +25,7 @@ impl ClusterState {
         let mut changed = self.clone();
         for delta in deltas {
             changed.change_one(delta, at)?;
+            changed.relink_after(delta);
         }
         *self = changed;
         Ok(())
@@ -59,6 +60,13 @@ impl ClusterState {
                 self.free_addresses(*instance, addresses.iter().copied());
                 Ok(())
             }
+            ConfigDelta::PortsReserve { instance, ports } => {
+                self.take_ports(*instance, ports.iter().copied())
+            }
+            ConfigDelta::PortsRelease { instance, ports } => {
+                self.free_ports(*instance, ports.iter().copied());
+                Ok(())
+            }
             ConfigDelta::FilterSet(filter) => self.set_filter(filter),
             ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
                 .ok_or_else(|| not_known("Filter", &filter.to_string())),
@@ -77,10 +85,7 @@ impl ClusterState {
             ConfigDelta::InstanceAdd(instance) => self.add_instance(instance),
             ConfigDelta::MemoryCheck { node, limit } => self.check_memory(*node, *limit),
             ConfigDelta::InstanceRemove { instance } => self.remove_instance(*instance),
-            ConfigDelta::DiskDetach(detached) => {
-                self.detached.insert(detached.disk.uuid, Arc::new(detached.as_ref().clone()));
-                Ok(())
-            }
+            ConfigDelta::DiskDetach(detached) => self.detach_disk(detached),
             ConfigDelta::DiskAttach { disk } => self.attach_disk(*disk),
             ConfigDelta::Tags { object, add, remove } => self.change_tags(*object, add, remove, at),
             ConfigDelta::InstanceChange { instance, expected, change } => {
@@ -302,12 +307,7 @@ impl ClusterState {
                 return refuse(FaultCode::ResourceNotUnique, text);
             }
         }
-        if let Some(port) = instance.network_port
-            && self.network_ports.insert(port, instance.uuid).is_some()
-        {
-            let text = format!("network port {port} has just been given to another instance");
-            return Err(Fault::new(FaultCode::ResourceNotUnique, text).retry_later());
-        }
+        self.take_ports(instance.uuid, instance.ports())?;
         self.take_addresses(instance.uuid, instance.addresses())
     }
 
@@ -315,9 +315,7 @@ impl ClusterState {
         for nic in &instance.nics {
             self.macs.remove(&nic.mac);
         }
-        if let Some(port) = instance.network_port {
-            self.network_ports.remove(&port);
-        }
+        self.free_ports(instance.uuid, instance.ports());
         self.free_addresses(instance.uuid, instance.addresses());
     }
 
@@ -406,7 +404,8 @@ impl ClusterState {
                 let Some(present) = present(self) else { return Ok(()) };
                 self.check_places(present.primary, hardware.secondary)?;
                 self.release(&present);
-                self.reserve(&Instance { nics: hardware.nics.clone(), ..Instance::clone(&present) })
+                let (nics, disks) = (hardware.nics.clone(), hardware.disks.clone());
+                self.reserve(&Instance { nics, disks, ..Instance::clone(&present) })
             }
             InstanceChange::Rename { name, .. } => {
                 let Some(present) = present(self) else { return Ok(()) };

@@ -1,5 +1,7 @@
 //! Disks that belong to no instance. They keep their nodes and the cluster from being removed.
 
+use std::sync::Arc;
+
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::objects::DetachedDisk;
@@ -8,11 +10,15 @@ use super::ClusterState;
 use super::config::refuse;
 
 impl ClusterState {
-    /// All detached disks, each with the names of its nodes.
+    /// All detached disks as views get them, each with the names of its nodes.
     #[must_use]
     pub fn detached_by_name(&self) -> Vec<(DetachedDisk, Vec<String>)> {
-        let names = |of: &DetachedDisk| of.nodes.iter().map(|it| self.name_of_node(*it)).collect();
-        self.detached.values().map(|disk| (DetachedDisk::clone(disk), names(disk))).collect()
+        let shown = |detached: &Arc<DetachedDisk>| {
+            let mut shown = DetachedDisk::clone(detached);
+            shown.disk.location.redact();
+            (shown, detached.nodes.iter().map(|it| self.name_of_node(*it)).collect())
+        };
+        self.detached.values().map(shown).collect()
     }
 
     /// Checks that a node, or the whole cluster, has no detached disk.
@@ -34,9 +40,18 @@ impl ClusterState {
         refuse(FaultCode::WrongState, text)
     }
 
+    /// Its ports stay reserved for its last instance, even if that is removed.
+    pub(super) fn detach_disk(&mut self, detached: &DetachedDisk) -> Result<(), Fault> {
+        self.detached.insert(detached.disk.uuid, Arc::new(detached.clone()));
+        self.take_ports(detached.disk.instance, detached.disk.location.ports())
+    }
+
     pub(super) fn attach_disk(&mut self, disk: DiskUuid) -> Result<(), Fault> {
         match self.detached.remove(&disk) {
-            Some(_) => Ok(()),
+            Some(found) => {
+                self.free_ports(found.disk.instance, found.disk.location.ports());
+                Ok(())
+            }
             None => refuse(FaultCode::WrongState, format!("disk {disk} is no longer detached")),
         }
     }

@@ -131,6 +131,7 @@ fn split(change: PlannedChange, details: &mut Vec<PlannedChange>) {
 fn redact(change: &mut PlannedChange) {
     const PRIVATE: &str = "osparams_private";
     for value in [&mut change.before, &mut change.after] {
+        redact_links(value);
         let private = match change.field.as_str() {
             "" => value.get_mut(PRIVATE),
             PRIVATE => Some(value),
@@ -138,6 +139,18 @@ fn redact(change: &mut PlannedChange) {
         };
         let private = private.and_then(Value::as_object_mut);
         private.into_iter().flatten().for_each(|(_, value)| *value = REDACTED.into());
+    }
+}
+
+/// The secrets in the links of replicated disks.
+fn redact_links(value: &mut Value) {
+    if let Some(secret) = value.pointer_mut("/link/secret") {
+        *secret = REDACTED.into();
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(redact_links),
+        Value::Object(fields) => fields.values_mut().for_each(redact_links),
+        _ => {}
     }
 }
 

@@ -24,7 +24,9 @@ pub mod level;
 mod networks;
 mod past;
 mod pool;
+mod reconnecting;
 mod recovery;
+mod replication;
 mod tags;
 mod touch;
 mod transitions;
@@ -43,6 +45,7 @@ pub use level::{NEXT_LEVEL, NEXT_LEVELS};
 pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
 pub use past::{Change, author_of};
 pub use pool::PoolStanding;
+pub use reconnecting::Reconnecting;
 pub use recovery::{NUMBERS_SKIPPED, next_generation};
 pub use transitions::TRANSITIONS_MAX;
 pub use trust::SECRETS_MAX;
@@ -128,7 +131,7 @@ pub struct ClusterState {
     /// Rules for the queue.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,
-    /// Instances by the ports of their displays.
+    /// Instances by the ports of their displays and disks.
     #[cfg_attr(feature = "schema", schemars(with = "Map<u16, InstanceUuid>"))]
     pub network_ports: OrdMap<u16, InstanceUuid>,
     /// What became of the guests of instances; nothing of one that was never seen.

@@ -42,7 +42,7 @@ const STABLE: Millis = Millis(20 * 60_000);
 
 /// Most starts that are asked for at once. A machine that is back has some hundred instances; more
 /// would fill the queue, which has room for [`super::UNFINISHED_JOBS_MAX`] jobs.
-const STARTS_MAX: usize = 1_000;
+pub(super) const STARTS_MAX: usize = 1_000;
 
 /// What is to be done, or said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,7 +134,7 @@ pub(crate) fn is_busy(state: &ClusterState, instance: &Instance) -> bool {
 }
 
 /// Instances that a job deals with, or will.
-fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
+pub(super) fn busy(state: &ClusterState) -> BTreeSet<InstanceName> {
     let jobs = state.unfinished.iter().filter_map(|job| state.jobs.get(job));
     let names = |op: &OpCode| -> Vec<InstanceName> {
         let mut op = op.clone();

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::Scheduler;
 use gantry_engine::query::{Picture, Sightings};
-use gantry_engine::state::{ClusterState, Watcher};
+use gantry_engine::state::{ClusterState, Reconnecting, Watcher};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, JobStatus, follow_ups};
 use gantry_model::levels::LevelStanding;
@@ -68,6 +68,7 @@ pub(crate) struct ClusterActor {
     sightings: Sightings,
     writes_transitions: bool,
     watcher: Watcher,
+    reconnecting: Reconnecting,
     scheduler: Scheduler,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     untold: BTreeSet<JobId>,
@@ -102,6 +103,7 @@ impl ClusterActor {
             sightings: Sightings::default(),
             writes_transitions: false,
             watcher: Watcher::default(),
+            reconnecting: Reconnecting::default(),
             scheduler: Scheduler::default(),
             untold: BTreeSet::new(),
             silent: BTreeSet::new(),

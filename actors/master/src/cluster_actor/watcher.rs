@@ -1,15 +1,16 @@
-//! Starts instances again that should run and do not, unless that is paused (rows S175, V64).
+//! Starts instances again that should run and do not, and reconnects replicas, unless that is
+//! paused (rows S175, S176, V64).
 //!
 //! A thin shell around [`Watcher`](gantry_engine::state::Watcher): it looks at the picture, and
 //! submits or says what follows.
 
 use std::time::Duration;
 
-use gantry_engine::query::down_instances;
+use gantry_engine::query::{cut_off_instances, down_instances};
 use gantry_engine::state::{Command, WatcherEffect};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{NewJob, PauseWatcher};
+use gantry_model::messages::PauseWatcher;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Context, Handler, Reply};
 use gantry_wire::RequestId;
@@ -36,7 +37,9 @@ impl ClusterActor {
         let state = self.context.state();
         let down = down_instances(&state, &self.picture);
         let effects = self.watcher.step(&state, &down, self.context.now());
-        let mut jobs: Vec<NewJob> = Vec::new();
+        // A start connects the replicas too.
+        let cut_off = &cut_off_instances(&state, &self.picture) - &down;
+        let mut jobs = self.reconnecting.step(&state, &cut_off, self.context.now());
         for effect in effects {
             match effect {
                 WatcherEffect::Start { instance, job } => {

@@ -5,13 +5,17 @@
 //! restarted unless that was asked for or its node is offline.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::Reach;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::messages::NewJob;
 use gantry_model::names::{GroupName, NodeName};
 use gantry_model::objects::{AdminState, Instance};
-use gantry_model::opcodes::{InstanceFailover, InstanceMigrate, OpCode, SHUTDOWN_TIMEOUT};
+use gantry_model::opcodes::{
+    InstanceFailover, InstanceMigrate, InstanceReplaceDisks, OpCode, SHUTDOWN_TIMEOUT,
+};
 
 use super::allocator::{self, Choice, Leaving, Wanted, takers};
 use super::follow_ups::FollowUps;
@@ -88,28 +92,51 @@ pub(super) fn plan<'a>(
         plan.lines.push(" - INFO: No instances to move".to_owned());
         return Ok(plan);
     }
-    let changes_group = leaving.groups.is_some();
-    refuse(instances.iter().filter_map(|it| Some((*it, why_bound(it, changes_group)?))))?;
+    let is_bound = |it: &&&Instance| it.disk_template.rules().reach == Reach::Node;
+    refuse(instances.iter().filter(is_bound).map(|it| (*it, "its disks exist only on its node")))?;
     let places = choice(iallocator, state, facts, leaving)?.choose_all()?;
     refuse(instances.iter().filter_map(|it| Some((*it, places.of(&it.name).err()?))))?;
     for instance in instances {
-        let Some(target) = places.of(&instance.name).ok().and_then(<[_]>::first) else { continue };
-        let (op, how) = way_to(state, instance, target, restarts);
-        plan.lines.push(format!(" - INFO: Instance {} {how} node {target}", instance.name));
-        plan.add(op);
+        let nodes = places.of(&instance.name).unwrap_or_default();
+        add_job(&mut plan, state, (instance, nodes), restarts);
     }
     Ok(plan)
 }
 
-/// Why its disks keep an instance where it is.
-fn why_bound(instance: &Instance, changes_group: bool) -> Option<&'static str> {
-    match instance.disk_template {
-        template if template.is_everywhere() => None,
-        template if template.is_mirrored() => {
-            changes_group.then_some("Gantry cannot move the replicas of its disks yet")
+/// The job that takes an instance to these nodes, the primary one first. A mirrored instance only
+/// moves to its secondary node, so it may need a copy of its disks before that, and one after.
+pub(super) fn add_job(
+    plan: &mut FollowUps,
+    state: &ClusterState,
+    (instance, nodes): (&Instance, &[NodeName]),
+    restarts: bool,
+) {
+    let Some(target) = nodes.first() else { return };
+    let name = |node: NodeUuid| state.nodes.get(&node).map(|node| &node.name);
+    let (mut primary, mut secondary) = (name(instance.primary), instance.secondary.and_then(name));
+    let mut is_offline = state.nodes.get(&instance.primary).is_none_or(|node| node.offline);
+    let mut ops = Vec::new();
+    let mut add = |(op, how): (OpCode, &str), node: &NodeName| {
+        plan.lines.push(format!(" - INFO: Instance {} {how} node {node}", instance.name));
+        ops.push(op.into());
+    };
+    let copy = |node: &NodeName| {
+        let op = InstanceReplaceDisks::to_node(instance.name.clone(), node.clone());
+        (op.into(), "will get secondary replicas on")
+    };
+    // Twice if the primary node is offline: nothing can be copied from there.
+    while primary != Some(target) {
+        let next = secondary.filter(|_| is_offline).unwrap_or(target);
+        if secondary.is_some_and(|secondary| secondary != next) {
+            add(copy(next), next);
         }
-        _ => Some("its disks exist only on its node"),
+        add(way_to(instance, next, restarts || is_offline), next);
+        (secondary, primary, is_offline) = (secondary.and(primary), Some(next), false);
     }
+    if let Some(wanted) = nodes.get(1).filter(|wanted| secondary.is_some_and(|it| it != *wanted)) {
+        add(copy(wanted), wanted);
+    }
+    plan.jobs.extend((!ops.is_empty()).then_some(NewJob { ops }));
 }
 
 fn refuse<'a>(stuck: impl Iterator<Item = (&'a Instance, &'a str)>) -> Result<(), Fault> {
@@ -120,16 +147,10 @@ fn refuse<'a>(stuck: impl Iterator<Item = (&'a Instance, &'a str)>) -> Result<()
     })
 }
 
-fn way_to(
-    state: &ClusterState,
-    instance: &Instance,
-    target: &NodeName,
-    restarts: bool,
-) -> (OpCode, &'static str) {
+fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'static str) {
     let (name, target_node) = (instance.name.clone(), Some(target.clone()));
-    let is_online = state.nodes.get(&instance.primary).is_some_and(|node| !node.offline);
     let is_up = instance.admin_state == AdminState::Up;
-    if is_up && is_online && !restarts {
+    if is_up && !restarts {
         let migrate = InstanceMigrate { target_node, ..InstanceMigrate::new(name) };
         return (migrate.into(), "will be migrated to");
     }

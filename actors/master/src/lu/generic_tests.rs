@@ -261,7 +261,15 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 NodeCall::InstanceHotplug(call) => {
                     matches!(call.change, gantry_model::node_calls::Hotplug::RemoveDisk(_))
                 }
+                // The first offer of a disk is withdrawn; the samples need no second one.
+                NodeCall::DiskOffer(call) => call.to.is_some(),
+                NodeCall::DiskChangeReplica(call) => {
+                    matches!(call.change, gantry_model::node_calls::ReplicaChange::Adopt { .. })
+                }
                 NodeCall::DiskRemove(_)
+                | NodeCall::DiskActivate(_)
+                | NodeCall::DiskCopy(_)
+                | NodeCall::DiskFetch(_)
                 | NodeCall::DiskWriteImage(_)
                 | NodeCall::DiskWipe(_)
                 | NodeCall::DiskGrow(_)
@@ -440,6 +448,33 @@ fn a_creation_or_a_start_that_fails_anywhere_leaves_only_what_is_settled() {
 }
 
 #[test]
+fn every_sample_arrives_as_it_was_sent() {
+    for sample in samples::all() {
+        let bytes = gantry_wire::encode(&sample.op).expect("encodes");
+        assert_eq!(gantry_wire::decode::<OpCode>(&bytes).ok(), Some(sample.op), "{}", sample.name);
+    }
+}
+
+// covers: D55
+#[test]
+fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
+    let mut n_secrets = 0;
+    for sample in samples::all() {
+        let (mut rig, steps) = (sample.rig.clone(), all_steps(&sample.op, &plan_of(&sample)));
+        rig.run(sample.op.clone());
+        let acts = steps.iter().flat_map(|step| step.undo.iter().chain([&step.act]));
+        let changes = sample.rig.state.differences(&rig.state).expect("encodes");
+        let shown = serde_json::json!([acts.map(Act::redacted).collect::<Vec<_>>(), changes]);
+        let instances = [&sample.rig, &rig].into_iter().flat_map(|it| it.state.instances.values());
+        for link in instances.flat_map(|it| &it.disks).filter_map(|disk| disk.location.link()) {
+            assert!(!shown.to_string().contains(&link.secret.0), "{}", sample.name);
+            n_secrets += 1;
+        }
+    }
+    assert!(n_secrets > 0);
+}
+
+#[test]
 fn a_unit_is_asked_for_a_step_only_as_long_as_there_is_one() {
     for sample in samples::all() {
         let plan = plan_of(&sample);
@@ -459,8 +494,14 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
         let same = other == plan_of(&sample);
         // These make ids; they come from the seed in the facts.
         let makes = match &sample.op {
-            OpCode::InstanceSetParams(op) => !op.disks.is_empty() || !op.nics.is_empty(),
-            OpCode::InstanceCreate(_) | OpCode::InstanceReboot(_) => true,
+            OpCode::InstanceSetParams(op) => {
+                !op.disks.is_empty() || !op.nics.is_empty() || op.remote_node.is_some()
+            }
+            OpCode::InstanceCreate(_)
+            | OpCode::InstanceReboot(_)
+            | OpCode::InstanceMove(_)
+            | OpCode::InstanceRecreateDisks(_)
+            | OpCode::InstanceReplaceDisks(_) => true,
             op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),
         };
         assert_eq!(same, !makes, "{}", sample.name);

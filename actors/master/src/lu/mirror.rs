@@ -5,9 +5,11 @@
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::{DiskAwaitSync, DiskSetRole};
-use gantry_model::objects::{Instance, MirrorRole, Node, Volume};
-use gantry_model::steps::{Act, Step};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::node_calls::{DiskAwaitSync, DiskChangeReplica, DiskSetRole, ReplicaChange};
+use gantry_model::objects::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 /// Whether a node may get replicas of disks, or an instance from another node. In Ganeti's words.
@@ -82,9 +84,88 @@ impl Replicas {
     pub(super) fn await_sync(&self) -> Vec<Step> {
         let step = |disk: &Volume| {
             let name = format!("wait until disk {} is in sync", disk.index);
-            Step::new(name, Act::call(self.node, DiskAwaitSync { disk: disk.clone() }))
+            let wait = DiskAwaitSync { disk: disk.clone(), report_after: None };
+            Step::new(name, Act::call(self.node, wait))
         };
         self.iter().map(step).collect()
+    }
+
+    /// Waits for a full copy, which can take hours: with progress in the job's log, and only with
+    /// the lock of the instance. Each report is one of
+    /// [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so they become rarer and last for days.
+    pub(super) fn await_copy(&self, instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for disk in self.iter() {
+            let is_report = |record: &&StepRecord| {
+                let is_its = record.call::<DiskAwaitSync>().is_some_and(|it| it.disk == *disk);
+                is_its && record.answer::<DiskAwaitSync>().is_some()
+            };
+            for _ in 0..=done.iter().filter(is_report).count() {
+                let report_after = Some(match steps.len() {
+                    0..6 => Millis(10_000),
+                    6..60 => Millis(60_000),
+                    _ => Millis(900_000),
+                });
+                let wait = Act::call(self.node, DiskAwaitSync { disk: disk.clone(), report_after });
+                steps.push(Step::new(format!("wait until disk {} is in sync", disk.index), wait));
+            }
+        }
+        if let Some(first) = steps.first_mut() {
+            let name = &instance.name;
+            first.says = Some(format!(" - INFO: Waiting for instance {name} to sync disks"));
+            first.keeps = Some(vec![
+                (LockName::bgl(), LockMode::Shared),
+                (LockName::instance(name), LockMode::Exclusive),
+            ]);
+        }
+        steps
+    }
+
+    /// Makes the same change of each.
+    pub(super) fn change(&self, change: &ReplicaChange) -> Vec<Step> {
+        let verb = match change {
+            ReplicaChange::Connect => "connect",
+            ReplicaChange::Verify => "check",
+            ReplicaChange::Outdate => "mark as outdated",
+            ReplicaChange::Renew { .. } => "give new storage to",
+            ReplicaChange::DropOld => "remove the old storage of",
+            ReplicaChange::Adopt { .. } => "turn the volume into",
+            ReplicaChange::Release => "end",
+        };
+        let step = |disk: &Volume| {
+            let call =
+                |change| Act::call(self.node, DiskChangeReplica { disk: disk.clone(), change });
+            let side = if disk.replica == Some(Replica::Primary) { "primary" } else { "secondary" };
+            let adopts = matches!(change, ReplicaChange::Adopt { .. });
+            let name = format!("{verb} the {side} replica of disk {}", disk.index);
+            Step::new(name, call(change.clone()))
+                .undone_by(adopts.then(|| call(ReplicaChange::Release)))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// Keeps those whose storage has failed, as their node says.
+    pub(super) fn failed(mut self, facts: &Facts) -> Self {
+        self.volumes.retain(|disk| {
+            let state = facts.answer(self.node, &Question::mirror(disk.clone()));
+            state.is_some_and(|state| state.trouble == Some(ReplicaTrouble::StorageFailed))
+        });
+        self
+    }
+
+    /// Keeps those whose peers are in use and write without them, as the node of these says.
+    pub(super) fn left_behind(mut self, peers: &Self, facts: &Facts) -> Self {
+        let writes_alone = |peer: &Volume| {
+            let state = facts.answer(peers.node, &Question::mirror(peer.clone()));
+            let in_use = state.filter(|it| it.in_sync && it.role == Some(MirrorRole::Primary));
+            in_use.is_some_and(|state| state.trouble.is_some())
+        };
+        self.volumes.retain(|own| peers.iter().any(|it| it.uuid == own.uuid && writes_alone(it)));
+        self
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.volumes.is_empty()
     }
 
     /// Makes them primary for the time of `writes`.

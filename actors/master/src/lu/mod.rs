@@ -17,6 +17,7 @@ mod group;
 mod guest;
 mod hooks;
 mod instance;
+mod links;
 mod mirror;
 mod network;
 mod node;

@@ -16,7 +16,7 @@ use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
 use gantry_model::node_calls::node_path;
 use gantry_model::objects::{
     AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
-    MirrorState, Node, NodeGroup, NodeTerms,
+    MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
@@ -170,6 +170,10 @@ pub(super) struct Rig {
     pub(super) can_run: Fact,
     /// Whether replicas of disks have everything.
     pub(super) in_sync: bool,
+    /// What new ids follow from.
+    pub(super) seed: u64,
+    /// What is wrong with the replicas of each node.
+    pub(super) troubles: BTreeMap<NodeUuid, ReplicaTrouble>,
     /// Whether the hypervisor can move running guests.
     pub(super) movable: bool,
     /// What every node has for every hook.
@@ -207,6 +211,8 @@ impl Rig {
             silent: BTreeSet::new(),
             can_run: Fact::CanRun { warnings: Vec::new() },
             in_sync: true,
+            troubles: BTreeMap::new(),
+            seed: 7,
             movable: true,
             scripts: HookScripts::default(),
             allocator: Fact::No { reason: "there is no such program".into() },
@@ -357,14 +363,11 @@ impl Rig {
                     })
                 }))
             }
-            FactQuery::Guests => {
-                let here = |id: &&InstanceUuid| self.nodes.places.get(id) == Some(&node);
-                let guests = self.nodes.guests.keys().filter(here);
-                Fact::Guests(guests.map(|id| self.nodes.guests[id].clone()).collect())
-            }
+            FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
             FactQuery::Mirror(disk) => {
                 let role = self.nodes.disks.get(&(node, disk.uuid)).copied().flatten();
-                Fact::Mirror(MirrorState { role, in_sync: self.in_sync, missing: MiB(0) })
+                let trouble = self.troubles.get(&node).copied();
+                Fact::Mirror(MirrorState { role, in_sync: self.in_sync, missing: MiB(0), trouble })
             }
             FactQuery::DiskRoom(disk) => {
                 let (size, free) = (self.nodes.size(node, disk), self.storage_free);
@@ -395,7 +398,7 @@ impl Rig {
             (node, query, fact)
         };
         let answers = lu::facts(op, &self.state)?.into_iter().map(answered).collect();
-        let mut facts = Facts { now: NOW, seed: 7, answers };
+        let mut facts = Facts { now: NOW, seed: self.seed, answers };
         let more = lu::more_facts(op, &self.state, &facts);
         facts.answers.extend(more.into_iter().map(answered));
         Ok(facts)

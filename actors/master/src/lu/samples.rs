@@ -1,5 +1,6 @@
 //! At least one case of every opcode, each with a cluster in which it is not refused.
 
+pub(super) mod disks;
 pub(super) mod model;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,7 @@ pub(super) fn create() -> InstanceCreate {
         conflicts_check: true,
         name_check: false,
         ip_check: false,
+        wait_for_sync: true,
         file_storage_dir: None,
         ignore_ipolicy: false,
     }
@@ -452,7 +454,9 @@ fn on_two_nodes() -> Vec<Sample> {
 /// Each as it is, and with scripts on all nodes.
 pub(super) fn all() -> Vec<Sample> {
     let samples = || {
-        on_no_instance().into_iter().chain(on_one_node()).chain(on_two_nodes()).chain(model::all())
+        [on_no_instance(), on_one_node(), on_two_nodes(), model::all(), disks::all()]
+            .into_iter()
+            .flatten()
     };
     let with_scripts = samples().map(|mut sample| {
         sample.rig.scripts = scripts();

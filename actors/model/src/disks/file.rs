@@ -14,7 +14,7 @@ pub(super) const RULES: Rules = Rules {
     pool: |cluster| &cluster.file_storage_dir,
     locate: |new| DiskLocation::File { path: path(new) },
     pool_of: file,
-    id: |location| vec![("DRIVER", DRIVER), ("ID", file(location))],
+    id: |location| vec![("DRIVER", DRIVER.into()), ("ID", file(location).into())],
 };
 
 /// As in Ganeti (row D50).

@@ -3,16 +3,34 @@
 //! Adding one: a file with its [`Rules`], and an entry in the table below. What its disks are on a
 //! node is the business of its storage.
 
+mod blockdev;
 mod diskless;
+mod drbd;
+mod ext;
 mod fake;
 mod fake_mirrored;
 mod file;
+mod gluster;
+mod health;
 mod plain;
+mod rbd;
 mod sharedfile;
+mod thin;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::blockdev::check_device_path;
+pub use self::drbd::{
+    DRBD_HELPER, DrbdLink, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
+    drbd_size_max,
+};
+pub use self::ext::{PROVIDER, check_ext_params};
+pub use self::gluster::GLUSTER_DIRECTORY;
+pub use self::health::DiskTrouble;
 pub use self::plain::{check_group_name, check_volume_name};
+pub use self::thin::THIN_POOL;
 
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
@@ -39,7 +57,7 @@ pub struct Rules {
     /// The pool of an existing disk.
     pub pool_of: fn(&DiskLocation) -> &str,
     /// What identifies a disk in its storage, with the names that Ganeti gives to the parts.
-    pub id: fn(&DiskLocation) -> Vec<(&'static str, &str)>,
+    pub id: fn(&DiskLocation) -> Vec<(&'static str, String)>,
 }
 
 /// Which nodes can run an instance with certain disks.
@@ -76,6 +94,8 @@ pub struct NewDisk<'a> {
     pub pool: &'a str,
     /// The directory below that of the cluster, where disks are files.
     pub directory: Option<&'a str>,
+    /// The provider of external storage, and its parameters.
+    pub ext_params: &'a BTreeMap<String, String>,
     /// The parameters of the cluster and of the instance's node group.
     pub defaults: Defaults<'a>,
 }
@@ -86,7 +106,7 @@ macro_rules! templates {
         $(#[$doc:meta])* $name:ident $word:literal = $file:ident
         $({ $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })?
     )*) => {
-        /// How the disks of an instance are stored (row O106; the others come with their storage).
+        /// How the disks of an instance are stored (row O106).
         #[derive(
             Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
         )]
@@ -158,6 +178,51 @@ templates! {
         /// Over how many physical volumes it should be spread.
         stripes: u32,
     }
+    /// DRBD on logical volumes of two nodes.
+    Drbd "drbd" = drbd {
+        group: String,
+        /// The name of the volume with the data.
+        name: String,
+        meta_group: String,
+        /// The name of the volume with DRBD's metadata.
+        meta_name: String,
+        link: Box<DrbdLink>,
+    }
+    /// Thin volumes of LVM, in the pool [`THIN_POOL`] of their group.
+    Thin "thin" = thin {
+        group: String,
+        name: String,
+    }
+    /// Images in a Ceph cluster.
+    Rbd "rbd" = rbd {
+        pool: String,
+        /// Empty for the default one.
+        namespace: String,
+        name: String,
+        /// The client's id; empty for Ceph's default.
+        user: String,
+        /// Whether the hypervisor connects by itself, instead of through the kernel.
+        userspace: bool,
+    }
+    /// Image files in a Gluster volume.
+    Gluster "gluster" = gluster {
+        /// The server that describes the volume.
+        host: String,
+        port: u16,
+        volume: String,
+        /// Absolute; the volume is mounted two levels above it.
+        path: String,
+    }
+    /// Volumes of an external provider.
+    Ext "ext" = ext {
+        provider: String,
+        name: String,
+        parameters: BTreeMap<String, String>,
+    }
+    /// Block devices that exist on all nodes.
+    Blockdev "blockdev" = blockdev {
+        path: String,
+    }
     /// Disks that exist only in a record, for tests.
     Fake "fake" = fake
     /// Disks that exist only in a record, with a replica on each of two nodes.
@@ -180,7 +245,19 @@ impl DiskTemplate {
     /// Whether the disks are files below a directory of the cluster.
     #[must_use]
     pub fn is_files(self) -> bool {
-        self.rules().kind == DiskKind::File
+        matches!(self, Self::File | Self::SharedFile)
+    }
+
+    /// Whether Gantry creates and grows such disks. The others can only be adopted.
+    #[must_use]
+    pub fn is_allocated(self) -> bool {
+        self != Self::Blockdev
+    }
+
+    /// Whether the disks take their space from volume groups.
+    #[must_use]
+    pub fn is_on_lvm(self) -> bool {
+        self.rules().pool_option == Some("vg")
     }
 
     /// The template of Ganeti's that behaves like it, for tools that know no others.
@@ -212,7 +289,27 @@ impl DiskLocation {
             let (directory, file) = path.rsplit_once('/')?;
             *path = format!("{}/{name}/{file}", directory.rsplit_once('/')?.0);
         }
-        (self.template().rules().kind != DiskKind::Record).then_some(moved)
+        let template = self.template();
+        let records = template.is_files() || template.is_on_lvm() || template == DiskTemplate::Ext;
+        records.then_some(moved)
+    }
+
+    /// The place of a copy with the id `disk`, where disks are stored on one node or by a provider.
+    #[must_use]
+    pub fn named_after(&self, disk: DiskUuid, index: u32) -> Self {
+        let mut copy = self.clone();
+        match &mut copy {
+            Self::Plain { name, .. } | Self::Thin { name, .. } => {
+                *name = format!("{disk}.disk{index}");
+            }
+            Self::Ext { name, .. } => *name = format!("{disk}.ext.disk{index}"),
+            Self::File { path } => {
+                let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+                *path = format!("{directory}/{disk}.file.disk{index}");
+            }
+            _ => {}
+        }
+        copy
     }
 
     /// The pool that it takes its space from: a directory, a volume group.
@@ -223,7 +320,7 @@ impl DiskLocation {
 
     /// What identifies it in its storage, with the names that Ganeti gives to the parts.
     #[must_use]
-    pub fn id(&self) -> Vec<(&'static str, &str)> {
+    pub fn id(&self) -> Vec<(&'static str, String)> {
         (self.template().rules().id)(self)
     }
 }
@@ -234,8 +331,11 @@ impl std::fmt::Display for DiskLocation {
         match self.template().rules().kind {
             DiskKind::Record => f.write_str("record"),
             DiskKind::File => write!(f, "file {}", self.pool()),
+            DiskKind::BlockDevice if !self.template().is_allocated() => {
+                write!(f, "device {}", self.pool())
+            }
             DiskKind::BlockDevice => {
-                let parts: Vec<&str> = self.id().into_iter().map(|(_, part)| part).collect();
+                let parts: Vec<_> = self.id().into_iter().take(2).map(|(_, part)| part).collect();
                 write!(f, "volume {}", parts.join("/"))
             }
         }
@@ -268,6 +368,7 @@ mod tests {
                 instance: &instance,
                 pool,
                 directory: None,
+                ext_params: &BTreeMap::new(),
                 defaults: Defaults::of(&cluster),
             };
             let location = (rules.locate)(&new);

@@ -11,7 +11,7 @@ pub(super) const RULES: Rules = Rules {
     pool: |cluster| cluster.settings.vg_name.as_deref().unwrap_or_default(),
     locate,
     pool_of: |location| id(location).0,
-    id: |location| vec![("VG", id(location).0), ("ID", id(location).1)],
+    id: |location| vec![("VG", id(location).0.into()), ("ID", id(location).1.into())],
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
@@ -27,7 +27,9 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
 /// Its group and its name.
 fn id(location: &DiskLocation) -> (&str, &str) {
     match location {
-        DiskLocation::Plain { group, name, .. } => (group, name),
+        DiskLocation::Plain { group, name, .. } | DiskLocation::Thin { group, name } => {
+            (group, name)
+        }
         _ => ("", ""),
     }
 }
@@ -36,8 +38,8 @@ fn id(location: &DiskLocation) -> (&str, &str) {
 /// the kernel takes as the name of a device.
 const BOTH_NAMES_MAX: usize = 124;
 
-/// What our own names of volumes take of that: an id, and `.disk15`.
-const OWN_NAME: usize = 36 + 4 + 7;
+/// What our own names of volumes take of that: an id, and `.disk15_data_replaced`.
+const OWN_NAME: usize = 36 + 4 + 21;
 
 /// Beginnings and parts of names that LVM keeps for itself.
 const RESERVED_BEGINNINGS: [&str; 2] = ["snapshot", "pvmove"];
@@ -97,7 +99,7 @@ mod tests {
         for bad in bad {
             assert!(check_volume_name(bad).is_err(), "{bad}");
         }
-        let (fits, hyphens) = ("x".repeat(77), "x".repeat(76) + "-");
+        let (fits, hyphens) = ("x".repeat(63), "x".repeat(62) + "-");
         assert_eq!(check_group_name(&fits), Ok(()));
         assert!(check_group_name(&hyphens).is_err() && check_volume_name(&hyphens).is_ok());
     }

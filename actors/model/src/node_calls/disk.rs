@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::disks::DiskLocation;
+use crate::ids::{DiskUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::objects::{MirrorRole, Volume};
-use crate::units::MiB;
+use crate::units::{MiB, Millis};
 
 /// Makes the storage of a disk, of full size. Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,4 +78,91 @@ pub struct DiskSetRole {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DiskAwaitSync {
     pub disk: Volume,
+    /// Answer with the progress after this time, instead of waiting for the end.
+    pub report_after: Option<Millis>,
+}
+
+/// Changes the replica of a mirrored disk on this node, but not its role. Done again, it changes
+/// nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskChangeReplica {
+    pub disk: Volume,
+    pub change: ReplicaChange,
+}
+
+/// What happens to a replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaChange {
+    /// It is started if it is not running, and connects to the other replica.
+    Connect,
+    /// The same, and the call fails unless its data are current. So it can be the source for a new
+    /// replica.
+    Verify,
+    /// It is started and, unless it is connected, records that it is behind. It is not used then
+    /// until it has caught up, or somebody accepts the loss.
+    Outdate,
+    /// It gets new, empty storage, and copies everything from the other replica.
+    Renew {
+        /// Tells the new storage from the old one when the call is repeated.
+        mark: uuid::Uuid,
+        /// The name of its instance, as in [`DiskCreate`].
+        owner: InstanceName,
+        /// Whether the old storage stays until [`ReplicaChange::DropOld`].
+        keeps_old: bool,
+    },
+    /// The storage that a renewal has kept is removed.
+    DropOld,
+    /// It is made of a disk that is not mirrored yet, with its data, as the source of the first
+    /// sync.
+    Adopt { owner: InstanceName },
+    /// It stops being a replica, and its data stay as a disk that is not mirrored.
+    Release,
+}
+
+/// Makes a disk usable on this node and answers with its path, or takes it out of use, together
+/// with its replication. Done again, it changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskActivate {
+    pub disk: Volume,
+    pub active: bool,
+}
+
+/// Copies a disk of this node to the start of another one and flushes it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskCopy {
+    /// The disk that is overwritten.
+    pub disk: Volume,
+    pub from: Volume,
+}
+
+/// Lets one other node read a disk of this node, or ends that. The node forgets it when its daemon
+/// restarts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskOffer {
+    pub disk: Volume,
+    pub to: Option<NodeUuid>,
+}
+
+/// Copies a part of a disk that another node offers to the same place of a disk on this node,
+/// flushes it, and reads it back. Answers with the number of bytes that were sent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskFetch {
+    /// The disk that is overwritten.
+    pub disk: Volume,
+    pub offset: MiB,
+    pub size: MiB,
+    /// Whether the part reads as zeros already, so that holes need not be written.
+    pub is_blank: bool,
+    /// The disk that is offered.
+    pub from: DiskUuid,
+    pub source: NodeUuid,
+    /// Where that node listens, as `host:port`.
+    pub source_address: String,
 }

@@ -10,11 +10,12 @@ mod hooks;
 mod instance;
 mod node;
 mod oob;
+mod redaction;
 mod storage;
 
 pub use disk::{
-    DiskAwaitSync, DiskCreate, DiskGrow, DiskRemove, DiskRename, DiskSetRole, DiskWipe,
-    DiskWriteImage,
+    DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
+    DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage, ReplicaChange,
 };
 pub use hooks::NodeRunHooks;
 pub use instance::{
@@ -174,7 +175,17 @@ node_calls! {
     /// Gives the replica of a mirrored disk a role.
     DiskSetRole = "disk.set-role", Normal, |call| disk(&call.disk);
     /// Waits until the replicas of a mirrored disk are the same.
-    DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk);
+    DiskAwaitSync = "disk.await-sync", Long, |call| disk(&call.disk) => Unfinished(u64);
+    /// Connects, checks or rebuilds the replica of a mirrored disk.
+    DiskChangeReplica = "disk.change-replica", Normal, |call| disk(&call.disk);
+    /// Makes a disk usable on its node without a guest, or takes it out of use.
+    DiskActivate = "disk.activate", Normal, |call| disk(&call.disk) => Device(String);
+    /// Copies another disk of the node onto a disk.
+    DiskCopy = "disk.copy", Long, |call| disk(&call.disk);
+    /// Lets another node read a disk.
+    DiskOffer = "disk.offer", Normal, |call| disk(&call.disk);
+    /// Copies a part of a disk of another node onto a disk.
+    DiskFetch = "disk.fetch", Long, |call| disk(&call.disk) => Copied(u64);
     /// Starts a guest.
     InstanceStart = "instance.start", Normal, |call| Instance(call.spec.instance);
     /// Stops a guest.
@@ -284,8 +295,12 @@ pub enum CallAnswer {
     ReadsAsZeros(bool),
     /// Whether somebody cut the delay short.
     Interrupted(bool),
-    /// A migration is still under way, this far, in hundredths of a percent. The same call, as
-    /// another step, waits for the rest.
+    /// How many bytes of a part of a disk came from another node; the rest were zeros.
+    Copied(u64),
+    /// The path of a disk that was activated.
+    Device(String),
+    /// A migration or a sync is still under way, this far, in hundredths of a percent. The same
+    /// call, as another step, waits for the rest.
     Unfinished(u64),
     /// What the out-of-band helper has said.
     Oob(OobAnswer),

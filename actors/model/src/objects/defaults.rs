@@ -61,6 +61,22 @@ impl<'a> Defaults<'a> {
         })
     }
 
+    /// One of them, as text; empty if there is no such parameter.
+    #[must_use]
+    pub fn disk_parameter(self, template: &str, name: &str) -> String {
+        let mut known = super::disk_parameters_of(template).unwrap_or_default().iter();
+        let default = || known.find(|it| it.name == name).map_or("", |it| it.default).to_owned();
+        self.disk_parameters_set(template).remove(name).unwrap_or_else(default)
+    }
+
+    /// Only those that a level sets.
+    #[must_use]
+    pub fn disk_parameters_set(self, template: &str) -> Plain {
+        let of_group = self.group.and_then(|group| group.settings.diskparams.get(template));
+        let levels = [self.cluster.settings.diskparams.get(template), of_group];
+        levels.into_iter().flatten().flat_map(Plain::clone).collect()
+    }
+
     /// The instance policy.
     #[must_use]
     pub fn policy(self) -> InstancePolicy {

@@ -68,10 +68,24 @@ impl MirrorRole {
 pub struct MirrorState {
     /// Its role; `None` where it does not even follow, as after a boot of the machine.
     pub role: Option<MirrorRole>,
-    /// Whether it has all that was ever written to the disk.
+    /// Whether it has all that was ever written to the disk, as far as it knows. Without a
+    /// connection it cannot know what was written since.
     pub in_sync: bool,
     /// How much it still has to get.
     pub missing: MiB,
+    pub trouble: Option<ReplicaTrouble>,
+}
+
+/// Why a replica does not follow the other one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicaTrouble {
+    /// Its own storage is missing or has failed.
+    StorageFailed,
+    /// It does not reach the other replica.
+    Disconnected,
+    /// It has stopped trying to, usually because both were written independently.
+    StandAlone,
 }
 
 /// A disk of an instance, as it is configured. Nodes never see it: they get a [`Volume`].

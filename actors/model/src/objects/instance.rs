@@ -129,6 +129,11 @@ impl Instance {
         self.nics.iter().filter_map(|nic| Some((nic.network?, Address(nic.ip?))))
     }
 
+    /// The ports that it occupies: that of its display, and those of its disks.
+    pub fn ports(&self) -> impl Iterator<Item = u16> {
+        self.network_port.into_iter().chain(self.disks.iter().flat_map(|it| it.location.ports()))
+    }
+
     /// The highest epoch that was ever given to a run of it.
     #[must_use]
     pub fn last_epoch(&self) -> RunEpoch {
@@ -138,7 +143,9 @@ impl Instance {
     /// As views get it: without the values that nobody is shown.
     #[must_use]
     pub fn redacted(&self) -> Self {
-        Self { osparams_private: self.osparams_private.redacted(), ..self.clone() }
+        let mut shown = Self { osparams_private: self.osparams_private.redacted(), ..self.clone() };
+        shown.disks.iter_mut().for_each(|disk| disk.location.redact());
+        shown
     }
 }
 

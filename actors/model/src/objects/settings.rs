@@ -123,6 +123,12 @@ pub enum PlainKind {
     Port,
     /// How a guest reaches a disk: through its node's kernel, or by itself.
     Access,
+    /// The same where hypervisors cannot connect by themselves.
+    KernelAccess,
+    /// When DRBD reports a write as done.
+    Protocol,
+    /// Which ways of ordering writes DRBD does not use.
+    Barriers,
     /// Any text.
     Text,
 }
@@ -130,7 +136,10 @@ pub enum PlainKind {
 /// What [`PlainKind::Access`] is one of.
 const ACCESSES: [&str; 2] = ["kernelspace", "userspace"];
 
-/// A parameter that is only stored.
+/// What [`PlainKind::Barriers`] is one of, with its letters sorted (row D23).
+const BARRIERS: [&str; 8] = ["n", "b", "d", "f", "bd", "bf", "df", "bdf"];
+
+/// A parameter of nodes or disks.
 #[derive(Clone, Copy, Debug)]
 pub struct PlainParam {
     /// Ganeti's name.
@@ -156,6 +165,13 @@ impl PlainParam {
                 port.map(|port| port.to_string())
             }
             PlainKind::Access => ACCESSES.contains(&text).then(|| text.to_owned()),
+            PlainKind::KernelAccess => (text == "kernelspace").then(|| text.to_owned()),
+            PlainKind::Protocol => ["A", "B", "C"].contains(&text).then(|| text.to_owned()),
+            PlainKind::Barriers => {
+                let mut letters: Vec<char> = text.chars().collect();
+                letters.sort_unstable();
+                BARRIERS.contains(&String::from_iter(letters).as_str()).then(|| text.to_owned())
+            }
             PlainKind::Decimal => Ratio::read(text).map(|ratio| ratio.to_string()),
             PlainKind::Text => {
                 let plain = text.len() <= TEXT_BYTES_MAX && !text.contains(char::is_control);
@@ -172,6 +188,9 @@ impl PlainParam {
             PlainKind::Number => "a whole number (0 or more)",
             PlainKind::Port => "a whole number from 1 to 65535",
             PlainKind::Access => "kernelspace or userspace",
+            PlainKind::KernelAccess => "kernelspace, because only rbd has access from user space",
+            PlainKind::Protocol => "A, B or C",
+            PlainKind::Barriers => "n, or some of the letters b, d and f",
             PlainKind::Decimal => "a number with at most three decimals",
             PlainKind::Text => "a text of at most 1024 bytes without control characters",
         }
@@ -187,7 +206,13 @@ impl PlainParam {
                 Ok(whole) => json!(whole),
                 Err(_) => stored.parse::<f64>().map_or(Value::Null, |n| json!(n)),
             },
-            PlainKind::Text | PlainKind::Access => json!(stored),
+            PlainKind::Text
+            | PlainKind::Access
+            | PlainKind::KernelAccess
+            | PlainKind::Protocol
+            | PlainKind::Barriers => {
+                json!(stored)
+            }
         }
     }
 }
@@ -233,19 +258,26 @@ const DRBD: &[PlainParam] = table!(
     "c-min-rate" = "4096", Number;
     "c-plan-ahead" = "20", Number;
     "data-stripes" = "1", Number;
-    "disk-barriers" = "n", Text;
+    "disk-barriers" = "n", Barriers;
     "disk-custom" = "", Text;
     "dynamic-resync" = "False", Flag;
     "meta-barriers" = "False", Flag;
     "meta-stripes" = "1", Number;
     "metavg" = "xenvg", Text;
     "net-custom" = "", Text;
-    "protocol" = "C", Text;
+    "protocol" = "C", Protocol;
     "resync-rate" = "61440", Number;
 );
 
-const GLUSTER: &[PlainParam] = table!(
+const RBD: &[PlainParam] = table!(
     "access" = "kernelspace", Access;
+    "namespace" = "", Text;
+    "pool" = "rbd", Text;
+    "user-id" = "", Text;
+);
+
+const GLUSTER: &[PlainParam] = table!(
+    "access" = "kernelspace", KernelAccess;
     "host" = "127.0.0.1", Text;
     "port" = "24007", Port;
     "volume" = "gv0", Text;
@@ -258,17 +290,16 @@ pub fn custom_parameters(params: &[PlainParam], set: &BTreeMap<String, String>) 
     Value::Object(params.iter().filter_map(|param| of(&param)).collect())
 }
 
-/// Parameters of Ganeti's templates (P15), sorted by template; some are of templates that come
-/// later.
+/// Parameters of Ganeti's templates (P15), sorted by template.
 pub const DISK_PARAMETERS: &[(&str, &[PlainParam])] = &[
     ("blockdev", &[]),
     ("diskless", &[]),
     ("drbd", DRBD),
-    ("ext", table!("access" = "kernelspace", Access;)),
+    ("ext", table!("access" = "kernelspace", KernelAccess;)),
     ("file", &[]),
     ("gluster", GLUSTER),
     ("plain", table!("stripes" = "1", Number;)),
-    ("rbd", table!("access" = "kernelspace", Access; "pool" = "rbd", Text;)),
+    ("rbd", RBD),
     ("sharedfile", &[]),
 ];
 

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use std::collections::BTreeMap;
+
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -37,6 +39,9 @@ pub struct DiskRequest {
     /// The volume in it that becomes the disk, with its content and its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopt: Option<String>,
+    /// For template `ext`: `provider`, and the parameters for its scripts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ext_params: BTreeMap<String, String>,
 }
 
 /// The values of a disk that is added to an instance, or those that change of an existing one.
@@ -221,7 +226,9 @@ pub struct DeviceChange<V> {
 
 impl<V: Serialize> Serialize for DeviceChange<V> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (&self.action, &self.device, &self.values).serialize(to)
+        // It is read through JSON's values, which have no bytes: an id must stay a text.
+        let values = serde_json::to_value(&self.values).map_err(serde::ser::Error::custom)?;
+        (&self.action, &self.device, values).serialize(to)
     }
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use super::{
     AllocatorDirection, AllocatorMode, DeviceChange, DiskRequest, DiskValues, EvacuationMode,
-    InstanceCreate, MigrationMode, NicRequest, RebootType,
+    InstanceCreate, MigrationMode, NicRequest, RebootType, RecreatedDisk, ReplaceMode,
 };
 use crate::ids::{GroupUuid, NodeUuid};
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
@@ -99,6 +99,9 @@ fields! {
     DiskRequest: "a disk with size, mode and name", such as { "size": 1 };
     NicRequest: "an interface with mac, ip, name, network, mode, link and vlan", such as {};
     RebootType: "soft, hard or full", such as "hard";
+    ReplaceMode: "replace_on_primary, replace_on_secondary, replace_new_secondary or replace_auto",
+        such as "replace_auto";
+    RecreatedDisk: "a number, or a list of a number and an object with size or mode", such as 0;
     MigrationMode: "live or non-live", such as "live";
     OobAction: "health, power-cycle, power-off, power-on or power-status", such as "power-on";
     HypervisorKind: "the name of a hypervisor", such as "kvm";

@@ -14,9 +14,10 @@ use serde_json::{Map, Value};
 
 use super::declare::Lacking;
 use super::field::Field;
+use super::request::id_field;
 use super::{
     Dependency, Expected, InstanceCreate, OpCode, OpCommon, OpRequest, PARAMETER_DEFAULT,
-    PRIORITIES_SUBMITTED, Reason, id_field,
+    PRIORITIES_SUBMITTED, Reason,
 };
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::jobs::JobStatus;

@@ -65,6 +65,8 @@ opcode! {
         name_check: bool,
         /// Also refuse it if a machine answers at its address.
         ip_check: bool,
+        /// Wait until the replicas of its disks are in sync.
+        wait_for_sync: bool = true,
     }
     only {
         commit: false,
@@ -87,7 +89,6 @@ opcode! {
     either {
         force_variant: false,
         opportunistic_locking: false,
-        wait_for_sync: true,
     }
 }
 
@@ -369,6 +370,12 @@ opcode! {
         offline: Option<bool>,
         /// Record another primary node for a stopped instance. No data is copied.
         pnode: Option<NodeName> as Existing,
+        /// Convert the disks of a stopped instance to this template.
+        disk_template: Option<DiskTemplate>,
+        /// The secondary node, if that template needs one.
+        remote_node: Option<NodeName> as Existing,
+        /// For new or converted disks of template `ext`: `provider`, and its parameters.
+        ext_params: BTreeMap<String, String>,
         /// Do it even if the node cannot run the changed instance.
         force: bool,
         ignore_ipolicy: bool,
@@ -380,14 +387,10 @@ opcode! {
         hotplug: bool = true,
     }
     only {
-        disk_template: (),
-        ext_params: serde_json::Map::new(),
         file_driver: (),
         file_storage_dir: (),
         iallocator: (),
         instance_communication: (),
-        remote_node: (),
-        remote_node_uuid: (),
         runtime_mem: (),
     }
     either {
@@ -410,6 +413,9 @@ impl InstanceSetParams {
             osparams_private: PrivateParams::default(),
             offline: None,
             pnode: None,
+            disk_template: None,
+            ext_params: BTreeMap::new(),
+            remote_node: None,
             force: false,
             ignore_ipolicy: false,
             conflicts_check: true,

@@ -7,6 +7,7 @@
 mod cluster;
 mod declare;
 mod devices;
+mod disks;
 mod field;
 mod ganeti_json;
 mod group;
@@ -14,6 +15,7 @@ mod instance;
 mod network;
 mod node;
 mod oob;
+mod request;
 mod tags;
 mod test;
 
@@ -23,6 +25,10 @@ pub use cluster::{
 };
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
+};
+pub use disks::{
+    InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove, InstanceRecreateDisks,
+    InstanceReplaceDisks, RecreatedDisk, RecreatedValues, ReplaceMode,
 };
 pub use ganeti_json::OpJsonError;
 pub use group::{
@@ -43,16 +49,19 @@ pub use node::{
     RepairNodeStorage, RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
+pub use request::{
+    Dependency, Expected, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
+    PRIORITY_LOWEST, Reason,
+};
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
 pub use test::{AllocatorDirection, AllocatorMode, DELAY_MAX, TestAllocator, TestDelay};
 
 use serde::{Deserialize, Serialize};
+#[cfg(test)]
 use serde_json::{Map, Value, json};
 
-use crate::ids::{InstanceUuid, JobId, NodeUuid};
-use crate::jobs::JobStatus;
 use crate::levels::LEVEL_FIRST;
 use crate::names::{InstanceName, NodeName};
 use crate::params::SecretParams;
@@ -258,6 +267,16 @@ opcodes! {
     InstanceReinstall = "OP_INSTANCE_REINSTALL", "instance/reinstall";
     /// Makes a disk of an instance larger.
     InstanceGrowDisk = "OP_INSTANCE_GROW_DISK", "instance/grow_disk";
+    /// Rebuilds or moves replicas of the disks of an instance.
+    InstanceReplaceDisks = "OP_INSTANCE_REPLACE_DISKS", "instance/replace_disks";
+    /// Makes the disks of an instance usable without its guest.
+    InstanceActivateDisks = "OP_INSTANCE_ACTIVATE_DISKS", "instance/activate_disks";
+    /// Takes them out of use.
+    InstanceDeactivateDisks = "OP_INSTANCE_DEACTIVATE_DISKS", "instance/deactivate_disks";
+    /// Creates empty disks in place of lost ones.
+    InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
+    /// Copies the disks of an instance to another node.
+    InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
     /// Stops an instance and starts it on another node.
     InstanceFailover = "OP_INSTANCE_FAILOVER", "instance/failover";
     /// Moves a running instance to another node.
@@ -351,211 +370,13 @@ impl OpCode {
     }
 }
 
-/// Highest urgency of a job (row Q30); lower numbers are more urgent.
-pub const PRIORITY_HIGHEST: i8 = -20;
-/// Lowest urgency of a job (row Q30).
-pub const PRIORITY_LOWEST: i8 = 19;
-
-/// The urgencies that may be submitted (O93): high, normal, low. Others come by changing that of a
-/// job, which is asked of the few that need it.
-pub const PRIORITIES_SUBMITTED: [i8; 3] = [-10, 0, 10];
-
-/// One entry of a reason trail: source, text, nanoseconds since 1970 (O96).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Reason {
-    /// Such as `gnt:client:gnt-instance`.
-    pub source: String,
-    /// Free text.
-    pub text: String,
-    /// When, in nanoseconds since 1970.
-    pub at_ns: u64,
-}
-
-/// A dependency on another job (O94, Q33).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Dependency {
-    /// The other job; 0 where `back` says which.
-    pub job: JobId,
-    /// End states that satisfy it; none means any.
-    pub states: Vec<JobStatus>,
-    /// So many numbers before the job's own, which is not known before it is submitted. A job that
-    /// has its number has `job` in place of it.
-    pub back: Option<u32>,
-}
-
-impl Dependency {
-    /// On a job that has its number.
-    #[must_use]
-    pub fn on(job: JobId, states: Vec<JobStatus>) -> Self {
-        Self { job, states, back: None }
-    }
-
-    /// The same for the job of this number; nothing if there can be no such other job.
-    #[must_use]
-    pub fn resolved(&self, own: JobId) -> Option<Self> {
-        let job = match self.back {
-            None => self.job,
-            Some(0) => return None,
-            Some(back) => JobId(own.0.checked_sub(u64::from(back)).filter(|job| *job > 0)?),
-        };
-        Some(Self::on(job, self.states.clone()))
-    }
-}
-
-/// An id that was given beside the name of something: what has that name must be it (O97).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Expected {
-    /// Of an instance.
-    Instance {
-        /// Its name.
-        name: InstanceName,
-        /// Its id.
-        uuid: InstanceUuid,
-    },
-    /// Of a node.
-    Node {
-        /// Its name.
-        name: NodeName,
-        /// Its id.
-        uuid: NodeUuid,
-    },
-}
-
-/// What every opcode takes (O90–O97).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct OpCommon {
-    /// Stop after the check.
-    pub dry_run: bool,
-    /// Urgency.
-    pub priority: i8,
-    /// Jobs that must end first.
-    pub depends: Vec<Dependency>,
-    /// Free text.
-    pub comment: Option<String>,
-    /// Who asked for it and why.
-    pub reason: Vec<Reason>,
-    /// How much hooks and scripts of an OS say; nothing of them is run yet.
-    pub debug_level: u32,
-    /// Ids that were given beside names.
-    pub expected: Vec<Expected>,
-}
-
-/// An opcode as submitted.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct OpRequest {
-    /// What to do.
-    pub op: OpCode,
-    /// And how.
-    pub common: OpCommon,
-}
-
-impl OpRequest {
-    /// The opcode's own parameters and those that every opcode has, in one object as in Ganeti.
-    #[must_use]
-    pub fn input_fields(&self) -> Value {
-        let mut op = self.op.clone();
-        op.redact();
-        let mut fields = encoded(&op);
-        if let Some(secret) = op.secret_params() {
-            fields.insert(SECRET_FIELD.to_owned(), json!(secret.redacted()));
-        }
-        let lacking = op.lacking().into_iter().filter(|lacking| !lacking.value.is_null());
-        fields.extend(lacking.map(|lacking| (lacking.name.to_owned(), lacking.value)));
-        let OpCommon { dry_run, priority, depends, comment, reason, debug_level, expected } =
-            &self.common;
-        let depends: Vec<Value> = depends
-            .iter()
-            .map(|dependency| {
-                let states: Vec<&str> = dependency.states.iter().map(|s| s.as_str()).collect();
-                match dependency.back {
-                    Some(back) => json!([-i64::from(back), states]),
-                    None => json!([dependency.job, states]),
-                }
-            })
-            .collect();
-        let reason: Vec<Value> =
-            reason.iter().map(|reason| json!([reason.source, reason.text, reason.at_ns])).collect();
-        fields.insert("OP_ID".to_owned(), json!(self.op.op_id()));
-        fields.insert("comment".to_owned(), json!(comment));
-        fields.insert("debug_level".to_owned(), json!(debug_level));
-        let depends = if depends.is_empty() { Value::Null } else { depends.into() };
-        fields.insert("depends".to_owned(), depends);
-        fields.insert("dry_run".to_owned(), json!(dry_run));
-        fields.insert("priority".to_owned(), json!(priority));
-        fields.insert("reason".to_owned(), Value::Array(reason));
-        let found = op.found();
-        for expected in expected {
-            let (field, uuid) = match expected {
-                Expected::Instance { name, uuid } => {
-                    (field_of(&found.instances, name), json!(uuid))
-                }
-                Expected::Node { name, uuid } => (field_of(&found.nodes, name), json!(uuid)),
-            };
-            let Some(twin) = field.map(id_field) else { continue };
-            match fields.get_mut(twin) {
-                Some(Value::Array(uuids)) => uuids.push(uuid),
-                _ if twin.ends_with('s') => {
-                    fields.insert(twin.to_owned(), Value::Array(vec![uuid]));
-                }
-                _ => {
-                    fields.insert(twin.to_owned(), uuid);
-                }
-            }
-        }
-        Value::Object(fields)
-    }
-}
-
-/// Ganeti's field for parameters that are kept nowhere; no opcode has two.
-const SECRET_FIELD: &str = "osparams_secret";
-
-fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<&'static str> {
-    named.iter().find(|(_, other)| **other == *name).map(|(field, _)| *field)
-}
-
-/// The field of Ganeti for the id of what another field names (O97).
-fn id_field(named: &str) -> &'static str {
-    match named {
-        "instance_name" => "instance_uuid",
-        "node_name" => "node_uuid",
-        "node_names" | "nodes" => "node_uuids",
-        "on_nodes" => "on_node_uuids",
-        "pnode" => "pnode_uuid",
-        "snode" => "snode_uuid",
-        "target_node" => "target_node_uuid",
-        other => unreachable!("{other} names what exists, and has no field for its id here"),
-    }
-}
-
-/// The fields of an opcode, which is encoded as `{"OP_ID": {parameters}}`.
-fn encoded(op: &OpCode) -> Map<String, Value> {
-    match serde_json::to_value(op).expect("opcodes are plain values") {
-        Value::Object(mut one) => match one.remove(op.op_id()) {
-            Some(Value::Object(own)) => own,
-            _ => Map::new(),
-        },
-        _ => Map::new(),
-    }
-}
-
-impl<T: Into<OpCode>> From<T> for OpRequest {
-    fn from(op: T) -> Self {
-        Self { op: op.into(), common: OpCommon::default() }
-    }
-}
-
 #[cfg(test)]
 mod any_json;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::names::InstanceName;
 

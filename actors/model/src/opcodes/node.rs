@@ -201,13 +201,10 @@ opcode! {
         iallocator: Option<String>,
         /// Move instances even if this exceeds the ratios of the policy.
         ignore_soft_errors: bool,
-    }
-    only {
-        remote_node: (),
-        remote_node_uuid: (),
-    }
-    either {
-        early_release: false,
+        /// The node for all secondary replicas; without it an allocator chooses for each.
+        remote_node: Option<NodeName> as Existing,
+        /// Remove old replicas before their copies are complete.
+        early_release: bool,
     }
 }
 

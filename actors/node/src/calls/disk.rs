@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_host::Device;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::node_calls::{
-    CallOutcome, DiskCreate, DiskRemove, DiskRename, DiskWipe, DiskWriteImage, Recovery,
+    Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskRemove, DiskRename, DiskWipe,
+    DiskWriteImage, Recovery,
 };
 use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
@@ -101,14 +104,85 @@ impl CallHandler for DiskRename {
     }
 }
 
+/// How often a volume is looked at that is open, and the wait between. udev opens one for a moment
+/// after a guest has closed it.
+const OPEN_LOOKS: u32 = 10;
+const OPEN_PAUSE: Duration = Duration::from_millis(300);
+
+/// A logical volume stays active when it is detached, so that would not fail for one that is
+/// mounted.
+async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
+    for _ in 0..OPEN_LOOKS {
+        if !disk.template().is_on_lvm() || !storage.find(disk).await?.is_some_and(|it| it.in_use) {
+            return Ok(());
+        }
+        tokio::time::sleep(OPEN_PAUSE).await;
+    }
+    Err(StorageError::InUse { name: disk.location.to_string() })
+}
+
+impl CallHandler for DiskActivate {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (disk, verb) = (&self.disk, if self.active { "activate" } else { "deactivate" });
+            let attempted = format!("{verb} {}", name_of(disk));
+            let (storage, refused) =
+                (storage_of(env, disk, &attempted)?, |it| fault(&it, &attempted));
+            if self.active {
+                return Ok(match storage.attach(disk).await.map_err(refused)? {
+                    Device::Path(path) => Self::outcome(path.display().to_string()),
+                    Device::Record | Device::Network => CallOutcome::default(),
+                });
+            }
+            refuse_in_use(env, disk, &attempted).await?;
+            if let Some(mirror) = storage.capabilities().mirror {
+                mirror.stop(disk).await.map_err(refused)?;
+            } else {
+                await_closed(&*storage, disk).await.map_err(refused)?;
+                storage.detach(disk).await.map_err(refused)?;
+            }
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+impl CallHandler for DiskCopy {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("copy {} to {}", self.from.location, self.disk.location);
+            let from = storage_of(env, &self.from, &attempted)?;
+            let to = storage_of(env, &self.disk, &attempted)?;
+            for disk in [&self.from, &self.disk] {
+                refuse_in_use(env, disk, &attempted).await?;
+            }
+            let copied = env.content.copy((&*from, &self.from), (&*to, &self.disk)).await;
+            copied.map(|()| CallOutcome::default()).map_err(|error| fault(&error, &attempted))
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
 /// Whether all that was written is never looked up: that takes as long as writing it again, which
 /// is absolute.
-fn again() -> BoxFuture<'static, Recovery> {
+pub(super) fn again() -> BoxFuture<'static, Recovery> {
     async { Recovery::NotStarted }.boxed()
 }
 
 /// A disk is not taken from under a guest, whoever orders it.
-async fn refuse_in_use(env: &NodeEnv, disk: &Volume, attempted: &str) -> Result<(), Fault> {
+pub(super) async fn refuse_in_use(
+    env: &NodeEnv,
+    disk: &Volume,
+    attempted: &str,
+) -> Result<(), Fault> {
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
         let running = running.map_err(|error| instance::fault(&error, attempted))?;
@@ -180,24 +254,22 @@ impl CallHandler for DiskWipe {
 
 /// Ganeti's lines: how much is done, and how long the rest takes if it goes on like this.
 fn progress(wipe: &DiskWipe, took: Duration) -> Vec<String> {
-    let is_first = wipe.offset.0 == 0;
-    let mut lines = Vec::new();
-    if is_first {
-        lines.push(format!("* Wiping disk {}", wipe.disk.index));
-    }
-    if is_first || took >= WORTH_A_LINE {
-        let (done, all) = (wipe.offset.0 + wipe.size.0, wipe.disk.size.0);
-        let rest = u128::from(all.saturating_sub(done));
-        let left_s = took.as_millis() * rest / u128::from(wipe.size.0.max(1)) / 1000;
-        let tenths = u128::from(done) * 1000 / u128::from(all.max(1));
-        let percent = format!("{}.{}", tenths / 10, tenths % 10);
-        lines.push(format!(" - done: {percent}% ETA: {}", in_words(left_s)));
-    }
-    lines
+    let first = (wipe.offset.0 == 0).then(|| format!("* Wiping disk {}", wipe.disk.index));
+    first.into_iter().chain(how_far(&wipe.disk, (wipe.offset, wipe.size), took)).collect()
+}
+
+/// The line for a part of a disk that is done, if it is the first or took long.
+pub(super) fn how_far(disk: &Volume, (offset, size): (MiB, MiB), took: Duration) -> Option<String> {
+    let (done, all) = (offset.0 + size.0, disk.size.0);
+    let rest = u128::from(all.saturating_sub(done));
+    let left_s = took.as_millis() * rest / u128::from(size.0.max(1)) / 1000;
+    let tenths = u128::from(done) * 1000 / u128::from(all.max(1));
+    let line = format!(" - done: {}.{}% ETA: {}", tenths / 10, tenths % 10, in_words(left_s));
+    (offset.0 == 0 || took >= WORTH_A_LINE).then_some(line)
 }
 
 /// As Ganeti says how long something takes.
-fn in_words(seconds: u128) -> String {
+pub(super) fn in_words(seconds: u128) -> String {
     let mut parts = Vec::new();
     let mut rest = seconds;
     for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60)] {
@@ -214,7 +286,7 @@ fn in_words(seconds: u128) -> String {
 mod tests {
     use gantry_model::ids::{DiskUuid, InstanceUuid};
     use gantry_model::objects::{DiskLocation, DiskMode};
-    use gantry_model::units::MiB;
+
     use uuid::Uuid;
 
     use super::*;

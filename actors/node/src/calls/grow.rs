@@ -26,9 +26,7 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
     let attempted = format!("look at {}", disk.location);
     let refused = |error| fault(&error, &attempted);
     let storage = storage_of(env, disk, &attempted)?;
-    if storage.capabilities().grow.is_none() {
-        return Err(refused(StorageError::CannotGrow(disk.template())));
-    }
+
     let found = storage.find(disk).await.map_err(refused)?;
     let free = storage.room(disk.location.pool()).await.map_err(refused)?.free;
     let size = found.map(|found| MiB::whole(found.size_bytes));

@@ -56,7 +56,7 @@ pub(crate) async fn find_guest(
 }
 
 pub(super) async fn attach(env: &NodeEnv, disk: &Volume) -> Result<Device, StorageError> {
-    env.storage.get(disk.template())?.attach(disk).await
+    env.storage.get(disk.template())?.attach_for_guest(disk).await
 }
 
 /// Attaches the disks of a guest, all or none.

@@ -1,17 +1,21 @@
 //! Calls to replicas of disks.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, DiskAwaitSync, DiskSetRole, Recovery};
-use gantry_model::objects::{MirrorState, Volume};
+use gantry_model::node_calls::{
+    Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, Recovery, ReplicaChange,
+};
+use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;
 
 use super::CallHandler;
-use super::disk::{fault, name_of, storage_of};
+use super::disk::{again, fault, in_words, name_of, storage_of};
 use crate::env::NodeEnv;
 
 /// How often it is looked whether the replicas are the same. Lower asks the storage more often than
@@ -68,23 +72,105 @@ impl CallHandler for DiskSetRole {
     }
 }
 
+async fn change(
+    env: &NodeEnv,
+    disk: &Volume,
+    change: &ReplicaChange,
+    attempted: &str,
+) -> Result<(), Fault> {
+    let storage = storage_of(env, disk, attempted)?;
+    let Some(mirror) = storage.capabilities().mirror else {
+        return Err(fault(&StorageError::NotMirrored(disk.template()), attempted));
+    };
+    mirror.change(disk, change).await.map_err(|error| fault(&error, attempted))
+}
+
+impl CallHandler for DiskChangeReplica {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let verb = match self.change {
+                ReplicaChange::Connect => "connect",
+                ReplicaChange::Verify => "check",
+                ReplicaChange::Outdate => "mark as outdated",
+                ReplicaChange::Renew { .. } => "replace the storage of",
+                ReplicaChange::DropOld => "remove the old storage of",
+                ReplicaChange::Adopt { .. } => "start replicating",
+                ReplicaChange::Release => "stop replicating",
+            };
+            let attempted = format!("{verb} {}", name_of(&self.disk));
+            let changed = change(env, &self.disk, &self.change, &attempted).await;
+            env.resources_changed.notify_one();
+            changed?;
+            if self.change != ReplicaChange::Verify {
+                return Ok(CallOutcome::default());
+            }
+            let disk = self.disk.uuid;
+            let error = match state(env, &self.disk, &attempted).await? {
+                MirrorState { in_sync: true, .. } => return Ok(CallOutcome::default()),
+                MirrorState { trouble: Some(trouble @ ReplicaTrouble::StorageFailed), .. } => {
+                    StorageError::ReplicaInTrouble { disk, trouble }
+                }
+                MirrorState { .. } => StorageError::Outdated { disk },
+            };
+            Err(fault(&error, &attempted))
+        }
+        .boxed()
+    }
+
+    /// Each change continues where it was interrupted.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// The answer to a wait that ends before the sync, with Ganeti's line.
+fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> CallOutcome {
+    let done = disk.size.0.saturating_sub(missing.0) * 10_000 / disk.size.0.max(1);
+    let copied = before.0.saturating_sub(missing.0).max(1);
+    let left = in_words(took.as_millis() * u128::from(missing.0) / u128::from(copied) / 1000);
+    let (index, percent, rest) = (disk.index, done / 100, done % 100);
+    let line =
+        format!("- device disk/{index}: {percent}.{rest:02}% done, {left} remaining (estimated)");
+    CallOutcome { notes: vec![line], ..DiskAwaitSync::outcome(done) }
+}
+
 impl CallHandler for DiskAwaitSync {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("wait until {} is in sync", name_of(&self.disk));
-            let (mut last, mut since) = (None, Instant::now());
+            let (disk, begun) = (&self.disk, Instant::now());
+            let attempted = format!("wait until {} is in sync", name_of(disk));
+            let (mut most, mut last, mut since) = (MiB(0), None, begun);
+            let mut reconnected = false;
             loop {
-                let MirrorState { in_sync, missing, .. } =
-                    state(env, &self.disk, &attempted).await?;
-                if in_sync {
+                let MirrorState { in_sync, missing, trouble, .. } =
+                    state(env, disk, &attempted).await?;
+                // Without a connection it cannot know what it lacks.
+                if in_sync && trouble.is_none() {
                     return Ok(CallOutcome::default());
+                }
+                // Its peer may have refused it before a step of this job gave both the same
+                // options.
+                if trouble == Some(ReplicaTrouble::StandAlone) && !replace(&mut reconnected, true) {
+                    change(env, disk, &ReplicaChange::Connect, &attempted).await?;
+                    continue;
+                }
+                most = most.max(missing);
+                let is_due =
+                    self.report_after.is_some_and(|it| begun.elapsed() >= Duration::from(it));
+                if is_due && missing < most && trouble.is_none() {
+                    return Ok(progress(disk, (most, missing), begun.elapsed()));
                 }
                 if last.replace(missing) != Some(missing) {
                     since = Instant::now();
                     gantry_host::progress::made();
-                } else if since.elapsed() >= SYNC_STILL_MAX {
-                    let (disk, waited_s) = (self.disk.uuid, SYNC_STILL_MAX.as_secs());
-                    let error = StorageError::NotSyncing { disk, missing, waited_s };
+                }
+                let is_hopeless = trouble.is_some_and(|it| it != ReplicaTrouble::Disconnected);
+                if is_hopeless || since.elapsed() >= SYNC_STILL_MAX {
+                    let (disk, waited_s) = (disk.uuid, SYNC_STILL_MAX.as_secs());
+                    let error = match trouble {
+                        Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
+                        None => StorageError::NotSyncing { disk, missing, waited_s },
+                    };
                     return Err(fault(&error, &attempted));
                 }
                 tokio::time::sleep(SYNC_LOOK).await;

@@ -20,6 +20,7 @@ mod oob;
 mod past_master;
 mod queue;
 mod storage;
+mod transfer;
 
 pub(crate) use disk::fault as disk_fault;
 pub(crate) use grow::room as disk_room;
@@ -33,6 +34,7 @@ pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
 };
 pub(crate) use storage::{units as storage_units, volumes};
+pub(crate) use transfer::{DiskPart, Offers, send_part};
 
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;

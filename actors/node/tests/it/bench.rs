@@ -22,16 +22,10 @@ use gantry_model::messages::{
 };
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{
-    CallOutcome, DiskAwaitSync, DiskGrow, DiskRemove, DiskRename, DiskSetRole, DiskWipe,
-    DiskWriteImage, Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot,
-    InstanceResizeDisk, InstanceResume, InstanceStart, InstanceStop, MigrationLimits, NodeCall,
-    NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunHooks, NodeRunRestricted,
-    NodeTrust, StorageModify, StorageRepair,
+    CallOutcome, DiskRename, InstanceMigrate, InstanceReboot, InstanceStart, InstanceStop,
+    MigrationLimits, NodeCall, NodeRunHooks,
 };
-use gantry_model::objects::{
-    DiskLocation, DiskMode, DiskTemplate, GuestSpec, MirrorRole, Replica, Volume,
-};
-use gantry_model::oob::OobAction;
+use gantry_model::objects::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
 use gantry_model::params::{FakeParams, HypervisorKind};
 use gantry_model::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use gantry_model::steps::{Direction, StepId};
@@ -42,14 +36,14 @@ use gantry_node::{
 use gantry_runtime::{
     Actor, Context, Handler, Platform, Protocol, Reply, SimNode, SpawnOptions, System, SystemConfig,
 };
-use gantry_storage::conformance::{bootable, new_disk};
+use gantry_storage::conformance::bootable;
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Content, DisklessStorage, FileStorage, StorageRegistry};
 use gantry_wire::{AskError, BootId, Message};
 use uuid::Uuid;
 
 use crate::faulty::FaultyDisk;
-use crate::oob::{Management, oob};
+use crate::oob::Management;
 
 pub(crate) const NODE: NodeUuid = NodeUuid(Uuid::from_u128(0xa));
 pub(crate) const WEB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0x1));
@@ -448,7 +442,7 @@ pub(crate) fn disk(bench: &Bench) -> Volume {
         DiskTemplate::SharedFile => DiskLocation::SharedFile { path },
         DiskTemplate::Fake => DiskLocation::Fake,
         DiskTemplate::FakeMirrored => DiskLocation::FakeMirrored,
-        DiskTemplate::Diskless | DiskTemplate::Plain => panic!("no disks of this kind here"),
+        _ => panic!("no disks of this kind here"),
     };
     Volume {
         uuid: DiskUuid(Uuid::from_u128(0xd)),
@@ -545,45 +539,4 @@ pub(crate) fn rename(bench: &Bench) -> DiskRename {
         other => other.clone(),
     };
     DiskRename { disk, from, owner: None }
-}
-
-/// Every call there is, each in its own test; a new one in the table must be added here.
-pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
-    let calls: Vec<NodeCall> = vec![
-        new_disk(&disk(bench)).into(),
-        DiskRemove { disk: disk(bench) }.into(),
-        DiskWriteImage { disk: disk(bench), image: bench.image().display().to_string() }.into(),
-        DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
-        DiskGrow { disk: grown(bench) }.into(),
-        rename(bench).into(),
-        DiskSetRole { disk: replica(), role: MirrorRole::Primary, force: false }.into(),
-        DiskAwaitSync { disk: replica() }.into(),
-        start(1).into(),
-        stop(1_000).into(),
-        reboot().into(),
-        InstanceAccept { spec: spec(2), from: NODE }.into(),
-        migrate().into(),
-        InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk: grown(bench) }.into(),
-        InstanceHotplug {
-            instance: WEB1,
-            hypervisor: HypervisorKind::Fake,
-            change: Hotplug::AddDisk(disk(bench)),
-        }
-        .into(),
-        InstanceResume { instance: WEB1, hypervisor: HypervisorKind::Fake, epoch: RunEpoch(1) }
-            .into(),
-        NodeDelay::of(Millis(500)).into(),
-        NodeLeave {}.into(),
-        NodeTrust { bundle: "two authorities".into() }.into(),
-        NodeRenewCertificate { authority: AUTHORITY.into(), issued_from: Timestamp(1) }.into(),
-        oob(OobAction::PowerOff).into(),
-        hooks(HookPhase::Post).into(),
-        NodeRunRestricted { command: "df".into(), timeout: Millis(1_000) }.into(),
-        NodePowerCycle { boot: Uuid::max() }.into(),
-        StorageModify { name: "/dev/sdb".into(), allocatable: false }.into(),
-        StorageRepair { group: "vg0".into(), remove_volumes: false }.into(),
-    ];
-    let names: Vec<_> = calls.iter().map(NodeCall::wire_name).collect();
-    assert_eq!(names, NodeCall::ALL, "every call of the table is tested");
-    calls
 }

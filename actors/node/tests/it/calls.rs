@@ -18,8 +18,9 @@ use gantry_wire::AskError;
 use tokio::time::Instant;
 
 use crate::bench::{
-    Bench, NODE, WEB1, disk, eventually, every_call, message, reboot, sent_again, start, step, stop,
+    Bench, NODE, WEB1, disk, eventually, message, reboot, sent_again, start, step, stop,
 };
+use crate::every_call::every_call;
 
 #[test]
 fn each_call_repeated_gives_the_recorded_result() {

@@ -22,8 +22,9 @@ use gantry_storage::fake::{FakeReplica, FakeStorage, FakeStoreEffect};
 use gantry_wire::AskError;
 
 use crate::bench::{
-    Bench, NODE, Node, disk, every_call, message, migrate, replica, sent_again, spec, start, step,
+    Bench, NODE, Node, disk, message, migrate, replica, sent_again, spec, start, step,
 };
+use crate::every_call::every_call;
 
 async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
     let spec = GuestSpec { disks: vec![disk(bench)], ..spec(1) };
@@ -39,14 +40,30 @@ async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
     }
 }
 
+/// An empty disk, and another one with an image.
+async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
+    let image = bench.image().display().to_string();
+    let write = DiskWriteImage { disk: from.clone(), image };
+    let calls: [NodeCall; 3] = [new_disk(&disk(bench)).into(), new_disk(from).into(), write.into()];
+    for (op_idx, call) in (0..).zip(calls) {
+        let mut message = message(0, call);
+        message.step.op_idx = op_idx;
+        node.done(&message).await;
+    }
+}
+
 /// Makes the world such that the call has something to do.
 async fn prepare(bench: &Bench, call: &NodeCall) {
     let node = bench.boot().await;
     match call {
-        NodeCall::DiskRemove(_) | NodeCall::DiskWriteImage(_) | NodeCall::DiskGrow(_) => {
+        NodeCall::DiskRemove(_)
+        | NodeCall::DiskWriteImage(_)
+        | NodeCall::DiskGrow(_)
+        | NodeCall::DiskOffer(_)
+        | NodeCall::DiskFetch(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
         }
-        // A disk under its old name.
+
         NodeCall::DiskRename(call) => {
             let old = Volume { location: call.from.clone(), ..disk(bench) };
             node.done(&message(0, new_disk(&old))).await;
@@ -58,14 +75,18 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
         }
         // The replica of a disk that has another on another node.
-        NodeCall::DiskSetRole(_) | NodeCall::DiskAwaitSync(_) => {
+        NodeCall::DiskSetRole(_)
+        | NodeCall::DiskAwaitSync(_)
+        | NodeCall::DiskChangeReplica(_)
+        | NodeCall::DiskActivate(_) => {
             FakeStorage::mirrored(&bench.store, "node2")
                 .create(&new_disk(&replica()))
                 .await
                 .expect("made");
             node.done(&message(0, new_disk(&replica()))).await;
         }
-        // With something to wipe.
+        NodeCall::DiskCopy(call) => with_original(bench, &node, &call.from).await,
+
         NodeCall::DiskWipe(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
             let image = bench.image().display().to_string();
@@ -76,7 +97,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) => {
             node.done(&message(0, start(1))).await;
         }
-        // Another node has accepted it.
+
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.done(&message(0, start(1))).await;
             let other = FakeHypervisor::new(&bench.world, "node2");
@@ -112,9 +133,15 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskWriteImage(_)
         | NodeCall::DiskWipe(_)
         | NodeCall::DiskRename(_)
+        | NodeCall::DiskCopy(_)
+        | NodeCall::DiskOffer(_)
+        | NodeCall::DiskFetch(_)
         | NodeCall::DiskGrow(_) => assert_disk(bench, call).await,
         NodeCall::DiskSetRole(call) => assert_replica(bench, call.role).await,
-        NodeCall::DiskAwaitSync(_) => assert_replica(bench, MirrorRole::Secondary).await,
+        NodeCall::DiskAwaitSync(_) | NodeCall::DiskChangeReplica(_) => {
+            assert_replica(bench, MirrorRole::Secondary).await;
+        }
+        NodeCall::DiskActivate(_) => assert_replica(bench, MirrorRole::Primary).await,
         NodeCall::InstanceStart(_) | NodeCall::InstanceReboot(_) => {
             assert_eq!(bench.running().await, [RunEpoch(1)]);
         }
@@ -173,7 +200,7 @@ async fn assert_replica(bench: &Bench, role: MirrorRole) {
 
 async fn assert_disk(bench: &Bench, call: &NodeCall) {
     let gone = matches!(call, NodeCall::DiskRemove(_));
-    let imaged = matches!(call, NodeCall::DiskWriteImage(_));
+    let imaged = matches!(call, NodeCall::DiskWriteImage(_) | NodeCall::DiskCopy(_));
     let size = match call {
         NodeCall::DiskGrow(call) => call.disk.size,
         _ => disk(bench).size,
@@ -195,6 +222,11 @@ async fn assert_disk(bench: &Bench, call: &NodeCall) {
 async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) {
     let bench = Bench { template, ..Bench::new() };
     let call = every_call(&bench).swap_remove(call);
+    if matches!(call, NodeCall::DiskCopy(_) | NodeCall::DiskOffer(_))
+        && template == DiskTemplate::Fake
+    {
+        return;
+    }
     prepare(&bench, &call).await;
     let first = message(1, call.clone());
     if matches!(call, NodeCall::NodePowerCycle(_)) {
@@ -222,6 +254,8 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     } else if matches!(call, NodeCall::NodeRunRestricted(_)) {
         let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::Forbidden };
         assert_eq!(answer.clone().expect_err("there is no such command").code, expected);
+    } else if matches!(call, NodeCall::DiskFetch(_)) {
+        answer.clone().expect_err("no other node is here");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
         let fault = answer.clone().expect_err("there is no LVM here");
         assert_eq!(fault.code, FaultCode::EnvironmentError);
@@ -279,6 +313,11 @@ crash_tests! {
     disk_rename = "disk.rename";
     disk_set_role = "disk.set-role";
     disk_await_sync = "disk.await-sync";
+    disk_change_replica = "disk.change-replica";
+    disk_activate = "disk.activate";
+    disk_copy = "disk.copy";
+    disk_offer = "disk.offer";
+    disk_fetch = "disk.fetch";
     instance_start = "instance.start";
     instance_stop = "instance.stop";
     instance_reboot = "instance.reboot";

@@ -7,6 +7,7 @@ mod calls;
 mod console;
 mod crashes;
 mod disk_trouble;
+mod every_call;
 mod facts;
 mod faulty;
 mod guests;

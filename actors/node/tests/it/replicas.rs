@@ -29,14 +29,15 @@ fn who_waits_for_a_replica_that_nobody_fills_is_told_so() {
         other.set_role(&replica(), MirrorRole::Primary, false).await.expect("used");
         bench.store.power_cut("node1").await.expect("a world in memory");
         bench.store.power_cut("node2").await.expect("a world in memory");
-        let fault = node.failed(&message(2, DiskAwaitSync { disk: replica() })).await;
+        let fault =
+            node.failed(&message(2, DiskAwaitSync { disk: replica(), report_after: None })).await;
         assert_eq!(fault.code, FaultCode::WrongState);
         assert!(fault.one_line().contains("has received nothing for 60 s"), "{}", fault.one_line());
 
         other.set_role(&replica(), MirrorRole::Secondary, false).await.expect("follows");
         let follow = DiskSetRole { disk: replica(), role: MirrorRole::Secondary, force: false };
         node.done(&message(3, follow)).await;
-        node.done(&message(4, DiskAwaitSync { disk: replica() })).await;
+        node.done(&message(4, DiskAwaitSync { disk: replica(), report_after: None })).await;
     });
 }
 

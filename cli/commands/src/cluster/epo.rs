@@ -130,6 +130,10 @@ async fn off(
     nodes: &Selected,
 ) -> Result<(), CommandError> {
     let settings = client.cluster().await?.cluster.settings;
+    if settings.queue_drained {
+        let error = CommandError::argument("the job queue is drained, so no guest can be stopped");
+        return Err(error.hint("first run `gantry cluster queue undrain`"));
+    }
     if settings.watcher_pause.is_none_or(|pause| pause.time <= WATCHER_PAUSE) {
         client.pause_watcher(Some(WATCHER_PAUSE)).await?;
         ctx.say("The watcher is now paused for a week, or until `gnt-cluster epo --on`.")?;

@@ -92,7 +92,10 @@ fn nic(text: &str) -> Result<NicRequest, CommandError> {
     read("--nics", Value::Object(given.map(|(key, value)| (key.into(), json!(value))).collect()))
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
+    if !args.mode.contains("allocate") {
+        args.names = crate::full_names::instances(ctx, &args.names).await?;
+    }
     let disk = |size| DiskRequest { size, ..DiskRequest::default() };
     let op = TestAllocator {
         direction: read("--dir", json!(args.direction))?,

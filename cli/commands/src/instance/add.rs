@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::InstanceCreate;
@@ -23,7 +22,7 @@ use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::nic::{NicOption, collect_nics, parse_nic};
 use crate::parse::node_pair::{NodePair, parse_node_pair};
 use crate::parse::params::{backend_overrides, hypervisor_overrides};
-use crate::parse::template::{TemplateWord, parse_template_word};
+use crate::parse::template::parse_template;
 
 /// Create an instance
 ///
@@ -42,11 +41,11 @@ pub(crate) struct Args {
     /// interfaces, but not its data, addresses or private parameters.
     #[arg(long, value_name = "INSTANCE")]
     like: Option<InstanceName>,
-    /// Disk template: diskless, file, sharedfile, plain, fake or fake-mirrored
+    /// Disk template: drbd, plain, thin, file, sharedfile, rbd, gluster, ext, blockdev or diskless
     ///
     /// The default is the first enabled template.
-    #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template_word)]
-    disk_template: Option<TemplateWord>,
+    #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
+    disk_template: Option<DiskTemplate>,
     /// Create one disk of this size, for example 512, 1.5G or 2T
     #[arg(short = 's', long, value_name = "SIZE", value_parser = size_argument)]
     os_size: Option<MiB>,
@@ -128,7 +127,7 @@ pub(crate) struct Args {
     /// Driver for file disks; only `loop` works
     #[arg(long, value_name = "DRIVER", value_parser = ["loop", "blktap", "blktap2"])]
     file_driver: Option<String>,
-    /// Ignored: new disks never need to be synchronised
+    /// Do not wait until the replicas of mirrored disks are in sync
     #[arg(long)]
     no_wait_for_sync: bool,
     /// Ignored: without -n, all nodes are locked until one is chosen
@@ -223,7 +222,7 @@ impl Args {
     fn copy(&mut self, mut other: Definition) {
         let is_same_template = self.disk_template.is_none_or(|it| it == other.template);
         let template = *self.disk_template.get_or_insert(other.template);
-        if self.disks.is_empty() && template != TemplateWord::Known(DiskTemplate::Diskless) {
+        if self.disks.is_empty() && template != DiskTemplate::Diskless {
             for disk in other.disks.iter_mut().filter(|_| !is_same_template) {
                 disk.request.vg = None;
             }
@@ -282,8 +281,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     let (private, secret) = args.hidden.read(ctx).await?;
     let osparams = (osparams, private, secret);
     let disk_template = match args.disk_template {
-        Some(TemplateWord::Known(template)) => template,
-        Some(TemplateWord::Later(word)) => return Err(later_template(ctx, word).await?),
+        Some(template) => template,
         None => default_template(ctx).await?,
     };
     let op = create(args.clone(), disk_template, hvparams, beparams, osparams)?;
@@ -314,6 +312,7 @@ fn create(
 ) -> Result<InstanceCreate, CommandError> {
     let for_image = (args.image.is_some() && args.disks.is_empty()).then_some(IMAGE_DISK_SIZE);
     Ok(InstanceCreate {
+        wait_for_sync: !args.no_wait_for_sync,
         disks: collect_disks(disk_template, args.os_size.or(for_image), &args.disks)?,
         group_name: args.node_group,
         name_check: args.checks.name_check,
@@ -342,20 +341,6 @@ fn create(
         start: !args.no_start,
         tags: args.tags,
     })
-}
-
-/// In the words that Ganeti has where a template is not enabled, which one that is not there yet
-/// never is.
-async fn later_template(ctx: &mut Context<'_>, word: &str) -> Result<CommandError, CommandError> {
-    let info = ctx.client().await?.cluster().await?;
-    let enabled: Vec<&str> =
-        info.cluster.enabled_disk_templates.iter().map(|template| template.as_str()).collect();
-    let text = format!(
-        "Disk template '{word}' is not enabled in cluster. Enabled disk templates are: {}",
-        enabled.join(",")
-    );
-    let error = CommandError::from(Fault::new(FaultCode::WrongState, text));
-    Ok(error.hint(format!("{word} is not available yet: choose one that is enabled")))
 }
 
 async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {

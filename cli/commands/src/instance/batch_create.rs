@@ -54,8 +54,29 @@ fn read(path: &Path) -> Result<Value, CommandError> {
         .map_err(|error| CommandError::argument(format!("{name} is not valid JSON: {error}")))
 }
 
+/// Turns sizes with units into numbers. What is no size stays, and is refused with its field.
+fn read_sizes(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(read_sizes),
+        Value::Object(fields) => {
+            for (key, value) in fields {
+                let size =
+                    value.as_str().and_then(|text| crate::parse::size::parse_size(text).ok());
+                match (key.as_str(), size) {
+                    ("size" | "memory" | "minmem" | "maxmem", Some(size)) => *value = json!(size),
+                    ("disks" | "beparams", _) => read_sizes(value),
+                    _ => {}
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (instances, iallocator) = (read(&args.file)?, args.iallocator.and_then(Allocator::named));
+    let (mut instances, iallocator) =
+        (json!(read(&args.file)?), args.iallocator.and_then(Allocator::named));
+    read_sizes(&mut instances);
     let fields = json!({
         "OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": instances, "iallocator": iallocator,
     });

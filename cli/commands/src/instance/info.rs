@@ -60,7 +60,8 @@ const STATIC_FIELDS: [&str; 35] = [
 ];
 
 /// What the guest does now.
-const LIVE_FIELDS: [&str; 5] = ["status", "status.fault", "oper_state", "local_act", "events"];
+const LIVE_FIELDS: [&str; 6] =
+    ["status", "status.fault", "oper_state", "local_act", "events", "disk.problems"];
 
 /// Show all details of instances
 ///
@@ -354,7 +355,9 @@ fn disks(instance: &Record<'_>) -> Info {
         let runs = instance.flag("oper_state") == Some(true);
         let active = of("disk.logical_ids").filter(|_| runs).and_then(|id| path(&template, id));
         let active = active.map(|path| Info::text(format!("{path} (N/A:N/A)")));
+        let problem = named("problem", "disk.problems").filter(|(_, value)| !value.is_null());
         let details = [
+            problem.map(|(title, value)| (title, Info::json(value))),
             named("access mode", "disk.modes").map(|(title, value)| (title, Info::json(value))),
             place.map(|(title, value)| (title, Info::text(python(value)))),
             active.map(|device| ("on primary".to_owned(), device)),
@@ -371,7 +374,10 @@ fn disks(instance: &Record<'_>) -> Info {
 fn path(template: &str, logical_id: &Value) -> Option<String> {
     let part = |idx: usize| logical_id.get(idx).and_then(Value::as_str);
     match template {
-        "plain" => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
+        "plain" | "thin" => Some(format!("/dev/{}/{}", part(0)?, part(1)?)),
+        "drbd" => Some(format!("/dev/drbd{}", part(5)?)),
+        // Only the node knows where it has attached them.
+        "rbd" | "ext" => None,
         _ => part(1).map(str::to_owned),
     }
 }

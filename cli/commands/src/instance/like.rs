@@ -4,6 +4,7 @@
 //! parameters.
 
 use gantry_model::names::InstanceName;
+use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
 use serde_json::Value;
 
@@ -13,12 +14,12 @@ use crate::node::HOME_TAG;
 use crate::parse::disk::{DiskOption, parse_disk};
 use crate::parse::keyval::{KeyValue, KeyValues};
 use crate::parse::nic::{NicOption, parse_nic};
-use crate::parse::template::{TemplateWord, parse_template_word};
+use crate::parse::template::parse_template;
 use crate::records::{Record, leaf, records};
 
 /// What is copied.
 pub(super) struct Definition {
-    pub(super) template: TemplateWord,
+    pub(super) template: DiskTemplate,
     pub(super) disks: Vec<DiskOption>,
     pub(super) nics: Vec<NicOption>,
     pub(super) hypervisor: String,
@@ -89,7 +90,7 @@ fn read(row: &Record<'_>) -> Option<Definition> {
     };
     let tags = row.items("tags").iter().map(leaf);
     Some(Definition {
-        template: parse_template_word(&row.text("disk_template")).ok()?,
+        template: parse_template(&row.text("disk_template")).ok()?,
         disks: (0..row.items("disk.sizes").len()).map(disk).collect::<Option<_>>()?,
         nics: row.items("custom_nicparams").iter().enumerate().map(nic).collect::<Option<_>>()?,
         hypervisor: row.text("hypervisor"),

@@ -1,11 +1,13 @@
 //! `gantry instance`, `gnt-instance`
 
+mod activate_disks;
 mod add;
 mod batch_create;
 mod change_group;
 mod chosen;
 mod console;
 mod console_io;
+mod deactivate_disks;
 mod failover;
 mod grow_disk;
 mod hidden_parameters;
@@ -16,10 +18,13 @@ mod list_fields;
 mod many;
 mod migrate;
 mod modify;
+mod r#move;
 mod reboot;
+mod recreate_disks;
 mod reinstall;
 mod remove;
 mod rename;
+mod replace_disks;
 mod shutdown;
 mod startup;
 mod tags;
@@ -50,6 +55,11 @@ pub(crate) enum InstanceCommand {
     // In a box for the same reason.
     Reinstall(Box<reinstall::Args>),
     GrowDisk(grow_disk::Args),
+    Move(r#move::Args),
+    RecreateDisks(recreate_disks::Args),
+    ReplaceDisks(replace_disks::Args),
+    ActivateDisks(activate_disks::Args),
+    DeactivateDisks(deactivate_disks::Args),
     Failover(failover::Args),
     Migrate(migrate::Args),
     ChangeGroup(change_group::Args),
@@ -76,6 +86,11 @@ impl InstanceCommand {
             Self::Reboot(args) => reboot::run(ctx, args).await,
             Self::Reinstall(args) => reinstall::run(ctx, *args).await,
             Self::GrowDisk(args) => grow_disk::run(ctx, args).await,
+            Self::Move(args) => r#move::run(ctx, args).await,
+            Self::RecreateDisks(args) => recreate_disks::run(ctx, args).await,
+            Self::ReplaceDisks(args) => replace_disks::run(ctx, args).await,
+            Self::ActivateDisks(args) => activate_disks::run(ctx, args).await,
+            Self::DeactivateDisks(args) => deactivate_disks::run(ctx, args).await,
             Self::Failover(args) => failover::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,

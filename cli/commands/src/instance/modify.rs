@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskValues, InstanceSetParams, NicRequest, PARAMETER_DEFAULT,
 };
@@ -20,6 +21,7 @@ use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 use crate::parse::device_change::{parse_disk_change, parse_nic_change};
 use crate::parse::keyval::KeyValue;
 use crate::parse::params::{backend_changes, hypervisor_changes};
+use crate::parse::template::parse_template;
 
 /// Change the parameters, disks or network interfaces of instances
 ///
@@ -108,9 +110,16 @@ pub(crate) struct Args {
     /// Refused: comes with ballooning
     #[arg(short = 'm', long, hide = true, value_name = "SIZE")]
     runtime_memory: Option<String>,
-    /// Refused: comes with the conversion of disks
-    #[arg(short = 't', long, hide = true, value_name = "NAME")]
-    disk_template: Option<String>,
+    /// Convert the disks of a stopped instance to this template
+    #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
+    disk_template: Option<DiskTemplate>,
+    /// Provider and parameters for new or converted disks of template ext
+    #[arg(short = 'e', long, value_name = "provider=NAME,KEY=VALUE,...",
+        value_parser = crate::parse::disk::parse_ext_params)]
+    ext_params: Option<std::collections::BTreeMap<String, String>>,
+    /// The secondary node for a conversion to a mirrored template
+    #[arg(short = 'n', long, value_name = "NODE")]
+    node: Option<NodeName>,
     #[command(flatten)]
     job: JobArgs,
 }
@@ -125,12 +134,8 @@ fn os_changes(given: Option<&KeyValuesArgument>) -> Result<BTreeMap<String, Stri
 }
 
 fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
-    let later = [
-        (args.runtime_memory.is_some(), "--runtime-memory"),
-        (args.disk_template.is_some(), "--disk-template"),
-    ];
-    if let Some((_, option)) = later.iter().find(|(given, _)| *given) {
-        return Err(CommandError::argument(format!("{option} is not available yet")));
+    if args.runtime_memory.is_some() {
+        return Err(CommandError::argument("--runtime-memory is not available yet"));
     }
     Ok(InstanceSetParams {
         beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
@@ -144,6 +149,9 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
         os_name: args.os_type,
         offline: (args.offline || args.online).then_some(args.offline),
         pnode: args.new_primary,
+        disk_template: args.disk_template,
+        remote_node: args.node,
+        ext_params: args.ext_params.unwrap_or_default(),
         force: args.force,
         ignore_ipolicy: args.ignore_ipolicy,
         conflicts_check: !args.no_conflicts_check,

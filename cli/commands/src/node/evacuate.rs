@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_with_follow_ups;
 use crate::options::{Allocator, JobArgs, allocator_argument};
-use crate::records::{leaf, records};
+use crate::records::{Record, leaf, records};
 
 /// Move all instances off a node
 ///
@@ -29,16 +29,20 @@ pub(crate) struct Args {
     /// Move only the instances that run on the node
     #[arg(short, long)]
     primary_only: bool,
-    /// Move only the secondary replicas of disks (not implemented yet)
+    /// Move only the secondary replicas of disks
     #[arg(short, long, conflicts_with = "primary_only")]
     secondary_only: bool,
     /// Allocator that chooses the nodes: hail (built in) or a program on the master
     #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
     iallocator: Option<Allocator>,
+    /// Move all secondary replicas to this node; implies --secondary-only
+    #[arg(short = 'n', long, value_name = "NODE")]
+    #[arg(conflicts_with_all = ["primary_only", "iallocator"])]
+    new_secondary: Option<NodeName>,
     /// Move instances even if this exceeds the ratios of the instance policy
     #[arg(long)]
     ignore_soft_errors: bool,
-    /// Ignored: it only concerns replicas of disks
+    /// Remove old replicas before their copies are complete
     #[arg(long)]
     early_release: bool,
     #[command(flatten)]
@@ -50,25 +54,41 @@ pub(super) async fn primary_instances(
     ctx: &mut Context<'_>,
     node: &NodeName,
 ) -> Result<Vec<String>, CommandError> {
+    instances_in(ctx, node, &["pinst_list"]).await
+}
+
+async fn instances_in(
+    ctx: &mut Context<'_>,
+    node: &NodeName,
+    fields: &[&str],
+) -> Result<Vec<String>, CommandError> {
     let names = [node.to_string()];
     ctx.typed(Resource::Node, &names);
-    let table = ctx.client().await?.query(Resource::Node, &["pinst_list"], &names).await?;
-    Ok(records(&table).flat_map(|node| node.items("pinst_list")).map(leaf).collect())
+    let table = ctx.client().await?.query(Resource::Node, fields, &names).await?;
+    let of_node = |node: Record<'_>| -> Vec<String> {
+        fields.iter().flat_map(|field| node.items(field)).map(leaf).collect()
+    };
+    Ok(records(&table).flat_map(of_node).collect())
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (node, names) = (&args.node_name, primary_instances(ctx, &args.node_name).await?);
-    if !args.force && args.job.takes_effect() && !args.secondary_only && !names.is_empty() {
+    let (mode, fields): (_, &[&str]) = match args {
+        Args { primary_only: true, .. } => (EvacuationMode::PrimaryOnly, &["pinst_list"]),
+        Args { secondary_only: true, .. } | Args { new_secondary: Some(_), .. } => {
+            (EvacuationMode::SecondaryOnly, &["sinst_list"])
+        }
+        _ => (EvacuationMode::All, &["pinst_list", "sinst_list"]),
+    };
+    let (node, names) = (&args.node_name, instances_in(ctx, &args.node_name, fields).await?);
+    if !args.force && args.job.takes_effect() && !names.is_empty() {
         let question = format!("Relocate instance(s) {} from node {node}?", names.join(", "));
         ask(ctx, &question, &format!("Evacuate node {node}")).await?;
     }
     let op = NodeEvacuate {
         node_name: args.node_name,
-        mode: match (args.primary_only, args.secondary_only) {
-            (true, _) => EvacuationMode::PrimaryOnly,
-            (_, true) => EvacuationMode::SecondaryOnly,
-            _ => EvacuationMode::All,
-        },
+        mode,
+        remote_node: args.new_secondary,
+        early_release: args.early_release,
         iallocator: args.iallocator.and_then(Allocator::named),
         ignore_soft_errors: args.ignore_soft_errors,
     };

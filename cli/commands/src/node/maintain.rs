@@ -83,6 +83,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         true => instances.values().filter_map(|row| way_back(row, &node)).collect(),
         false => ways_out(ctx, &client, &node).await?,
     };
+    // The allocator knows where there is room, but not whether a guest can migrate as it runs.
+    for op in moves.iter().filter(|_| !args.revert).filter_map(|it| it.op.clone()) {
+        let planned =
+            client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await;
+        planned.map_err(|error| CommandError::from(error).hint("nothing was moved"))?;
+    }
     show(ctx, &moves, &instances)?;
     if args.plan {
         return ctx.say("Nothing was submitted.");
@@ -118,7 +124,14 @@ async fn ways_out(
     node: &NodeName,
 ) -> Result<Vec<Move>, CommandError> {
     let (mode, node_name) = (EvacuationMode::PrimaryOnly, node.clone());
-    let op = NodeEvacuate { node_name, mode, iallocator: None, ignore_soft_errors: false };
+    let op = NodeEvacuate {
+        node_name,
+        mode,
+        iallocator: None,
+        ignore_soft_errors: false,
+        remote_node: None,
+        early_release: false,
+    };
     let plan = client.plan(NewJob { ops: vec![ctx.request(op, &OpOptions::default())] }).await?;
     let ops = plan.ops.into_iter().flat_map(|op| op.submits).flat_map(|job| job.ops);
     let to_move = |op: OpCode| {

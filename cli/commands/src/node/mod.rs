@@ -6,6 +6,7 @@ mod failover;
 mod health;
 mod info;
 mod list;
+mod list_drbd;
 mod list_fields;
 mod list_storage;
 mod maintain;
@@ -49,6 +50,7 @@ pub(crate) enum NodeCommand {
     Health(health::Args),
     Remove(remove::Args),
     Volumes(volumes::Args),
+    ListDrbd(list_drbd::Args),
     ListStorage(list_storage::Args),
     ModifyStorage(modify_storage::Args),
     RepairStorage(repair_storage::Args),
@@ -75,6 +77,7 @@ impl NodeCommand {
             Self::Health(args) => health::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,
             Self::Volumes(args) => volumes::run(ctx, args).await,
+            Self::ListDrbd(args) => list_drbd::run(ctx, args).await,
             Self::ListStorage(args) => list_storage::run(ctx, args).await,
             Self::ModifyStorage(args) => modify_storage::run(ctx, args).await,
             Self::RepairStorage(args) => repair_storage::run(ctx, args).await,

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::disks::PROVIDER;
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::objects::{DISKS_MAX, DiskMode, DiskTemplate};
-use gantry_model::opcodes::DiskRequest;
+use gantry_model::opcodes::{DiskRequest, RecreatedDisk, RecreatedValues};
 use gantry_model::units::MiB;
 
 use super::ParseError;
-use super::keyval::{KeyValue, parse_named_key_values};
+use super::keyval::{KeyValue, parse_key_values, parse_named_key_values};
 use super::size::parse_size;
 
 /// What `--disk` accepts.
-pub(crate) const KEYS: &str = "size, mode, name, vg, adopt";
+pub(crate) const KEYS: &str = "size, mode, name, vg, adopt, provider";
 
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,7 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
     };
     let mut size = None;
     let mut request = DiskRequest::default();
+    let has_provider = pairs.iter().any(|(key, _)| key == PROVIDER);
     for (key, value) in pairs {
         let KeyValue::Text(value) = value else {
             return Err(ParseError::new(format!("disk {index}"), &key, "of the form key=value"));
@@ -70,6 +72,7 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "name" => request.name = disk_name(&value)?,
             "vg" => request.vg = Some(value),
             "adopt" => request.adopt = Some(value),
+            _ if has_provider => drop(request.ext_params.insert(key, value)),
             _ => {
                 let what = format!("disk {index}");
                 return Err(ParseError::unknown_key(what, &key, KEYS));
@@ -84,6 +87,36 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
         (Some(_), Some(_)) => return refuse("without size=: an adopted volume keeps its size"),
     };
     Ok(DiskOption { index, request })
+}
+
+/// Reads `N`, or `N:size=…,mode=…`.
+///
+/// # Errors
+/// When the number, a key or a value is none that a disk can be created with again.
+pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
+    let (index, pairs) = parse_named_key_values(text)?;
+    let unknown = |_| ParseError::new("disk index", &index, "a number from 0 to 15");
+    let (index, mut values) = (index.parse().map_err(unknown)?, RecreatedValues::default());
+    for (key, value) in pairs {
+        match (key.as_str(), value) {
+            ("size", KeyValue::Text(value)) => values.size = Some(disk_size(&value)?),
+            ("mode", KeyValue::Text(value)) => values.mode = Some(disk_mode(&value)?),
+            _ => return Err(ParseError::unknown_key(format!("disk {index}"), &key, "size, mode")),
+        }
+    }
+    Ok(RecreatedDisk::Changed(index, values))
+}
+
+/// Reads `provider=NAME,KEY=VALUE,…`.
+///
+/// # Errors
+/// When a key has no value.
+pub fn parse_ext_params(text: &str) -> Result<BTreeMap<String, String>, ParseError> {
+    let pair = |(key, value): (String, _)| match value {
+        KeyValue::Text(value) => Ok((key, value)),
+        _ => Err(ParseError::new("ext-params", &key, "of the form key=value")),
+    };
+    parse_key_values(text)?.into_iter().map(pair).collect()
 }
 
 /// Reads a size of more than 0.
@@ -160,6 +193,7 @@ mod tests {
     fn a_disk_has_a_size_a_mode_and_a_name() {
         let parsed = disk("1:size=1.5G,mode=ro,name=logs");
         let request = DiskRequest {
+            ext_params: BTreeMap::new(),
             size: MiB(1536),
             mode: DiskMode::Ro,
             name: Some("logs".into()),

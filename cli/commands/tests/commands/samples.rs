@@ -95,7 +95,11 @@ impl Sample {
 
     /// The words with others behind them.
     pub(crate) fn with(&self, more: &[&str]) -> Vec<OsString> {
-        self.words.iter().map(String::as_str).chain(more.iter().copied()).map(Into::into).collect()
+        let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+        // All that follows the shell command belongs to it.
+        let at = if self.name() == "gnt-cluster command" { 2 } else { words.len() };
+        words.splice(at..at, more.iter().copied());
+        words.into_iter().map(Into::into).collect()
     }
 }
 

@@ -165,8 +165,9 @@ async fn one_argument_too_many_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn what_is_no_text_is_named() {
     for sample in samples() {
-        let mut words = sample.with(&["--reason"]);
-        words.push(OsString::from_vec(b"x\xff".to_vec()));
+        let mut words = sample.with(&["--reason", "VALUE"]);
+        let value = words.iter_mut().rfind(|word| *word == "VALUE").expect("was added");
+        *value = OsString::from_vec(b"x\xff".to_vec());
         let said = refused(&sample, words).await;
         assert_eq!(said, "error: --reason \"x\\xFF\" is not valid UTF-8", "{}", sample.name());
     }

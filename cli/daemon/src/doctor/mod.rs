@@ -125,7 +125,7 @@ pub(crate) async fn examine(subject: &Subject, say: &mut (dyn FnMut(Finding) + S
         if cluster.enabled_disk_templates.contains(&DiskTemplate::SharedFile) {
             say(disks::shared_storage(cluster));
         }
-        if cluster.enabled_disk_templates.contains(&DiskTemplate::Plain) {
+        if cluster.enabled_disk_templates.iter().any(|template| template.is_on_lvm()) {
             say(disks::volume_group(subject, cluster).await);
         }
     }

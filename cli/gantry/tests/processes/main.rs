@@ -26,6 +26,7 @@ mod master_ip;
 mod membership;
 mod migration;
 mod model;
+mod moves;
 mod past_master;
 mod power;
 mod readding;

@@ -5,6 +5,7 @@
 //! and Ganeti answers in another way. Parameters of hypervisors that are not there yet have their
 //! columns, as they have in a Ganeti that has none of these enabled, without a value.
 
+mod health;
 mod params;
 mod parts;
 mod standing;
@@ -17,6 +18,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::Instance;
 use gantry_model::query::TablePlace;
 
+pub use self::health::cut_off_instances;
 use super::homes::Homes;
 use super::nice_sort::nice_rank;
 use super::page::{Row, Rows, last_of};
@@ -25,7 +27,7 @@ use super::table::{Columns, Live, Names};
 use crate::state::{ClusterState, not_found};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
-    tables: &[standing::COLUMNS, parts::COLUMNS, parts::BY_INDEX, params::COLUMNS],
+    tables: &[standing::COLUMNS, parts::COLUMNS, parts::BY_INDEX, params::COLUMNS, health::COLUMNS],
     aliases: &[
         ("vcpus", "be/vcpus"),
         ("be/memory", "be/maxmem"),

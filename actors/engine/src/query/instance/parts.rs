@@ -17,7 +17,7 @@ fn of_nics(instance: &Instance, value: fn(&Nic) -> Value) -> Cell {
 
 /// What names the disk in its storage, in Ganeti's form.
 fn logical_id(disk: &Disk) -> Value {
-    let parts: Vec<&str> = disk.location.id().into_iter().map(|(_, part)| part).collect();
+    let parts: Vec<String> = disk.location.id().into_iter().map(|(_, part)| part).collect();
     if parts.is_empty() { Value::Null } else { json!(parts) }
 }
 

@@ -129,9 +129,8 @@ fn columns_of_an_instance() {
         expected[of_all_interfaces] = json!([]);
     }
     let more = json!({
-        "admin_state_source": "admin",
-        "disks_active": false,
-        "forthcoming": false,
+        "admin_state_source": "admin", "forthcoming": false,
+        "disks_active": false, "disk.problems": [null], "disk_health": "ok",
     });
     check(&with_instance(), Resource::Instance, "web1", &both(expected, more));
 }

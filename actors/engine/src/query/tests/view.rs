@@ -31,6 +31,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_free: MiB(memory_free),
         memory_node: MiB(512),
         memory_guests: BTreeMap::new(),
+        troubles: BTreeMap::new(),
         pools: vec![PoolReport {
             template: DiskTemplate::Fake,
             name: String::new(),

@@ -49,7 +49,17 @@ fn a_guest_is_migrated_unless_it_is_stopped_or_its_node_is_offline() {
 fn nothing_moves_if_an_instance_cannot() {
     let text = Rig::with_running().refusal(evacuate("all")).1;
     assert!(text.contains("web1 (its disks exist only on its node)"), "{text}");
-    assert!(with_mirrored().refusal(evacuate("all")).1.contains("--primary-only"));
+}
+
+// covers: S146 S147
+#[test]
+fn secondary_replicas_leave_a_node_too() {
+    let mut rig = with_mirrored();
+    run_all(
+        &mut rig,
+        op("NODE_EVACUATE", json!({ "node_name": "node3", "mode": "secondary-only" })),
+    );
+    assert_eq!((rig.instance().primary, rig.instance().secondary), (node_id(2), Some(node_id(1))));
 }
 
 // covers: O50 O56

@@ -33,16 +33,17 @@ pub(super) use self::disks::{create_disk, reads_as_zeros};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
-pub(super) use self::wipe::{wipe_disks, wipe_parts};
+pub(super) use self::wipe::{parts, wipe_disks, wipe_parts};
 use self::words::beginning;
 use super::name_check::NameCheck;
 use super::nics::network_locks;
+use super::nics::{address_locks, keeping};
 use super::osparams::{OS_IMAGE, OsParams};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
-use crate::lu::guest;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
+use crate::lu::{guest, links};
 
 /// Most disks of one instance.
 const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
@@ -138,7 +139,8 @@ impl LogicalUnit for InstanceCreate {
         queries.push((node, FactQuery::Node));
         if let Some(secondary) = find_secondary(self, state)? {
             check_secondary(secondary, node)?;
-            queries.push((secondary.uuid, FactQuery::Node));
+            let asked = disks::queries(self, cluster).into_iter().chain([FactQuery::Node]);
+            queries.extend(asked.map(|query| (secondary.uuid, query)));
         }
         queries.extend(disks::queries(self, cluster).into_iter().map(|query| (node, query)));
         if let Some(path) = self.osparams.get(OS_IMAGE) {
@@ -202,7 +204,8 @@ impl LogicalUnit for InstanceCreate {
         let instance = &plan.instance;
         let mut steps = make_disks(plan);
         if !steps.is_empty() {
-            steps.splice(..0, reserve_addresses(instance));
+            let ports = links::reserve(instance, instance.disks.iter(), None);
+            steps.splice(..0, reserve_addresses(instance).into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let mut adds = add_to_config(plan);
@@ -227,8 +230,8 @@ impl LogicalUnit for InstanceCreate {
                     .written(write),
             );
         }
-        if let Some(secondary) = instance.secondary {
-            steps.extend(mirrored::sync(instance, secondary));
+        if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
+            steps.extend(Replicas::of(instance, secondary).await_copy(instance, done));
             adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
         }
         steps.push(adds);
@@ -237,7 +240,7 @@ impl LogicalUnit for InstanceCreate {
             let start = guest::start_step(&plan.spec, &plan.node, false);
             steps.push(start.says("* starting instance..."));
         }
-        steps
+        keeping(steps, &Vec::from_iter(address_locks(self.nics.iter())))
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
@@ -300,6 +303,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         ..new_instance(op, defaults, node, hvparams, facts)
     };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
+    links::wire(state, facts, &mut instance)?;
     let spec = guest::spec(state, &instance, RunEpoch(1))?;
     guest::check_parameters(cluster, &instance)?;
     if !op.ignore_ipolicy {
@@ -309,7 +313,9 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
-    let memory_limit = spare.transpose()?.filter(|_| op.disks.is_empty()).map(limit);
+    // Others can take the memory while the node is shared, or released for a sync.
+    let is_unlocked = op.disks.is_empty() || secondary.is_some();
+    let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
     let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
     let node = node.as_ref().clone();

@@ -75,6 +75,12 @@ impl LogicalUnit for InstanceGrowDisk {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let template = guest::find(state, &self.instance_name)?.disk_template;
+        if !template.is_allocated() {
+            return Err(crate::lu::wrong_input(format!(
+                "disks of template {template} cannot grow"
+            )));
+        }
         let instance = guest::find(state, &self.instance_name)?;
         let disk = find_disk(self, instance)?;
         let primary = guest::primary(state, instance)?.uuid;
@@ -140,7 +146,8 @@ impl LogicalUnit for InstanceGrowDisk {
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { disk, instance, .. } = plan;
         let mut steps: Vec<Step> = record(plan).into_iter().collect();
-        steps.extend(plan.nodes.iter().map(|(node, name)| {
+        // The primary replica comes last, because it tells the replication the new size.
+        steps.extend(plan.nodes.iter().rev().map(|(node, name)| {
             let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));

@@ -1,23 +1,28 @@
 //! Units on instances.
 
+mod activate_disks;
 mod batch_create;
 mod change_group;
 mod choosing;
 mod create;
+mod deactivate_disks;
 mod failover;
 mod grow_disk;
 mod growth;
 mod migrate;
 mod modify;
+mod r#move;
 mod moving;
 mod name_check;
 mod nics;
 mod osparams;
 mod policy;
 mod reboot;
+mod recreate_disks;
 mod reinstall;
 mod remove;
 mod rename;
+mod replace_disks;
 mod shutdown;
 mod startup;
 

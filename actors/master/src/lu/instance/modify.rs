@@ -3,6 +3,7 @@
 //! New disks are created before the configuration names them, and old ones are removed after it has
 //! forgotten them. A running guest gets its devices at once, and all else at its next start.
 
+mod convert;
 mod devices;
 mod disks;
 mod hotplug;
@@ -25,11 +26,12 @@ use serde_json::{Value, json};
 
 use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
 use super::nics::network_locks;
+use super::nics::{address_locks, keeping};
 use super::policy::check_change;
 use crate::lu::mirror::Replicas;
 use crate::lu::{
-    Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, log_entry, node,
-    wrong_input,
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, links,
+    log_entry, node, wrong_input,
 };
 
 /// What was decided.
@@ -49,8 +51,12 @@ pub struct Plan {
     detached: Vec<DetachedDisk>,
     /// The new disks that exist already.
     attached: Vec<DiskUuid>,
-    /// The steps that move these from their last instance to this one.
-    renames: Vec<Step>,
+    /// What happens to existing disks before new ones are created.
+    before: Vec<Step>,
+    /// What fills the new disks.
+    copies: Vec<Step>,
+    /// What happens to existing disks once the configuration has changed.
+    after: Vec<Step>,
     /// For the job's log.
     lines: Vec<String>,
     /// Whether there is a guest.
@@ -81,6 +87,14 @@ impl Plan {
         only_in(&self.new, &self.old).filter(|disk| !self.attached.contains(&disk.uuid))
     }
 
+    /// The disks that are created or converted.
+    fn changed(&self) -> impl Iterator<Item = &Disk> {
+        let is_old = |disk: &Disk| {
+            self.old.disks.iter().any(|it| (it.uuid, it.template()) == (disk.uuid, disk.template()))
+        };
+        self.new.disks.iter().filter(move |it| !is_old(it) && !self.attached.contains(&it.uuid))
+    }
+
     fn deleted(&self) -> impl Iterator<Item = &Disk> {
         let is_kept = |disk: &Disk| self.detached.iter().any(|it| it.disk.uuid == disk.uuid);
         only_in(&self.old, &self.new).filter(move |disk| !is_kept(disk))
@@ -103,15 +117,18 @@ impl LogicalUnit for InstanceSetParams {
             return Err(wrong_input("pnode: a new primary node must be the only change"));
         }
         devices::check_arguments(self)?;
+        convert::check_arguments(self)?;
         disks::check_arguments(self)
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         if stage == 0 {
-            return Ok(first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]));
+            let own = (LockName::instance(&instance.name), LockMode::Exclusive);
+            return Ok(first_stage(disks::lock(self).into_iter().chain([own])));
         }
-        let target = self.pnode.as_ref().map(|name| node::find(state, name)).transpose()?;
+        let target = self.pnode.as_ref().or(self.remote_node.as_ref());
+        let target = target.map(|name| node::find(state, name)).transpose()?;
         let nodes = guest::node_locks(instance.nodes().chain(target.map(|node| node.uuid)));
         let own =
             instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
@@ -123,6 +140,7 @@ impl LogicalUnit for InstanceSetParams {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = disks::queries(self, state, instance)?;
+        queries.extend(convert::queries(self, state)?);
         queries.extend(new_primary::queries(self, state, instance)?);
         if !guest::primary_even_if_offline(state, instance)?.offline {
             queries.extend(
@@ -175,12 +193,14 @@ impl LogicalUnit for InstanceSetParams {
 
     /// As in Ganeti, scripts see the new values both before and after.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
-        HookEnv::of_instance(states.before, &plan.new)
+        let env = HookEnv::of_instance(states.before, &plan.new);
+        self.disk_template.into_iter().fold(env, |env, it| env.set("NEW_DISK_TEMPLATE", it))
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, node, .. } = plan;
-        let mut steps = plan.renames.clone();
+        let mut steps = Vec::from_iter(links::reserve(new, plan.changed(), Some(old)));
+        steps.extend(plan.before.iter().cloned());
         for disk in plan.created() {
             steps.push(create_disk(new, node, disk));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
@@ -189,21 +209,24 @@ impl LogicalUnit for InstanceSetParams {
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, node.uuid)).collect();
         let wipes = wipe_disks(dirty.iter().cloned(), node);
         steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
+        steps.extend(plan.copies.iter().cloned());
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
-            let replicas = plan.created().map(|disk| new.volume(disk, secondary)).collect();
-            steps.extend(Replicas::among(replicas, secondary).await_sync());
+            let replicas = plan.changed().map(|disk| new.volume(disk, secondary)).collect();
+            steps.extend(Replicas::among(replicas, secondary).await_copy(new, done));
         }
         steps.extend(hotplug::steps_before(plan));
         let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
         steps.extend(hotplug::steps_after(plan, done));
+        steps.extend(plan.after.iter().cloned());
         for disk in plan.deleted() {
             steps.extend(old.nodes().map(|node| {
                 let remove = Act::call(node, DiskRemove { disk: old.volume(disk, node) });
                 Step::new(format!("remove disk {}", disk.index), remove).may_fail()
             }));
         }
-        steps
+        let addresses = address_locks(self.nics.iter().map(|change| &change.values));
+        keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
@@ -231,11 +254,15 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         touched: Vec::new(),
         detached: Vec::new(),
         attached: Vec::new(),
-        renames: Vec::new(),
+        before: Vec::new(),
+        copies: Vec::new(),
+        after: Vec::new(),
         lines: Vec::new(),
     };
     new_primary::change(op, state, facts, &mut plan)?;
     disks::change(op, state, facts, &mut plan)?;
+    convert::change(op, state, facts, &mut plan)?;
+    links::wire(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
     Ok(plan)
@@ -283,7 +310,8 @@ fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
     };
     let detached = plan.detached.iter().map(|it| ConfigDelta::DiskDetach(Box::new(it.clone())));
     let attached = plan.attached.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
-    changes.into_iter().flatten().map(delta).chain(detached).chain(attached).collect()
+    // The ports of a disk are given up before its next owner takes them.
+    attached.chain(changes.into_iter().flatten().map(delta)).chain(detached).collect()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::node_calls::{DiskSetRole, InstanceStop};
+use gantry_model::node_calls::{DiskSetRole, InstanceStop, ReplicaChange};
 use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, MirrorRole, Node};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
@@ -171,6 +171,8 @@ pub struct Failover {
     /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
+    /// Whether such a replica has lost its storage, so that it cannot be started.
+    source_is_lost: bool,
     growths: Unfinished,
     /// Lines for the job's log, said first.
     pub(super) notes: Vec<String>,
@@ -249,6 +251,7 @@ pub(super) fn check(
     } else {
         forced = lacks_something(facts, instance, source, target, ignored.consistency)?;
     }
+    let source_is_lost = asleep.clone().is_some_and(|asleep| !asleep.failed(facts).is_empty());
     let left = left_over(facts, instance, target)?;
     let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
@@ -262,6 +265,7 @@ pub(super) fn check(
         forced,
         left,
         asleep,
+        source_is_lost,
         growths,
         notes,
         chosen,
@@ -386,14 +390,19 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
     let mut script = Script::saying(plan.notes.clone());
-    script.say(match is_up {
+    let (here, there) = (Replicas::of(instance, source.uuid), Replicas::of(instance, target.uuid));
+    // Also for a stopped instance: at its next start the old node may be gone.
+    let compares = *source_answers && !plan.source_is_lost;
+    script.say(match is_up || !there.is_empty() {
         true => "* checking disk consistency between source and target",
         false => "* not checking disk consistency as instance is not running",
     });
-    if is_up && *source_answers {
+    if compares {
         script.add_all(plan.asleep.iter().flat_map(Replicas::follow));
-        script.add_all(Replicas::of(instance, target.uuid).follow());
-        script.add_all(Replicas::of(instance, target.uuid).await_sync());
+        script.add_all(there.follow());
+        script.add_all(there.await_sync());
+    } else if *source_answers {
+        script.add_all(there.change(&ReplicaChange::Verify));
     }
     script.say("* shutting down instance on source node");
     if !source_answers {
@@ -404,8 +413,12 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
         ));
     } else {
         script.add(guest::stop_step(instance, shutdown_timeout, false));
+    }
+    if compares {
         // A stop is done when the guest has ended, also if a disk stayed open.
-        script.add_all(Replicas::of(instance, source.uuid).follow());
+        script.add_all(here.follow());
+        // The link may have failed while the guest wrote its last blocks.
+        script.add_all(there.await_sync().into_iter().filter(|_| is_up));
     }
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     script.say("* deactivating the instance's disks on source node");

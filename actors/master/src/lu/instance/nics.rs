@@ -11,6 +11,7 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::objects::{Address, Defaults, Network, Nic, NicOverrides, parse_mac};
 use gantry_model::opcodes::{IpChoice, NicRequest};
+use gantry_model::steps::Step;
 
 use crate::lu::{guest, wrong_input, wrong_state};
 
@@ -43,13 +44,34 @@ pub(super) fn check_request(nic: &NicRequest) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The networks that these requests name. One that does not exist is refused later.
+/// The networks that these requests name, and their addresses outside of networks. A network that
+/// does not exist is refused later.
 pub(super) fn network_locks<'a>(
     state: &'a ClusterState,
+    requests: impl Iterator<Item = &'a NicRequest> + Clone,
+) -> impl Iterator<Item = (LockName, LockMode)> {
+    let networks = requests.clone().filter_map(|nic| state.find_network(nic.own_network()?).ok());
+    let networks = networks.map(|network| (LockName::network(network.uuid), LockMode::Exclusive));
+    networks.chain(address_locks(requests))
+}
+
+/// Nothing but these locks keeps two jobs from giving out the same address, so they stay to the
+/// end.
+pub(super) fn address_locks<'a>(
     requests: impl Iterator<Item = &'a NicRequest>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    let networks = requests.filter_map(|nic| state.find_network(nic.own_network()?).ok());
-    networks.map(|network| (LockName::network(network.uuid), LockMode::Exclusive))
+    requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
+        (Some(IpChoice::Address(ip)), None) => Some((LockName::address(ip), LockMode::Exclusive)),
+        _ => None,
+    })
+}
+
+/// Lets the steps that release locks keep these, too.
+pub(super) fn keeping(mut steps: Vec<Step>, locks: &[(LockName, LockMode)]) -> Vec<Step> {
+    for kept in steps.iter_mut().filter_map(|step| step.keeps.as_mut()) {
+        kept.extend_from_slice(locks);
+    }
+    steps
 }
 
 /// What the interfaces of one instance are made from.

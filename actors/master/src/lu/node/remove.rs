@@ -7,7 +7,7 @@ use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::node_calls::NodeLeave;
 use gantry_model::opcodes::NodeRemove;
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -24,6 +24,8 @@ pub struct Plan {
     promoted: Promoted,
     /// For the job's log.
     warning: Option<String>,
+    /// Detached disks that go with it, because it is offline.
+    lost: Vec<DiskUuid>,
 }
 
 impl LogicalUnit for NodeRemove {
@@ -53,10 +55,15 @@ impl LogicalUnit for NodeRemove {
             );
             return refuse(text);
         }
-        state.check_nothing_detached(Some(node.uuid))?;
+        let only_there =
+            state.detached.values().filter(|it| node.offline && it.nodes == [node.uuid]);
+        let lost: Vec<DiskUuid> = only_there.map(|it| it.disk.uuid).collect();
+        let mut rest = state.clone();
+        lost.iter().for_each(|disk| drop(rest.detached.remove(disk)));
+        rest.check_nothing_detached(Some(node.uuid))?;
         let promoted = Promoted::without(state, &BTreeSet::from([node.uuid]));
         let warning = promoted.warning(state, node.uuid, None);
-        Ok(Plan { node: node.uuid, promoted, warning })
+        Ok(Plan { node: node.uuid, promoted, warning, lost })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -75,14 +82,16 @@ impl LogicalUnit for NodeRemove {
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let name = &self.node_name;
         let leave = Act::call(plan.node, NodeLeave {});
-        let remove = [ConfigDelta::NodeRemove { node: plan.node }];
-        let remove = Act::Config(remove.into_iter().chain(plan.promoted.deltas()).collect());
+        let forget = plan.lost.iter().map(|disk| ConfigDelta::DiskAttach { disk: *disk });
+        let remove = forget.chain([ConfigDelta::NodeRemove { node: plan.node }]);
+        let remove = Act::Config(remove.chain(plan.promoted.deltas()).collect());
         let says = [
             Some(format!("* removing node {name} from the cluster")),
             plan.promoted.line(),
             plan.warning.clone(),
         ];
-        let says: Vec<String> = says.into_iter().flatten().collect();
+        let lost = plan.lost.iter().map(|it| format!(" - WARNING: Detached disk {it} is given up"));
+        let says: Vec<String> = says.into_iter().flatten().chain(lost).collect();
         let mut steps = vec![
             Step::new(format!("tell node {name} to leave"), leave).may_fail(),
             Step::new(format!("remove node {name}"), remove).says(says.join("\n")),

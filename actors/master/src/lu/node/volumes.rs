@@ -27,9 +27,10 @@ pub struct Plan {
 
 /// The name of the instance that a volume belongs to, if there is one.
 pub(super) fn owner(state: &ClusterState, node: NodeUuid, volume: &VolumeReport) -> Option<String> {
-    let id = [("VG", volume.group.as_str()), ("ID", volume.name.as_str())];
+    let id = (volume.group.as_str(), volume.name.trim_end_matches("_replaced"));
     let mut here = state.instances.values().filter(|it| it.nodes().any(|at| at == node));
-    let owner = here.find(|it| it.disks.iter().any(|disk| disk.location.id() == id));
+    let owner =
+        here.find(|it| it.disks.iter().any(|disk| disk.location.logical_volumes().contains(&id)));
     owner.map(|instance| instance.name.to_string())
 }
 

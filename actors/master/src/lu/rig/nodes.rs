@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
+use gantry_model::node_calls::{DiskActivate, DiskChangeReplica};
 use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
 use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
@@ -44,6 +45,11 @@ pub(in crate::lu) struct Nodes {
 }
 
 impl Nodes {
+    pub(super) fn guests_on(&self, node: NodeUuid) -> Vec<GuestReport> {
+        let here = self.guests.iter().filter(|(id, _)| self.places.get(id) == Some(&node));
+        here.map(|(_, guest)| guest.clone()).collect()
+    }
+
     pub(in crate::lu) fn call(&mut self, node: NodeUuid, call: &NodeCall) -> Result<(), Fault> {
         let fail = |text: String| Err(Fault::new(FaultCode::EnvironmentError, text));
         match call {
@@ -56,7 +62,9 @@ impl Nodes {
             NodeCall::DiskRemove(call) => {
                 self.disks.remove(&(node, call.disk.uuid));
                 self.sizes.remove(&(node, call.disk.uuid));
-                self.images.remove(&call.disk.uuid);
+                if self.disks.keys().all(|(_, disk)| *disk != call.disk.uuid) {
+                    self.images.remove(&call.disk.uuid);
+                }
             }
             NodeCall::DiskWriteImage(call) => {
                 self.writable(node, &call.disk)?;
@@ -98,7 +106,16 @@ impl Nodes {
             NodeCall::DiskAwaitSync(call) if !self.disks.contains_key(&(node, call.disk.uuid)) => {
                 return fail(format!("disk {} is not there", call.disk.index));
             }
-            NodeCall::DiskAwaitSync(_) => {}
+            NodeCall::DiskAwaitSync(_)
+            | NodeCall::DiskCopy(_)
+            | NodeCall::DiskOffer(_)
+            | NodeCall::DiskFetch(_) => {}
+            NodeCall::DiskActivate(DiskActivate { disk, .. })
+            | NodeCall::DiskChangeReplica(DiskChangeReplica { disk, .. }) => {
+                if !self.disks.contains_key(&(node, disk.uuid)) {
+                    return fail(format!("disk {} is not there", disk.index));
+                }
+            }
             NodeCall::InstanceStart(call) => return self.start(node, &call.spec, call.paused),
             NodeCall::InstanceStop(call) => self.stop(node, call),
             NodeCall::InstanceAccept(call) => {

@@ -91,6 +91,9 @@ pub(super) fn all() -> Vec<Sample> {
     let pool = json!({ "network": "net1", "ip": "pool" });
     let (net1, web1) = (json!({ "network_name": "net1" }), json!({ "instance_name": "web1" }));
     let disks = json!({ "disks": [["add", 0, { "size": 64 }], ["remove", 1, {}]] });
+    let detached = with_detached();
+    let by_id = json!({ "uuid": detached.state.detached.keys().next() });
+    let attach = json!({ "disks": [["attach", by_id], ["add", { "size": 64 }]] });
     let with_ovs = json!({ "group_name": "rack2", "ndparams": { "ovs": true } });
     vec![
         sample("CLUSTER_RENAME", json!({ "name": "new.example" }), Rig::new()),
@@ -135,11 +138,7 @@ pub(super) fn all() -> Vec<Sample> {
         ),
         named("replace a disk", modify(disks.clone()), Rig::with_instance()),
         named("replace a mirrored disk", modify(disks), with_mirrored_down()),
-        named(
-            "attach a disk",
-            modify(json!({ "disks": [["attach", { "name": "data" }], ["add", { "size": 64 }]] })),
-            with_detached(),
-        ),
+        named("attach a disk", modify(attach), detached),
         sample(
             "TEST_ALLOCATOR",
             json!({ "direction": "out", "mode": "relocate", "name": "web1" }),

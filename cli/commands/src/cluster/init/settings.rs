@@ -44,8 +44,12 @@ pub(super) struct SettingsArgs {
     pub(super) master_ip: Option<MasterIpChoice>,
     #[command(flatten)]
     address: MasterIpArgs,
-    #[arg(short, long, value_name = "ADDRESS",
-        help = later!("IP address of this node for disk replication"))]
+    #[arg(
+        short,
+        long,
+        value_name = "ADDRESS",
+        help = "IP address of this node for disk replication"
+    )]
     secondary_ip: Option<String>,
     #[arg(long, value_name = "4|6",
         help = later!("IP version between nodes; the default is that of the address"))]
@@ -58,11 +62,15 @@ pub(super) struct SettingsArgs {
     /// Do not use LVM (the default)
     #[arg(long, conflicts_with = "vg_name")]
     no_lvm_storage: bool,
-    #[arg(long, value_name = "PATH", help = later!("Helper program that DRBD calls"))]
+    #[arg(
+        long,
+        value_name = "PATH",
+        help = "Program that DRBD's module must have as its helper (default: /bin/true)"
+    )]
     drbd_usermode_helper: Option<String>,
-    #[arg(long, value_name = "DIR", default_value = "/var/run/gantry/gluster",
-        value_parser = directory_argument, help = later!("Directory for the mount points of \
-        Gluster volumes"))]
+    #[arg(long, value_name = "DIR", default_value = gantry_model::disks::GLUSTER_DIRECTORY,
+        value_parser = directory_argument, help = "Directory for the mount points of \
+        Gluster volumes")]
     gluster_storage_dir: String,
     #[arg(long, value_name = "yes|no", hide_possible_values = true,
         help = later!("Stop guests that should not run on a node"))]
@@ -162,10 +170,14 @@ pub(in crate::cluster) struct SettingChangeArgs {
     /// Directory for new disks of template `sharedfile`; it must be listed in the same way
     #[arg(long, value_name = "DIR", value_parser = directory_argument)]
     shared_file_storage_dir: Option<String>,
-    #[arg(long, value_name = "PATH", help = later!("Helper program that DRBD calls"))]
+    #[arg(
+        long,
+        value_name = "PATH",
+        help = "Program that DRBD's module must have as its helper (default: /bin/true)"
+    )]
     drbd_usermode_helper: Option<String>,
     #[arg(long, value_name = "DIR", value_parser = directory_argument,
-        help = later!("Directory for the mount points of Gluster volumes"))]
+        help = "Directory for the mount points of Gluster volumes")]
     gluster_storage_dir: Option<String>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
         help = later!("Image of a guest that runs OS scripts: a path or a URL"))]
@@ -278,7 +290,7 @@ impl SettingsArgs {
         templates: &[DiskTemplate],
     ) -> Result<ClusterSettings, CommandError> {
         let version = self.ip_version()?;
-        let default = templates.contains(&DiskTemplate::Plain).then(|| VG_DEFAULT.to_owned());
+        let default = templates.iter().any(|it| it.is_on_lvm()).then(|| VG_DEFAULT.to_owned());
         let vg_name = self.vg_name.clone().or(default).filter(|name| !name.is_empty());
         Ok(ClusterSettings {
             master_ip: None,

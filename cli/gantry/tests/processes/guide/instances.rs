@@ -21,8 +21,10 @@ fn an_instance_is_added_with_the_options_of_the_guide_and_removed() {
 #[test]
 fn a_batch_file_creates_all_its_instances() {
     let shell = Shell::new(Cluster::of_one());
-    let one =
-        |name| json!({ "instance_name": name, "disk_template": "diskless", "os_type": "noop" });
+    let one = |name| {
+        json!({ "instance_name": name, "disk_template": "diskless", "os_type": "noop",
+            "beparams": { "memory": "64M" } })
+    };
     let file = shell.cluster.place.join("instances.json");
     std::fs::write(&file, format!("[{}, {}]", one("a"), one("b"))).expect("written");
     shell.ok(&format!("gnt-instance batch-create {}", file.display()));

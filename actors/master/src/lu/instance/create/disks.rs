@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, NewDisk, check_group_name, check_volume_name};
+use gantry_model::disks::{
+    DiskKind, NewDisk, check_device_path, check_ext_params, check_group_name, check_volume_name,
+};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -59,6 +61,19 @@ pub(in crate::lu) fn check_disk(
     }
     if disk.adopt.is_some() && !rules.adopts {
         return refuse(format!("template {template} cannot adopt an existing disk"));
+    }
+    if template == DiskTemplate::Ext {
+        check_ext_params(&disk.ext_params).or_else(refuse)?;
+    } else if let Some(key) = disk.ext_params.keys().next() {
+        return refuse(format!("{key} is only for template ext"));
+    }
+    if !template.is_allocated() {
+        let Some(path) = &disk.adopt else {
+            return refuse(format!(
+                "template {template} only adopts devices, when an instance is added"
+            ));
+        };
+        return check_device_path(path).or_else(|why| refuse(format!("{path:?} {why}")));
     }
     let named = |name: &Option<String>, check: fn(&str) -> Result<(), &'static str>| {
         let name = name.as_deref().unwrap_or("usable");
@@ -143,7 +158,10 @@ fn adopted(
         size: MiB(1),
         mode: disk.mode,
         replica: None,
-        location: DiskLocation::Plain { group: pool(op, cluster, disk).into(), name, stripes: 1 },
+        location: match op.disk_template.is_allocated() {
+            true => DiskLocation::Plain { group: pool(op, cluster, disk).into(), name, stripes: 1 },
+            false => DiskLocation::Blockdev { path: name },
+        },
     })
 }
 
@@ -217,6 +235,7 @@ pub(super) fn new_disks(
             instance: &op.instance_name,
             pool: pool(op, defaults.cluster, request),
             directory: op.file_storage_dir.as_deref(),
+            ext_params: &request.ext_params,
             defaults,
         });
         let (size, mode, name) = (request.size, request.mode, request.name.clone());
@@ -239,13 +258,20 @@ pub(super) fn find_adopted(
         if found.location.pool().is_empty() {
             return Err(no_pool(op.disk_template));
         }
-        let mut known = state.instances.values().filter(|it| it.nodes().any(|at| at == node.uuid));
-        let is_its = |disk: &Disk| disk.location.id() == found.location.id();
+        let is_shared = op.disk_template.is_everywhere();
+        let is_here = |it: &Instance| is_shared || it.nodes().any(|at| at == node.uuid);
+        let mut known = state.instances.values().filter(|it| is_here(it));
+        let wanted = found.location.logical_volumes();
+        let is_its = |disk: &Disk| {
+            disk.location == found.location
+                || disk.location.logical_volumes().iter().any(|it| wanted.contains(it))
+        };
         if let Some(owner) = known.find(|instance| instance.disks.iter().any(is_its)) {
             let text = format!("{} is a disk of instance {}", found.location, owner.name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }
-        let mut detached = state.detached.values().filter(|it| it.nodes.contains(&node.uuid));
+        let mut detached =
+            state.detached.values().filter(|it| is_shared || it.nodes.contains(&node.uuid));
         if let Some(detached) = detached.find(|it| is_its(&it.disk)) {
             let text = format!(
                 "{} is a detached disk; `gnt-instance modify --disk attach:uuid={}` adds it to an \
@@ -261,6 +287,9 @@ pub(super) fn find_adopted(
                 found.location, node.name
             );
             return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        if !op.disk_template.is_allocated() {
+            disk.location = found.location.clone();
         }
         disk.size = room.size.ok_or_else(|| {
             let text = format!("there is no {} on node {}", found.location, node.name);
@@ -285,6 +314,10 @@ pub(super) fn adopt_disk(
     disk: &Disk,
     from: &DiskLocation,
 ) -> Step {
+    // A device keeps its name, and creating it only checks that it exists.
+    if !disk.template().is_allocated() {
+        return create_disk(instance, node, disk);
+    }
     let disk = instance.volume(disk, node.uuid);
     let owner = Some(instance.name.clone());
     let adopt = DiskRename { disk: disk.clone(), from: from.clone(), owner };

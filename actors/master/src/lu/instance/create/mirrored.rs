@@ -12,7 +12,6 @@ use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::steps::{Act, Step};
 
-use crate::lu::mirror::Replicas;
 use crate::lu::{mirror, need};
 
 /// In Ganeti's words, with the prefix that its lines of this kind have.
@@ -62,6 +61,7 @@ pub(super) fn other_replica(
     let Some(node) = find_secondary(op, state)? else { return Ok(None) };
     check_secondary(node, primary.uuid)?;
     need(facts, node, &Question::node())?;
+    super::disks::check_room(op, crate::lu::guest::cluster(state)?, node, facts)?;
     Ok(Some(node.uuid))
 }
 
@@ -77,17 +77,7 @@ pub(in crate::lu::instance) fn create_replica(
         .undone_by(Act::call(node, DiskRemove { disk }))
 }
 
-/// Waits until both replicas are the same: before that the instance is as lost as its primary node.
-pub(super) fn sync(instance: &Instance, secondary: NodeUuid) -> Vec<Step> {
-    let mut steps = Replicas::of(instance, secondary).await_sync();
-    if let Some(first) = steps.first_mut() {
-        let text = format!(" - INFO: Waiting for instance {} to sync disks", instance.name);
-        first.says = Some(text);
-    }
-    steps
-}
-
-/// What there is to say once they are.
+/// What there is to say once both replicas are the same.
 pub(super) fn in_sync(instance: &Instance) -> String {
     format!(" - INFO: Instance {}'s disks are in sync", instance.name)
 }

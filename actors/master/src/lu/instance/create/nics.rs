@@ -2,6 +2,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
+use gantry_model::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
 use gantry_model::objects::{Defaults, Instance, Nic};
@@ -9,13 +10,8 @@ use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::steps::{Act, Step};
 
-use crate::lu::guest;
 use crate::lu::instance::nics::{NICS_MAX, Wiring, check_request, of_nic};
-
-/// Ports for displays (row D53). Scripts and firewalls know this range.
-const PORT_FIRST: u16 = 11_000;
-/// The last of them.
-const PORT_LAST: u16 = 14_999;
+use crate::lu::links::free_ports;
 
 /// What can be said of the request without any state.
 pub(super) fn check_arguments(nics: &[NicRequest]) -> Result<(), Fault> {
@@ -53,8 +49,7 @@ pub(super) fn reserve_addresses(instance: &Instance) -> Option<Step> {
 }
 
 /// The port for its display. As in Ganeti, every guest of kvm gets one for life, also while it has
-/// no display; where all are taken, only one that needs it is refused. Where the search begins
-/// follows from the facts, so that jobs that decide at the same time rarely choose the same.
+/// no display; where all are taken, only one that needs it is refused.
 pub(super) fn network_port(
     state: &ClusterState,
     hvparams: &HvParams,
@@ -63,11 +58,7 @@ pub(super) fn network_port(
     if hvparams.kind() != HypervisorKind::Kvm {
         return Ok(None);
     }
-    let n_ports = PORT_LAST - PORT_FIRST + 1;
-    let bytes = guest::derived(facts, "network port", 0).into_bytes();
-    let begin = u16::from_be_bytes([bytes[0], bytes[1]]) % n_ports;
-    let all = (0..n_ports).map(|step| PORT_FIRST + (begin + step) % n_ports);
-    let port = all.into_iter().find(|port| !state.network_ports.contains_key(port));
+    let port = free_ports(state, facts).next();
     match hvparams {
         HvParams::Kvm(params) if port.is_none() && !params.vnc_bind_address.is_empty() => {
             let text = format!(

@@ -63,10 +63,16 @@ fn arguments_that_are_wrong_whatever_the_state() {
     }
     for name in ["", "a\nb", &"a".repeat(256)] {
         let text = refused_arguments(|op| op.disks[1].name = Some(name.into()));
-        assert_eq!(text, "disk 1: its name is not a name of at most 255 bytes, or none");
+        assert_eq!(
+            text,
+            "disk 1: its name is not a name of at most 255 bytes other than a number, or none"
+        );
         let nic = NicRequest { name: Some(name.into()), ..NicRequest::default() };
         let text = refused_arguments(|op| op.nics = vec![nic]);
-        assert_eq!(text, "interface 0: its name is not a name of at most 255 bytes, or none");
+        assert_eq!(
+            text,
+            "interface 0: its name is not a name of at most 255 bytes other than a number, or none"
+        );
     }
     for memory in [0, MEMORY_MAX + 1] {
         let text = refused_arguments(|op| op.beparams.maxmem = Some(memory));

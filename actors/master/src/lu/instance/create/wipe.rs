@@ -41,7 +41,7 @@ pub(in crate::lu::instance) fn wipe_parts(disk: &Volume, start: MiB, node: NodeU
 }
 
 /// Where each part begins and how large it is.
-fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
+pub(in crate::lu::instance) fn parts(start: MiB, end: MiB) -> impl Iterator<Item = (MiB, MiB)> {
     let all = end.0.saturating_sub(start.0);
     let part = (all / PARTS).clamp(1, PART_MAX.0).max(all.div_ceil(PARTS_MAX));
     (0..all.div_ceil(part)).map(move |idx| {

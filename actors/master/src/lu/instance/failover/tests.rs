@@ -47,7 +47,7 @@ fn the_nodes_change_their_parts_and_the_guest_runs_on_the_new_one() {
 fn what_is_down_stays_down() {
     let mut rig = with_mirrored_down();
     let lines = said(&rig, failover());
-    assert!(lines.contains("* not checking disk consistency as instance is not running"));
+    assert!(lines.contains("* checking disk consistency between source and target"));
     rig.run(failover());
     assert_eq!(places(&rig), (node_id(3), Some(node_id(2)), None));
     assert_eq!(rig.instance().admin_state, AdminState::Down);

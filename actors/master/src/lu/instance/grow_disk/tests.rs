@@ -74,8 +74,8 @@ fn both_replicas_grow_before_the_guest_is_told_and_are_waited_for_unless_told_no
     let names = rig.step_names(grow());
     let expected = [
         "record the new size of disk 1",
-        "grow disk 1 on node node2",
         "grow disk 1 on node node3",
+        "grow disk 1 on node node2",
         "record that disk 1 has grown",
         "notify the guest of the new size of disk 1",
         "wait until disk 1 is in sync",

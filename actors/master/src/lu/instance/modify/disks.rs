@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, NewDisk};
+use gantry_model::disks::{DiskKind, DiskLocation, NewDisk, PROVIDER};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::objects::{
     Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
@@ -56,6 +57,12 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
         return Err(wrong_input(format!("disks: {problem}")));
     }
     Ok(())
+}
+
+/// One job attaches at a time, so the disk that it has found stays as it is.
+pub(super) fn lock(op: &InstanceSetParams) -> Option<(LockName, LockMode)> {
+    let attaches = op.disks.iter().any(|change| change.action == DeviceAction::Attach);
+    attaches.then(|| (LockName::detached_disks(), LockMode::Exclusive))
 }
 
 /// The template of the disks that the opcode creates.
@@ -118,7 +125,7 @@ pub(super) fn change(
         let (verb, disk) = match change.action {
             DeviceAction::Add => {
                 let uuid = DiskUuid(guest::derived(facts, "disk", number));
-                ("add", new_disk((uuid, at, template), values, &plan.old, defaults)?)
+                ("add", new_disk((uuid, at, template), (op, values), &plan.old, defaults)?)
             }
             DeviceAction::Attach => ("attach", attach(values, at, state, plan)?),
             DeviceAction::Modify => {
@@ -186,7 +193,10 @@ fn attach(
     }
     let index = u32::try_from(at).unwrap_or(u32::MAX);
     let mut disk = Disk { instance: old.uuid, index, ..disk.clone() };
-    plan.renames.extend(give_to(old, &mut disk, (owner, &old.name)));
+    // A file stays where it is: if its node died after moving it, the record would have lost it.
+    if !disk.template().is_files() {
+        plan.before.extend(give_to(old, &mut disk, (owner, &old.name)));
+    }
     plan.attached.push(disk.uuid);
     plan.new.secondary = plan.new.secondary.or(other);
     Ok(disk)
@@ -209,7 +219,7 @@ fn find_detached<'a>(
 
 fn new_disk(
     (uuid, at, template): (DiskUuid, usize, DiskTemplate),
-    values: &DiskValues,
+    (op, values): (&InstanceSetParams, &DiskValues),
     instance: &Instance,
     defaults: Defaults<'_>,
 ) -> Result<Disk, Fault> {
@@ -221,14 +231,25 @@ fn new_disk(
         return Err(wrong_input(text));
     }
     let (size, vg) = (values.size.unwrap_or_default(), values.vg.clone());
-    check_disk(template, at, &DiskRequest { size, vg, ..DiskRequest::default() })?;
+    let mut request =
+        DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
+    // Unless others are given, the provider and the parameters are those of the first disk.
+    let first = instance.disks.first().filter(|_| op.ext_params.is_empty()).map(|it| &it.location);
+    if let Some(DiskLocation::Ext { provider, parameters, .. }) = first {
+        request
+            .ext_params
+            .extend(parameters.clone().into_iter().chain([(PROVIDER.into(), provider.clone())]));
+    }
+    check_disk(template, at, &request)?;
     let (index, pool) =
         (u32::try_from(at).unwrap_or(u32::MAX), pool(values, template, defaults.cluster));
     // A file goes beside the others, which may be in a directory of the instance's choice.
     let first = instance.disks.first().map(|first| first.location.pool());
     let below = first.and_then(|path| path.strip_prefix(pool)?.strip_prefix('/'));
     let directory = below.and_then(|below| below.rsplitn(3, '/').nth(2));
-    let new = NewDisk { uuid, index, instance: &instance.name, pool, directory, defaults };
+    let ext_params = &request.ext_params;
+    let new =
+        NewDisk { uuid, index, instance: &instance.name, pool, directory, ext_params, defaults };
     Ok(Disk {
         growth: None,
         uuid,

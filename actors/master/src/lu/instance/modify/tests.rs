@@ -52,7 +52,7 @@ fn each_change_of_disks_sees_those_before_it() {
 
 // covers: O117 C202
 #[test]
-fn a_detached_disk_keeps_its_data_and_moves_to_the_instance_that_attaches_it() {
+fn a_detached_disk_keeps_its_data_and_its_place_when_another_instance_attaches_it() {
     let mut rig = with_detached();
     let kept = rig.state.detached.values().next().expect("detached").disk.uuid;
     assert_eq!(rig.instance().disks.len(), 1);
@@ -61,7 +61,7 @@ fn a_detached_disk_keeps_its_data_and_moves_to_the_instance_that_attaches_it() {
     let attach = json!({ "instance_name": "db1", "disks": [["attach", 0, { "name": "data" }]] });
     rig.run(op("INSTANCE_SET_PARAMS", attach));
     let disk = &rig.state.find_instance("db1").expect("renamed").disks[0];
-    assert_eq!((disk.uuid, disk.location.pool()), (kept, "/srv/disks/db1/1"));
+    assert_eq!((disk.uuid, disk.location.pool()), (kept, "/srv/disks/web1/1"));
     assert!(rig.state.detached.is_empty());
 }
 
@@ -76,6 +76,23 @@ fn a_detached_disk_is_attached_only_once_and_only_on_its_node() {
     assert!(refused.message.contains("no longer detached"), "{refused}");
     rig.run(modify(json!({ "pnode": "node3" })));
     assert!(rig.refusal(attach()).1.starts_with("the disk is on node2"));
+}
+
+#[test]
+fn attaching_and_addresses_outside_of_networks_have_locks() {
+    let nic = json!(["add", { "ip": "10.9.9.9" }]);
+    let op = modify(json!({ "disks": [["attach", { "name": "data" }]], "nics": [nic] }));
+    let locks = with_detached().locks(op).concat().join(" ");
+    assert!(locks.contains("(detached)") && locks.contains("10.9.9.9"), "{locks}");
+}
+
+#[test]
+fn an_offline_node_takes_its_detached_disks_with_it() {
+    let mut rig = with_detached();
+    rig.run(crate::lu::samples::remove());
+    rig.change_node(2, |node| node.offline = true);
+    rig.run(op("NODE_REMOVE", json!({ "node_name": "node2" })));
+    assert!(rig.state.detached.is_empty());
 }
 
 #[test]
@@ -177,4 +194,54 @@ fn an_interface_is_plugged_again_only_if_the_guest_has_released_it() {
         panic!("the job has not finished")
     };
     assert_eq!(result[1], json!(["needs_restart", "nic/0"]));
+}
+
+// covers: S110 S111 D93 I14
+#[test]
+fn a_volume_stays_in_place_when_it_gains_or_loses_its_replica() {
+    use crate::lu::samples::disks::{convert, with_stopped};
+    let mut rig = with_stopped(DiskTemplate::Plain);
+    let data = |rig: &Rig| rig.instance().disks[0].location.to_string();
+    let (volume, disk) = (data(&rig), rig.instance().disks[0].uuid);
+    // LVM has rounded it up, and the guest may have written to the end.
+    rig.nodes.sizes.insert((node_id(2), disk), gantry_model::units::MiB(1028));
+    rig.run(convert(DiskTemplate::Drbd));
+    assert_eq!((data(&rig), rig.instance().disks[0].size.0), (volume.clone(), 1028));
+    assert_eq!(rig.instance().secondary, Some(node_id(3)));
+    rig.run(convert(DiskTemplate::Plain));
+    assert_eq!((data(&rig), rig.instance().secondary), (volume, None));
+    assert!(rig.state.network_ports.is_empty());
+}
+
+// covers: S112 D120
+#[test]
+fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
+    use crate::lu::samples::disks::{convert, with_drbd, with_stopped};
+    let steps = with_stopped(DiskTemplate::File).step_names(convert(DiskTemplate::Plain));
+    let expected = [
+        "deactivate disk 0",
+        "create disk 0",
+        "copy disk 0",
+        "modify instance web1",
+        "remove disk 0",
+    ];
+    assert_eq!(steps, expected);
+    assert_eq!(with_drbd().refusal(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);
+}
+
+// covers: D41 D56
+#[test]
+fn the_link_of_a_disk_follows_the_addresses_of_its_nodes_and_the_parameters_of_the_cluster() {
+    let mut rig = crate::lu::samples::disks::with_drbd();
+    let link = |rig: &Rig| rig.instance().disks[0].location.link().cloned().expect("DRBD");
+    for (node, ip) in [("node1", "10.0.0.1"), ("node3", "10.0.0.3")] {
+        rig.run(op(
+            "NODE_SET_PARAMS",
+            json!({ "node_name": node, "secondary_ip": ip, "force": true }),
+        ));
+    }
+    rig.run(op("CLUSTER_SET_PARAMS", json!({ "diskparams": { "drbd": { "protocol": "B" } } })));
+    rig.run(crate::lu::samples::migrate());
+    assert_eq!(link(&rig).addresses, ["10.0.0.3", "192.0.2.2"]);
+    assert_eq!(link(&rig).parameter("protocol"), "B");
 }

@@ -1,0 +1,63 @@
+//! How the disks of an instance are, as its primary node says (rows S66, D85).
+
+use std::collections::BTreeSet;
+
+use gantry_model::disks::DiskTrouble;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::{AdminState, Disk, Instance};
+use gantry_model::query::{Cell, FieldKind};
+use serde_json::json;
+
+use super::super::picture::Picture;
+use super::super::table::{Column, column, list, text};
+use crate::state::ClusterState;
+
+/// `None` if the node does not report.
+fn troubles<'a>(
+    picture: &'a Picture,
+    instance: &'a Instance,
+) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
+    let node = picture.node(instance.primary).filter(|node| node.connected)?;
+    Some(instance.disks.iter().map(|disk| (disk, node.info.troubles.get(&disk.uuid).copied())))
+}
+
+/// The running instances whose replicas are cut off from each other, although both nodes report.
+#[must_use]
+pub fn cut_off_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<InstanceUuid> {
+    let reports = |node| {
+        let is_online = state.nodes.get(&node).is_some_and(|node| !node.offline);
+        is_online && picture.node(node).is_some_and(|node| node.connected)
+    };
+    let is_cut_off = |instance: &&Instance| {
+        let mut all = troubles(picture, instance).into_iter().flatten();
+        instance.admin_state == AdminState::Up
+            && all.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
+            && instance.nodes().all(reports)
+    };
+    let mirrored = state.instances.values().map(AsRef::as_ref).filter(|it| it.secondary.is_some());
+    mirrored.filter(is_cut_off).map(|instance| instance.uuid).collect()
+}
+
+pub(super) const COLUMNS: &[Column<Instance>] = &[
+    column!(
+        "disk_health",
+        "DiskHealth",
+        Text,
+        "The first problem of a disk: failed, secondary-failed, disconnected, standalone, syncing \
+         or pool-full; otherwise ok",
+        |_, l, i| {
+            let Some(mut all) = troubles(l.picture, i) else { return Cell::NoData };
+            text(all.find_map(|(_, trouble)| trouble).map_or("ok", DiskTrouble::as_str))
+        }
+    ),
+    column!(
+        "disk.problems",
+        "Disk_problems",
+        Other,
+        "For each disk, what is wrong with it and how to repair it",
+        |_, l, i| {
+            let Some(all) = troubles(l.picture, i) else { return Cell::NoData };
+            list(all.map(|(disk, trouble)| json!(trouble.map(|it| it.advice(&i.name, disk)))))
+        }
+    ),
+];

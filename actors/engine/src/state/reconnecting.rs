@@ -1,0 +1,60 @@
+//! Which instances get a job that reconnects their replicas (rows S176, V65).
+//!
+//! A replica does not start by itself after its node has booted. And one that is cut off cannot
+//! know that the guest writes on; the same job tells it.
+//!
+//! Pure; asked after every look at the picture. A new master begins anew: one job more is harmless.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::NewJob;
+use gantry_model::opcodes::{InstanceActivateDisks, OpCommon, OpRequest, Reason};
+use gantry_model::units::{Millis, Timestamp};
+
+use super::ClusterState;
+use super::watcher::{STARTS_MAX, WATCHER, busy};
+
+/// The pause after the first job, which doubles up to the longest. Lower fills the list of jobs
+/// during a long outage; DRBD itself reconnects as soon as the network is back.
+const PAUSE_FIRST: Millis = Millis(60_000);
+const PAUSE_LONGEST: Millis = Millis(3_600_000);
+
+/// For each instance that is cut off, its last job and the pause after it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reconnecting(BTreeMap<InstanceUuid, (Timestamp, Millis)>);
+
+impl Reconnecting {
+    /// The jobs to submit now.
+    #[must_use]
+    pub fn step(
+        &mut self,
+        state: &ClusterState,
+        cut_off: &BTreeSet<InstanceUuid>,
+        now: Timestamp,
+    ) -> Vec<NewJob> {
+        self.0.retain(|id, _| cut_off.contains(id));
+        if cut_off.is_empty() || state.destroyed || state.watcher_pause(now).is_some() {
+            return Vec::new();
+        }
+        let (busy, mut jobs) = (busy(state), Vec::new());
+        for instance in cut_off.iter().filter_map(|id| state.instances.get(id)) {
+            let last = self.0.get(&instance.uuid);
+            let is_due = last.is_none_or(|(at, pause)| at.has_passed(*pause, now));
+            if !is_due || busy.contains(&instance.name) || jobs.len() == STARTS_MAX {
+                continue;
+            }
+            let pause = last.map_or(PAUSE_FIRST, |(_, it)| Millis(it.0 * 2).min(PAUSE_LONGEST));
+            self.0.insert(instance.uuid, (now, pause));
+            let (source, text) = (WATCHER.into(), "its replicas are not connected".into());
+            let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];
+            let common = OpCommon { reason, ..OpCommon::default() };
+            let op = InstanceActivateDisks {
+                instance_name: instance.name.clone(),
+                wait_for_sync: false,
+            };
+            jobs.push(NewJob { ops: vec![OpRequest { op: op.into(), common }] });
+        }
+        jobs
+    }
+}

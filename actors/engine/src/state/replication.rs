@@ -1,0 +1,84 @@
+//! What the state keeps for replicated disks: their ports, and the addresses and parameters in
+//! their links.
+//!
+//! A node gets a complete [`Volume`](gantry_model::objects::Volume) from the instance alone. So the
+//! link of a disk has copies of what belongs to nodes, groups and the cluster, and applying an
+//! entry refreshes them, like an index.
+
+use std::sync::Arc;
+
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::disks::DRBD_HELPER;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::objects::Instance;
+
+use super::ClusterState;
+
+impl ClusterState {
+    /// Gives the links of an instance's disks the present addresses and parameters.
+    pub fn relink(&self, instance: &mut Instance) {
+        let address = |node: Option<NodeUuid>| {
+            let Some(node) = node.and_then(|it| self.nodes.get(&it)) else { return String::new() };
+            node.own_secondary_ip().map_or_else(|| node.host().to_owned(), |ip| ip.to_string())
+        };
+        let Some(defaults) = self.defaults_on(instance.primary) else { return };
+        for link in instance.disks.iter_mut().filter_map(|disk| disk.location.link_mut()) {
+            link.addresses = [Some(instance.primary), instance.secondary].map(address);
+            link.parameters = defaults.disk_parameters_set("drbd");
+            let helper = defaults.cluster.settings.drbd_helper.clone();
+            link.parameters.extend(helper.map(|path| (DRBD_HELPER.to_owned(), path)));
+        }
+    }
+
+    /// Refreshes the links that a change may have made stale. Serial numbers stay: a job that
+    /// writes an older link back is corrected here, too.
+    pub(super) fn relink_after(&mut self, delta: &ConfigDelta) {
+        let concerned: Vec<&Arc<Instance>> = match delta {
+            ConfigDelta::InstanceAdd(new) => Vec::from_iter(self.instances.get(&new.uuid)),
+            ConfigDelta::InstanceChange { instance, .. } => {
+                Vec::from_iter(self.instances.get(instance))
+            }
+            ConfigDelta::NodeChange { .. }
+            | ConfigDelta::NodeAssign { .. }
+            | ConfigDelta::GroupSet { .. }
+            | ConfigDelta::ClusterSet { .. } => {
+                self.instances.values().filter(|it| it.secondary.is_some()).collect()
+            }
+            _ => return,
+        };
+        let has_link = |it: &&Arc<Instance>| it.disks.iter().any(|it| it.location.link().is_some());
+        let refreshed = |old: &Arc<Instance>| {
+            let mut new = Instance::clone(old);
+            self.relink(&mut new);
+            (new != **old).then(|| (new.uuid, Arc::new(new)))
+        };
+        let changed: Vec<_> =
+            concerned.into_iter().filter(has_link).filter_map(refreshed).collect();
+        self.instances.extend(changed);
+    }
+
+    /// Ports that the instance has reserved before are fine. Two jobs that decide at the same time
+    /// may choose the same one; the second is refused.
+    pub(super) fn take_ports(
+        &mut self,
+        instance: InstanceUuid,
+        ports: impl Iterator<Item = u16>,
+    ) -> Result<(), Fault> {
+        for port in ports {
+            if self.network_ports.insert(port, instance).is_some_and(|owner| owner != instance) {
+                let text = format!("network port {port} has just been given to another instance");
+                return Err(Fault::new(FaultCode::ResourceNotUnique, text).retry_later());
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn free_ports(&mut self, instance: InstanceUuid, ports: impl Iterator<Item = u16>) {
+        for port in ports {
+            if self.network_ports.get(&port) == Some(&instance) {
+                self.network_ports.remove(&port);
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! OP_INSTANCE_ACTIVATE_DISKS (rows O44, C77, S113, I24).
+//!
+//! For a running instance it changes nothing but the replication, which it starts and reconnects.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts};
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::node_calls::{DiskActivate, ReplicaChange};
+use gantry_model::objects::Instance;
+use gantry_model::opcodes::InstanceActivateDisks;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::lu::mirror::Replicas;
+use crate::lu::{LogicalUnit, guest, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    instance: Instance,
+    primary: NodeName,
+    /// Unless it is offline.
+    secondary: Option<NodeUuid>,
+    /// The secondary replicas that miss what the guest writes.
+    behind: Option<Replicas>,
+}
+
+/// The steps that activate or deactivate all disks on one node.
+pub(super) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
+    let verb = if active { "activate" } else { "deactivate" };
+    let part = if node == instance.primary { "" } else { "the replica of " };
+    let step = |disk: gantry_model::objects::Volume| {
+        let name = format!("{verb} {part}disk {}", disk.index);
+        Step::new(name, Act::call(node, DiskActivate { disk, active }))
+    };
+    instance.volumes(node).into_iter().map(step).collect()
+}
+
+impl LogicalUnit for InstanceActivateDisks {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let own = Replicas::of(instance, guest::primary(state, instance)?.uuid);
+        Ok(guest::elsewhere_queries(state, instance).chain(own.queries()).collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let primary = guest::primary(state, instance)?.name.clone();
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let secondary = guest::online_secondary(state, instance).map(|node| node.uuid);
+        if self.wait_for_sync && secondary != instance.secondary {
+            return Err(wrong_state("wait_for_sync: the secondary node is offline"));
+        }
+        let own = Replicas::of(instance, instance.primary);
+        let behind = secondary.map(|node| Replicas::of(instance, node).left_behind(&own, facts));
+        Ok(Plan { instance: Instance::clone(instance), primary, secondary, behind })
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let instance = &plan.instance;
+        let other = plan.secondary.map(|node| Replicas::of(instance, node));
+        // First of all: if the primary node dies now, a failover must know what it would lose.
+        let marks = plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
+        let mut steps: Vec<Step> = marks.map(Step::may_fail).collect();
+        steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
+        let connects = other.iter().flat_map(|other| other.change(&ReplicaChange::Connect));
+        steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
+        steps.extend(steps_on(instance, instance.primary, true));
+        let syncing = other.iter().filter(|_| self.wait_for_sync);
+        steps.extend(syncing.flat_map(|other| other.await_copy(instance, done)));
+        steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+        let row = |record: &StepRecord| {
+            let index = record.call::<DiskActivate>()?.disk.index;
+            Some(json!([plan.primary, format!("disk/{index}"), record.answer::<DiskActivate>()]))
+        };
+        Ok(done.iter().filter_map(row).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_engine::state::Reconnecting;
+    use gantry_model::objects::ReplicaTrouble;
+    use gantry_model::units::Timestamp;
+
+    use super::*;
+    use crate::lu::rig::{node_id, web1};
+    use crate::lu::samples::disks::with_drbd;
+
+    // covers: O44 I24
+    #[test]
+    fn a_replica_is_marked_as_outdated_first_and_only_if_its_peer_writes_alone() {
+        let mut rig = with_drbd();
+        let op = InstanceActivateDisks { instance_name: web1(), wait_for_sync: false };
+        assert!(rig.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
+        rig.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
+        assert_eq!(
+            rig.step_names(op.clone())[0],
+            "mark as outdated the secondary replica of disk 0"
+        );
+        rig.in_sync = false;
+        assert!(rig.step_names(op).iter().all(|step| !step.contains("outdated")));
+    }
+
+    // covers: S176
+    #[test]
+    fn the_watcher_reconnects_at_once_and_then_more_and_more_rarely() {
+        let (rig, mut watcher) = (with_drbd(), Reconnecting::default());
+        let cut_off = [rig.instance().uuid].into();
+        let submits = |minute: &u64| {
+            !watcher.step(&rig.state, &cut_off, Timestamp(minute * 61_000_000)).is_empty()
+        };
+        assert_eq!((0..10).filter(submits).collect::<Vec<_>>(), [0, 1, 3, 7]);
+    }
+}

@@ -1,0 +1,203 @@
+//! Another disk template for a stopped instance (rows I14, D93, D120, S110 to S112).
+//!
+//! Between `plain` and `drbd` the volume stays where it is, and only gains or loses its replica.
+//! Any other conversion copies to new disks, and removes the old ones last.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::disks::{DiskKind, NewDisk};
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::node_calls::{DiskCopy, DiskRemove, ReplicaChange};
+use gantry_model::objects::{Disk, DiskLocation, DiskTemplate, Instance};
+use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
+use gantry_model::steps::{Act, Step};
+
+use super::Plan;
+use crate::lu::instance::activate_disks::steps_on;
+use crate::lu::instance::create::{check_disk, check_enabled, create_replica};
+use crate::lu::instance::growth::check_finished;
+use crate::lu::links::{self, Space};
+use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::{guest, need, node, wrong_input, wrong_state};
+
+pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
+    let problem = match op.disk_template {
+        Some(DiskTemplate::Diskless) => "disk_template: remove the disks to make it diskless",
+        Some(_) if !op.disks.is_empty() => "disk_template: change the disks in another command",
+        Some(template) if template.is_mirrored() && op.remote_node.is_none() => {
+            "remote_node: a mirrored template needs a secondary node; name it with -n"
+        }
+        template
+            if op.remote_node.is_some() && !template.is_some_and(DiskTemplate::is_mirrored) =>
+        {
+            "remote_node: only a conversion to a mirrored template takes a node"
+        }
+        _ => return Ok(()),
+    };
+    Err(wrong_input(problem))
+}
+
+fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
+    let pair = [old.disk_template, new];
+    pair.contains(&DiskTemplate::Plain) && pair.contains(&DiskTemplate::Drbd)
+}
+
+/// The instance with disks of the new template, whose ids and sizes are still the old ones.
+fn outline(op: &InstanceSetParams, state: &ClusterState) -> Result<Option<Instance>, Fault> {
+    let Some(template) = op.disk_template else { return Ok(None) };
+    let old = guest::find(state, &op.instance_name)?;
+    let defaults = guest::defaults(state, old.primary)?;
+    check_enabled(template, defaults.cluster)?;
+    let holds_data = |it: DiskTemplate| it.rules().kind != DiskKind::Record;
+    if old.disks.is_empty() || template == old.disk_template {
+        return Err(wrong_input(format!(
+            "instance {} has template {}",
+            old.name, old.disk_template
+        )));
+    } else if holds_data(template) != holds_data(old.disk_template) {
+        return Err(wrong_input("fake disks hold no data, and convert only to each other"));
+    }
+    let secondary = op.remote_node.as_ref().map(|name| node::find(state, name)).transpose()?;
+    if let Some(node) = secondary {
+        check_usable(node)?;
+        if node.uuid == old.primary {
+            return Err(wrong_input("The secondary node cannot be the primary node"));
+        }
+    }
+    let (disk_template, secondary) = (template, secondary.map(|node| node.uuid));
+    let mut new = Instance { disk_template, secondary, ..Instance::clone(old) };
+    for disk in &mut new.disks {
+        disk.location = locate((op, state), (old, disk), template)?;
+    }
+    Ok(Some(new))
+}
+
+fn locate(
+    (op, state): (&InstanceSetParams, &ClusterState),
+    (old, disk): (&Instance, &Disk),
+    template: DiskTemplate,
+) -> Result<DiskLocation, Fault> {
+    let defaults = guest::defaults(state, old.primary)?;
+    let own = old.disks.get(disk.index as usize).map(|it| it.location.logical_volumes());
+    let kept = own.and_then(|all| all.first().copied()).filter(|_| is_in_place(old, template));
+    let pool = kept.map_or((template.rules().pool)(defaults.cluster), |(group, _)| group);
+    let (uuid, index, instance) = (disk.uuid, disk.index, &old.name);
+    let request = DiskRequest {
+        size: disk.size,
+        ext_params: op.ext_params.clone(),
+        ..DiskRequest::default()
+    };
+    check_disk(template, index as usize, &request)?;
+    let ext_params = &op.ext_params;
+    let new = NewDisk { uuid, index, instance, pool, directory: None, ext_params, defaults };
+    let mut location = (template.rules().locate)(&new);
+    if let (Some((_, kept)), DiskLocation::Plain { name, .. } | DiskLocation::Drbd { name, .. }) =
+        (kept, &mut location)
+    {
+        kept.clone_into(name);
+    }
+    Ok(location)
+}
+
+/// The nodes on which whole disks are created.
+fn creating(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
+    new.nodes().skip(usize::from(is_in_place(old, new.disk_template)))
+}
+
+pub(super) fn queries(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let Some(new) = outline(op, state)? else { return Ok(Vec::new()) };
+    let old = guest::find(state, &op.instance_name)?;
+    let primary = guest::primary(state, old)?.uuid;
+    let sizes =
+        old.volumes(primary).into_iter().map(|it| (primary, Question::disk_room(it).into()));
+    let space = Space::of(&new.disks);
+    let rooms = creating(old, &new).flat_map(|node| space.queries(node));
+    Ok(guest::elsewhere_queries(state, old).chain(sizes).chain(rooms).collect())
+}
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let Some(mut new) = outline(op, state)? else { return Ok(()) };
+    guest::check_stopped(state, facts, &plan.old, "change its disk template")?;
+    check_finished(&plan.old)?;
+    // LVM rounds up, and the guest may have used all that it was given.
+    for (disk, volume) in new.disks.iter_mut().zip(plan.old.volumes(plan.old.primary)) {
+        let missing = wrong_state(format!("disk {} does not exist on its node", disk.index));
+        disk.size = need(facts, &plan.node, &Question::disk_room(volume))?.size.ok_or(missing)?;
+    }
+    let space = Space::of(&new.disks);
+    let mut nodes = creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node));
+    nodes.try_for_each(|node| space.check(facts, node))?;
+    if is_in_place(&plan.old, new.disk_template) {
+        links::wire(state, facts, &mut new)?;
+        in_place(state, &new, plan);
+    } else {
+        guest::secondary(state, &plan.old)?;
+        for disk in &mut new.disks {
+            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.location = locate((op, state), (&plan.old, disk), new.disk_template)?;
+        }
+        links::wire(state, facts, &mut new)?;
+        by_copy(&new, plan);
+    }
+    plan.show("disk_template", new.disk_template);
+    plan.new = Instance { disks: new.disks, ..plan.new.clone() };
+    (plan.new.disk_template, plan.new.secondary) = (new.disk_template, new.secondary);
+    Ok(())
+}
+
+/// The primary replicas are current, which they can only know together with the secondary ones.
+fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
+    let other = secondary.map(|node| Replicas::of(old, node).change(&ReplicaChange::Connect));
+    let checks = Replicas::of(old, old.primary).change(&ReplicaChange::Verify);
+    other.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
+}
+
+fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
+    let old = &plan.old;
+    let other = guest::online_secondary(state, old).map(|node| node.uuid);
+    plan.before.extend(check_source(old, other));
+    // This fails while somebody has a disk mounted.
+    plan.before.extend(steps_on(old, old.primary, false));
+    if let Some(secondary) = new.secondary {
+        let adopt = ReplicaChange::Adopt { owner: old.name.clone() };
+        plan.before.extend(Replicas::of(new, new.primary).change(&adopt));
+        plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
+        return;
+    }
+    plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
+    let Some(other) = other else {
+        let text = " - WARNING: The secondary node is offline, and keeps its volumes";
+        return plan.lines.push(text.to_owned());
+    };
+    plan.after.extend(old.volumes(other).into_iter().map(|disk| {
+        let name = format!("remove the replica of disk {}", disk.index);
+        Step::new(name, Act::call(other, DiskRemove { disk })).may_fail()
+    }));
+}
+
+fn by_copy(new: &Instance, plan: &mut Plan) {
+    let (old, node) = (&plan.old, plan.old.primary);
+    plan.before.extend(check_source(old, old.secondary));
+    plan.before.extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
+    // The copy overwrites everything.
+    plan.wipes = false;
+    if new.disk_template.rules().kind == DiskKind::Record {
+        return;
+    }
+    for (mut from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {
+        let (index, template) = (disk.index, new.disk_template);
+        from.size = disk.size;
+        let copy =
+            Step::new(format!("copy disk {index}"), Act::call(node, DiskCopy { disk, from }));
+        plan.copies.push(copy.says(format!("* copying disk {index} to template {template}")));
+    }
+}

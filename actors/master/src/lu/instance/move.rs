@@ -1,0 +1,224 @@
+//! OP_INSTANCE_MOVE (rows O42, C65, S95 to S97, X128, D121).
+//!
+//! The copies get new ids, and so new names: two nodes may see the same directory or volume group
+//! by mistake, and the removal of the original must never hit the copy.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::disks::{DiskKind, Reach};
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::InstanceName;
+use gantry_model::node_calls::{DiskFetch, DiskOffer, DiskRemove};
+use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
+use gantry_model::opcodes::InstanceMove;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::{MiB, Millis};
+use serde::{Deserialize, Serialize};
+
+use super::activate_disks::steps_on;
+use super::create::{create_disk, parts, reads_as_zeros};
+use super::growth::check_finished;
+use super::policy::check_new_group;
+use crate::lu::links::Space;
+use crate::lu::mirror::check_usable;
+use crate::lu::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
+    wrong_state,
+};
+
+/// How often parts of one disk are copied again, and the wait before that. It covers the restart of
+/// a daemon and a short loss of the network; more keeps a guest down for a disk that cannot be
+/// read.
+const RETRIES_MAX: usize = 4;
+const RETRY_PAUSE: Millis = Millis(5_000);
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    source: Node,
+    target: Node,
+    spec: GuestSpec,
+    lines: Vec<String>,
+}
+
+fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance, &'a Node), Fault> {
+    let (instance, target) =
+        (guest::find(state, &op.instance_name)?, node::find(state, &op.target_node)?);
+    let (name, template) = (&instance.name, instance.disk_template);
+    let better = match template.rules().reach {
+        Reach::Node => None,
+        Reach::Pair => Some("`gnt-instance replace-disks -n` and `migrate`"),
+        Reach::Everywhere => Some("`gnt-instance migrate -n` or `failover -n`"),
+    };
+    if let Some(better) = better {
+        return Err(wrong_state(format!(
+            "disks of template {template} need no move; use {better}"
+        )));
+    }
+    if target.uuid == instance.primary {
+        return Err(wrong_state(format!("Instance {name} is already on the node {}", target.name)));
+    }
+    check_usable(target)?;
+    Ok((instance, target))
+}
+
+/// The guest on the new node, which has no disks of it yet.
+fn outline(state: &ClusterState, instance: &Instance, target: &Node) -> Result<GuestSpec, Fault> {
+    Ok(GuestSpec { disks: Vec::new(), ..guest::spec_on(state, instance, target)? })
+}
+
+impl LogicalUnit for InstanceMove {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        guest::check_timeout(self.shutdown_timeout.0)
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let (instance, target) = find(self, state)?;
+        Ok(match stage {
+            0 => first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]),
+            _ => last_stage(guest::node_locks([instance.primary, target.uuid].into_iter())),
+        })
+    }
+
+    fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
+        Some((&self.instance_name, self.shutdown_timeout.0))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (instance, target) = find(self, state)?;
+        let source = guest::primary(state, instance)?.uuid;
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        let sizes = instance.volumes(source).into_iter().map(Question::disk_room);
+        queries.extend(sizes.map(|question| (source, question.into())));
+        queries.extend(Space::of(&instance.disks).queries(target.uuid));
+        if instance.admin_state == AdminState::Up {
+            queries.push((target.uuid, FactQuery::Node));
+            queries
+                .push((target.uuid, Question::can_run(outline(state, instance, target)?).into()));
+        }
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (old, target) = find(self, state)?;
+        let source = guest::primary(state, old)?.as_ref();
+        check_finished(old)?;
+        guest::not_elsewhere(state, facts, old, None)?;
+        let lines =
+            Vec::from_iter(check_new_group(state, (source, target), old, self.ignore_ipolicy)?);
+        if old.admin_state == AdminState::Up {
+            guest::can_run(state, facts, target, &outline(state, old, target)?)?;
+        }
+        let mut new = Instance { primary: target.uuid, ..old.clone() };
+        for (disk, volume) in new.disks.iter_mut().zip(old.volumes(source.uuid)) {
+            // LVM rounds up, and the guest may have used all that it was given.
+            let missing = wrong_state(format!("disk {} does not exist on its node", disk.index));
+            disk.size = need(facts, source, &Question::disk_room(volume))?.size.ok_or(missing)?;
+        }
+        Space::of(&new.disks).check(facts, target)?;
+        for disk in &mut new.disks {
+            disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
+            disk.location = disk.location.named_after(disk.uuid, disk.index);
+        }
+        let spec = guest::spec_on(state, &new, target)?;
+        Ok(Plan {
+            old: old.clone(),
+            new,
+            source: source.clone(),
+            target: target.clone(),
+            spec,
+            lines,
+        })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        let (instance, target) = find(self, state).ok()?;
+        let nodes = state.master.into_iter().chain([instance.primary, target.uuid]);
+        Some(Hook::on("instance-move", HookObject::Instance, nodes.collect()))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let env = states.instance(&self.instance_name).set("TARGET_NODE", &plan.target.name);
+        env.set("SHUTDOWN_TIMEOUT", self.shutdown_timeout.0.seconds())
+    }
+
+    /// If it fails while the guest is down, the watcher starts it again on the old node.
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, source, target, spec, lines } = plan;
+        let mut steps: Vec<Step> =
+            new.disks.iter().map(|it| create_disk(new, target, it)).collect();
+        let stopping = format!("* shutting down the instance on node {}", source.name);
+        let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+        steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
+        if old.disk_template.rules().kind != DiskKind::Record {
+            // This fails while somebody has a disk mounted.
+            steps.extend(steps_on(old, source.uuid, false));
+            steps.extend(old.disks.iter().zip(&new.disks).flat_map(|pair| copy(plan, pair, done)));
+        }
+        let (primary, epoch) = (target.uuid, spec.epoch);
+        let changes = [
+            (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
+            (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
+        ];
+        let delta = |(expected, change)| ConfigDelta::InstanceChange {
+            instance: old.uuid,
+            expected,
+            change,
+        };
+        let give = Act::Config(changes.map(delta).to_vec());
+        steps.push(
+            Step::new(format!("assign the instance to node {}", target.name), give).settles(),
+        );
+        steps.extend(old.volumes(source.uuid).into_iter().map(|disk| {
+            let name = format!("remove the original of disk {}", disk.index);
+            Step::new(name, Act::call(source.uuid, DiskRemove { disk })).may_fail()
+        }));
+        if old.admin_state == AdminState::Up {
+            let says = format!("* starting the instance on node {}", target.name);
+            steps.push(guest::start_step(spec, target, false).says(says));
+        }
+        steps
+    }
+}
+
+/// The steps for one disk. A part that fails is copied again; those before it stay.
+fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Step> {
+    let (source, target, index) = (plan.source.uuid, plan.target.uuid, to.index);
+    let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
+    let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
+    let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
+    let is_its =
+        |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
+    let mut failures = done.iter().filter(is_its).map(|it| it.answer::<DiskFetch>().is_none());
+    let (is_blank, mut n_retries) = (reads_as_zeros(to, done), 0);
+    for (offset, size) in parts(MiB(0), to.size) {
+        loop {
+            let (disk, source_address) = (plan.new.volume(to, target), plan.source.address.clone());
+            let fetch =
+                DiskFetch { disk, offset, size, is_blank, from: from.uuid, source, source_address };
+            let name = format!("copy disk {index} from offset {offset}");
+            steps.push(
+                Step::new(name, Act::call(target, fetch)).may_fail_if(n_retries < RETRIES_MAX),
+            );
+            if failures.next() != Some(true) || n_retries == RETRIES_MAX {
+                break;
+            }
+            n_retries += 1;
+            steps.push(Step::new(
+                "wait before the next attempt",
+                Act::Wait { duration: RETRY_PAUSE },
+            ));
+            steps.push(offering());
+        }
+    }
+    steps.push(Step::new(format!("withdraw disk {index}"), offer(None)));
+    steps
+}

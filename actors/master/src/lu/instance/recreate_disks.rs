@@ -1,0 +1,193 @@
+//! OP_INSTANCE_RECREATE_DISKS (rows O46, O118, C79, S107, S108, X129).
+//!
+//! It never discards data: each disk must be missing on all its nodes, except on those that are
+//! marked offline and are left now.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::objects::{AdminState, Disk, DiskTemplate, Instance, Node};
+use gantry_model::opcodes::{DiskRequest, InstanceRecreateDisks, RecreatedDisk};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::create::{check_disk, create_disk, create_replica, reads_as_zeros, wipe_disks};
+use crate::lu::links::{self, Space};
+use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::{
+    Hook, HookEnv, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
+    wrong_input, wrong_state,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    old: Instance,
+    new: Instance,
+    primary: Node,
+    /// If the primary node changes: the next epoch, and whether the old node is known to be idle.
+    leaves: Option<(RunEpoch, bool)>,
+    wipes: bool,
+}
+
+fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<Item = &'a Disk> {
+    let is_named = |disk: &&Disk| op.disks.iter().any(|it| it.parts().0 == disk.index);
+    of.disks.iter().filter(move |disk| op.disks.is_empty() || is_named(disk))
+}
+
+/// The instance as it is, and with its new nodes, sizes and modes.
+fn outline<'a>(
+    op: &InstanceRecreateDisks,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, Instance), Fault> {
+    let old = guest::find(state, &op.instance_name)?.as_ref();
+    let (mut new, template) = (old.clone(), old.disk_template);
+    if old.disks.is_empty() || !template.is_allocated() {
+        return Err(wrong_input(format!("disks of template {template} cannot be created")));
+    }
+    for (index, values) in op.disks.iter().map(RecreatedDisk::parts) {
+        let Some(disk) = new.disks.get_mut(index as usize) else {
+            return Err(wrong_input(format!("disks: instance {} has no disk {index}", old.name)));
+        };
+        (disk.size, disk.mode) =
+            (values.size.unwrap_or(disk.size), values.mode.unwrap_or(disk.mode));
+        // Only the size is new, and its limits are the same for every template.
+        let request = DiskRequest { size: disk.size, ..DiskRequest::default() };
+        check_disk(DiskTemplate::Fake, index as usize, &request)?;
+    }
+    let nodes =
+        op.nodes.iter().map(|name| node::find(state, name)).collect::<Result<Vec<_>, _>>()?;
+    let Some(primary) = nodes.first() else {
+        return guest::primary(state, old).and(guest::secondary(state, old)).map(|_| (old, new));
+    };
+    nodes.iter().try_for_each(|node| check_usable(node))?;
+    (new.primary, new.secondary) = (primary.uuid, nodes.get(1).map(|node| node.uuid));
+    if nodes.len() != old.nodes().count() || new.secondary == Some(new.primary) {
+        let wanted = if template.is_mirrored() { "two different nodes" } else { "one node" };
+        return Err(wrong_input(format!("nodes: template {template} needs {wanted}")));
+    }
+    if chosen(op, old).count() < old.disks.len() {
+        return Err(wrong_input("nodes: can only change if all disks are created again"));
+    }
+    Ok((old, new))
+}
+
+/// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
+fn places<'a>(state: &'a ClusterState, old: &Instance, new: &Instance) -> Vec<&'a Node> {
+    let all: std::collections::BTreeSet<NodeUuid> = old.nodes().chain(new.nodes()).collect();
+    all.iter()
+        .filter_map(|it| state.nodes.get(it))
+        .map(AsRef::as_ref)
+        .filter(|it| !it.offline)
+        .collect()
+}
+
+impl LogicalUnit for InstanceRecreateDisks {
+    type Plan = Plan;
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let (old, new) = outline(self, state)?;
+        Ok(match stage {
+            0 => first_stage([(LockName::instance(&old.name), LockMode::Exclusive)]),
+            _ => last_stage(guest::node_locks(old.nodes().chain(new.nodes()))),
+        })
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (old, new) = outline(self, state)?;
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
+        for node in places(state, old, &new).into_iter().map(|node| node.uuid) {
+            let question = |disk| (node, Question::disk_room(old.volume(disk, node)).into());
+            queries.extend(chosen(self, old).map(question));
+            queries.extend((node == old.primary).then(|| (node, guest::guest_query(old))));
+        }
+        let space = Space::of(chosen(self, &new));
+        queries.extend(new.nodes().flat_map(|node| space.queries(node)));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (old, mut new) = outline(self, state)?;
+        let is_gone = guest::primary_even_if_offline(state, old)?.offline;
+        if !is_gone || old.admin_state == AdminState::Up {
+            guest::check_stopped(state, facts, old, "create its disks again")?;
+        }
+        guest::not_elsewhere(state, facts, old, None)?;
+        for node in places(state, old, &new) {
+            for disk in chosen(self, old) {
+                let room = need(facts, node, &Question::disk_room(old.volume(disk, node.uuid)))?;
+                if room.size.is_some() {
+                    return Err(wrong_state(format!(
+                        "disk {} still exists on node {} ({}); only lost disks are created again",
+                        disk.index, node.name, disk.location
+                    )));
+                }
+            }
+        }
+        let space = Space::of(chosen(self, &new));
+        new.nodes()
+            .filter_map(|it| state.nodes.get(&it))
+            .try_for_each(|it| space.check(facts, it))?;
+        let indexes: Vec<u32> = chosen(self, old).map(|disk| disk.index).collect();
+        for disk in new.disks.iter_mut().filter(|disk| indexes.contains(&disk.index)) {
+            disk.growth = None;
+            // A provider cannot prove that a volume is gone, and a rollback removes the new one.
+            if disk.template() == DiskTemplate::Ext {
+                let name = DiskUuid(guest::derived(facts, "disk", disk.index));
+                disk.location = disk.location.named_after(name, disk.index);
+            }
+            // A new port and secret lock out a replica on a node that returns.
+            disk.location.link_mut().into_iter().for_each(|link| link.port = 0);
+        }
+        links::wire(state, facts, &mut new)?;
+        let primary = Node::clone(guest::primary(state, &new)?);
+        let leaves = (new.primary != old.primary).then(|| (state.next_epoch(old), !is_gone));
+        let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
+        Ok(Plan { old: old.clone(), new, primary, leaves, wipes })
+    }
+
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
+        Hook::of_instance("instance-recreate-disks", state, &self.instance_name)
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
+        states.instance(&self.instance_name)
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Plan { old, new, primary, .. } = plan;
+        let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
+        for disk in chosen(self, new) {
+            steps.push(create_disk(new, primary, disk));
+            steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
+        }
+        let dirty = chosen(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
+        let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
+        let wipes = wipe_disks(dirty.iter().cloned(), primary);
+        steps.extend(Replicas::among(dirty, primary.uuid).written(wipes));
+        let (primary, secondary) = (new.primary, new.secondary);
+        let moved = plan.leaves.map(|(epoch, stopped)| InstanceChange::Move {
+            primary,
+            secondary,
+            epoch,
+            stopped,
+        });
+        let changes =
+            moved.into_iter().chain([InstanceChange::Hardware(Box::new(Hardware::of(new)))]);
+        let delta = |(change, expected)| ConfigDelta::InstanceChange {
+            instance: old.uuid,
+            expected,
+            change,
+        };
+        let deltas = changes.zip([Some(old.serial), None]).map(delta).collect();
+        steps.push(Step::new("record the new disks", Act::Config(deltas)).settles());
+        steps.extend(
+            secondary.iter().flat_map(|node| Replicas::of(new, *node).await_copy(new, done)),
+        );
+        steps
+    }
+}

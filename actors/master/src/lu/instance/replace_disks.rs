@@ -1,0 +1,366 @@
+//! OP_INSTANCE_REPLACE_DISKS (rows O39, C72, I23, D89 to D92, X130).
+//!
+//! Nothing is discarded before the other side has proved that its data are current, and unless
+//! `early_release` is set, the old storage stays until the copy is complete. The guest runs on.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::{Hardware, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::node_calls::{DiskRemove, ReplicaChange};
+use gantry_model::objects::{Instance, Node};
+use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::create::create_replica;
+use super::growth::check_finished;
+use super::moving::Script;
+use super::policy::check_new_group;
+use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
+use crate::lu::links::{self, Space};
+use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
+    wrong_input, wrong_state,
+};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    /// The instance as it was.
+    instance: Instance,
+    work: Work,
+    /// For the job's log, said first.
+    lines: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Work {
+    Nothing,
+    /// These replicas get new storage on their node.
+    Renew {
+        node: NodeUuid,
+        disks: Vec<u32>,
+        /// Whether they work, so that the other side can be compared with them.
+        are_intact: bool,
+        mark: Uuid,
+    },
+    /// The secondary replicas move.
+    Move {
+        /// The instance afterwards.
+        new: Box<Instance>,
+        /// Whether the old node can remove its replicas.
+        old_answers: bool,
+    },
+}
+
+fn chooses(op: &InstanceReplaceDisks) -> bool {
+    op.mode == ReplaceMode::NewSecondary && op.remote_node.is_none()
+}
+
+/// The instance and its secondary node.
+fn find<'a>(
+    op: &InstanceReplaceDisks,
+    state: &'a ClusterState,
+) -> Result<(&'a Instance, &'a Node), Fault> {
+    let instance = guest::find(state, &op.instance_name)?;
+    match instance.secondary.and_then(|node| state.nodes.get(&node)) {
+        Some(secondary) => Ok((instance, secondary)),
+        None => Err(wrong_input(format!(
+            "instance {} has disk template {}; only mirrored disks can be replaced",
+            instance.name, instance.disk_template
+        ))),
+    }
+}
+
+/// The nodes that may get new storage.
+fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
+    let (instance, secondary) = find(op, state)?;
+    let primary = guest::primary(state, instance)?;
+    Ok(match (op.mode, &op.remote_node) {
+        (ReplaceMode::NewSecondary, Some(name)) => vec![node::find(state, name)?],
+        (ReplaceMode::NewSecondary, None) => {
+            let fits = |node: &&Node| {
+                node.group == primary.group && instance.nodes().all(|own| own != node.uuid)
+            };
+            takers(state).into_iter().map(AsRef::as_ref).filter(fits).collect()
+        }
+        _ => guest::secondary(state, instance).map(|_| vec![primary, secondary])?,
+    })
+}
+
+fn choice<'a>(
+    op: &'a InstanceReplaceDisks,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<Choice<'a>, Fault> {
+    let (cluster, (instance, _)) = (guest::cluster(state)?, find(op, state)?);
+    let (space, mut nodes) = (Space::of(&instance.disks), targets(op, state)?);
+    nodes.retain(|it| facts.answer(it.uuid, &Question::node()).is_some());
+    nodes.retain(|node| space.check(facts, node).is_ok());
+    if nodes.is_empty() {
+        let text = "no other node of the group is usable and has room for the disks";
+        return Err(Fault::new(FaultCode::InsufficientResources, text));
+    }
+    let fit = nodes.iter().map(|node| node.name.to_string()).collect();
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::Other(instance), fit })
+}
+
+impl LogicalUnit for InstanceReplaceDisks {
+    type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let names_new = self.remote_node.is_some() || self.iallocator.is_some();
+        if names_new && self.mode != ReplaceMode::NewSecondary {
+            let text = "remote_node and iallocator can only be given for a new secondary node";
+            return Err(wrong_input(text));
+        }
+        if !self.disks.is_empty()
+            && matches!(self.mode, ReplaceMode::NewSecondary | ReplaceMode::Auto)
+        {
+            return Err(wrong_input("disks: can only be chosen on the primary or secondary node"));
+        }
+        check_iallocator(self.iallocator.as_ref(), &[&self.remote_node])
+    }
+
+    fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        if stage == 0 {
+            return Ok(first_stage([(LockName::instance(&instance.name), LockMode::Exclusive)]));
+        }
+        let targets = targets(self, state)?.into_iter().map(|node| node.uuid);
+        Ok(last_stage(guest::node_locks(instance.nodes().chain(targets))))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let (instance, secondary) = find(self, state)?;
+        let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
+        for node in instance.nodes().filter(|node| *node != secondary.uuid || !secondary.offline) {
+            queries.extend(Replicas::of(instance, node).queries());
+        }
+        let space = Space::of(&instance.disks);
+        let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
+        queries.extend(usable.flat_map(|node| space.queries(node.uuid)));
+        if chooses(self) {
+            queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
+        }
+        Ok(queries)
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        if !chooses(self) {
+            return Vec::new();
+        }
+        allocator::question(self.iallocator.as_ref(), state, || choice(self, state, facts))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let (instance, _) = find(self, state)?;
+        check_finished(instance)?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let mut lines = Vec::new();
+        let work = match self.mode {
+            ReplaceMode::NewSecondary => new_secondary(self, (state, facts), &mut lines)?,
+            _ => renewal(self, (state, facts), &mut lines)?,
+        };
+        Ok(Plan { instance: instance.clone(), work, lines })
+    }
+
+    fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
+        let new: Vec<NodeUuid> = match plan.map(|plan| &plan.work) {
+            Some(Work::Move { new, .. }) => Vec::from_iter(new.secondary),
+            None if self.mode == ReplaceMode::NewSecondary => {
+                targets(self, state).ok()?.iter().map(|node| node.uuid).collect()
+            }
+            _ => Vec::new(),
+        };
+        let primary = state.instance_by_name(&self.instance_name)?.primary;
+        let nodes = state.master.into_iter().chain([primary]).chain(new);
+        Some(Hook::on("mirrors-replace", HookObject::Instance, nodes.collect()))
+    }
+
+    fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
+        let name = |node: Option<NodeUuid>| node.map(|node| states.before.name_of_node(node));
+        let new = if let Work::Move { new, .. } = &plan.work { new.secondary } else { None };
+        states
+            .instance(&self.instance_name)
+            .set("MODE", self.mode.as_str())
+            .set("NEW_SECONDARY", name(new).unwrap_or_default())
+            .set("OLD_SECONDARY", name(plan.instance.secondary).unwrap_or_default())
+    }
+
+    fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (old, keeps_old) = (&plan.instance, !self.early_release);
+        let mut script = Script::saying(plan.lines.clone());
+        script.add_all(match &plan.work {
+            Work::Nothing => Vec::new(),
+            Work::Renew { node, disks, are_intact, mark } => {
+                let change =
+                    ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
+                renewal_steps(old, (*node, disks, *are_intact), &change, done)
+            }
+            Work::Move { new, old_answers } => {
+                move_steps((old, new), *old_answers, keeps_old, done)
+            }
+        });
+        if !matches!(plan.work, Work::Nothing) {
+            script.say(format!(" - INFO: Instance {}'s disks are in sync", old.name));
+        }
+        script.end();
+        script.steps
+    }
+}
+
+fn renewal(
+    op: &InstanceReplaceDisks,
+    (state, facts): (&ClusterState, &Facts),
+    lines: &mut Vec<String>,
+) -> Result<Work, Fault> {
+    let (instance, secondary) = find(op, state)?;
+    let primary = guest::primary(state, instance)?.as_ref();
+    let failed_on = |node: &Node| -> Result<Vec<u32>, Fault> {
+        let all = Replicas::of(instance, node.uuid);
+        all.iter().try_for_each(|it| need(facts, node, &Question::mirror(it.clone())).map(drop))?;
+        Ok(all.failed(facts).iter().map(|disk| disk.index).collect())
+    };
+    let (here, there) = (failed_on(primary)?, failed_on(secondary)?);
+    let all = instance.disks.iter().map(|disk| disk.index);
+    if let Some(index) = op.disks.iter().find(|index| **index as usize >= instance.disks.len()) {
+        return Err(wrong_input(format!("disks: instance {} has no disk {index}", instance.name)));
+    }
+    let named: Vec<u32> = all.filter(|it| op.disks.is_empty() || op.disks.contains(it)).collect();
+    let (node, disks, failed, other_failed) = match (op.mode, here.is_empty(), there.is_empty()) {
+        (ReplaceMode::Auto, true, true) => {
+            lines.push(format!("No disks need replacement for instance '{}'", instance.name));
+            return Ok(Work::Nothing);
+        }
+        (ReplaceMode::Auto, false, _) => (primary, here.clone(), here, there),
+        (ReplaceMode::Auto, true, false) => (secondary, there.clone(), there, here),
+        (ReplaceMode::OnPrimary, ..) => (primary, named, here, there),
+        _ => (secondary, named, there, here),
+    };
+    if let Some(index) = disks.iter().find(|index| other_failed.contains(index)) {
+        return Err(wrong_state(format!(
+            "the storage of disk {index} has failed on the other node, so there is nothing to copy \
+             to node {}",
+            node.name
+        )));
+    }
+    if !op.early_release {
+        let chosen = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
+        Space::of(chosen).check(facts, node).map_err(|fault| Fault {
+            message: format!("{}; --early-release frees the old storage first", fault.message),
+            ..fault
+        })?;
+    }
+    let numbers: Vec<String> = disks.iter().map(u32::to_string).collect();
+    lines.push(format!("Replacing disk(s) {} on node {}", numbers.join(", "), node.name));
+    let (are_intact, mark) = (failed.is_empty(), guest::derived(facts, "renewal", 0));
+    Ok(Work::Renew { node: node.uuid, disks, are_intact, mark })
+}
+
+fn renewal_steps(
+    instance: &Instance,
+    (node, disks, are_intact): (NodeUuid, &[u32], bool),
+    renew: &ReplicaChange,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let on = |node| {
+        let chosen = instance.volumes(node).into_iter().filter(|it| disks.contains(&it.index));
+        Replicas::among(chosen.collect(), node)
+    };
+    let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
+    let (target, source) = (on(node), on(other));
+    // Connected, the source learns whether it is the one that is behind.
+    let connects = target.change(&ReplicaChange::Connect).into_iter().filter(|_| are_intact);
+    let mut steps: Vec<Step> = connects.map(Step::may_fail).collect();
+    if node == instance.primary && are_intact {
+        // A secondary replica that is cut off calls itself current, whatever the guest has written.
+        steps.extend(source.change(&ReplicaChange::Connect));
+        steps.extend(source.await_sync());
+    } else {
+        steps.extend(source.change(&ReplicaChange::Verify));
+    }
+    steps.extend(target.change(renew));
+    steps.extend(source.change(&ReplicaChange::Connect));
+    steps.extend(target.await_copy(instance, done));
+    steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
+    steps
+}
+
+fn new_secondary(
+    op: &InstanceReplaceDisks,
+    (state, facts): (&ClusterState, &Facts),
+    lines: &mut Vec<String>,
+) -> Result<Work, Fault> {
+    let (instance, old) = find(op, state)?;
+    let name = match &op.remote_node {
+        Some(name) => name.clone(),
+        None => {
+            let choice = choice(op, state, facts)?;
+            let chosen = choice.choose()?;
+            lines.push(choice.says(&instance.name, &chosen));
+            chosen.into_iter().next().unwrap_or_else(|| old.name.clone())
+        }
+    };
+    let (primary, target) = (guest::primary(state, instance)?, node::find(state, &name)?);
+    if instance.nodes().any(|own| own == target.uuid) {
+        let role = if target.uuid == old.uuid { "already the secondary" } else { "the primary" };
+        return Err(wrong_input(format!("The specified node is {role} node of the instance")));
+    }
+    check_usable(target)?;
+    Space::of(&instance.disks).check(facts, target)?;
+    lines.extend(check_new_group(state, (primary, target), instance, op.ignore_ipolicy)?);
+    lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
+    let mut new = Instance { secondary: Some(target.uuid), ..instance.clone() };
+    new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()).for_each(|it| it.port = 0);
+    links::wire(state, facts, &mut new)?;
+    let answers =
+        |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
+    let old_answers = Replicas::of(instance, old.uuid).queries().all(answers);
+    if !old_answers {
+        let volumes = instance.disks.iter().flat_map(|disk| disk.location.logical_volumes());
+        let volumes: Vec<String> =
+            volumes.map(|(group, name)| format!(" {group}/{name}")).collect();
+        lines.push(format!(
+            " - WARNING: Node {} cannot remove its replicas; if it returns, remove them there:{}",
+            old.name,
+            volumes.concat()
+        ));
+    }
+    Ok(Work::Move { new: Box::new(new), old_answers })
+}
+
+fn move_steps(
+    (old, new): (&Instance, &Instance),
+    old_answers: bool,
+    keeps_old: bool,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let (Some(from), Some(to)) = (old.secondary, new.secondary) else { return Vec::new() };
+    let mut steps = Vec::from_iter(links::reserve(new, new.disks.iter(), Some(old)));
+    let leaving = Replicas::among(if old_answers { old.volumes(from) } else { Vec::new() }, from);
+    steps.extend(leaving.change(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
+    steps.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Verify));
+    steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
+    let change = InstanceChange::Hardware(Box::new(Hardware::of(new)));
+    let record = guest::change(old.uuid, old.serial, change);
+    steps.push(Step::new("record the new secondary node", record).settles());
+    steps.extend(Replicas::of(new, new.primary).change(&ReplicaChange::Connect));
+    let removals = leaving.iter().map(|disk| {
+        let name = format!("remove the old replica of disk {}", disk.index);
+        Step::new(name, Act::call(from, DiskRemove { disk: disk.clone() })).may_fail()
+    });
+    let (copy, removals) = (Replicas::of(new, to).await_copy(new, done), removals.collect());
+    steps.extend(if keeps_old { [copy, removals] } else { [removals, copy] }.concat());
+    steps
+}
+
+#[cfg(test)]
+mod tests;

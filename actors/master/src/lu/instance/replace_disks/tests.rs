@@ -1,0 +1,100 @@
+//! Which replicas are replaced, in which order, and when that is refused.
+
+use gantry_model::errors::FaultCode;
+use gantry_model::objects::ReplicaTrouble;
+use gantry_model::opcodes::OpCode;
+use serde_json::{Value, json};
+
+use crate::lu::rig::{Rig, all_steps, node_id};
+use crate::lu::samples::disks::{replace, with_drbd};
+
+fn mode(mode: &str) -> OpCode {
+    replace(json!({ "mode": mode }))
+}
+
+fn to_node1(mut fields: Value) -> OpCode {
+    (fields["mode"], fields["remote_node"]) = (json!("replace_new_secondary"), json!("node1"));
+    replace(fields)
+}
+
+// covers: S100 S105 D89
+#[test]
+fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_everything() {
+    let expected = [
+        "connect the primary replica of disk 0",
+        "connect the secondary replica of disk 0",
+        "wait until disk 0 is in sync",
+        "give new storage to the primary replica of disk 0",
+        "connect the secondary replica of disk 0",
+        "wait until disk 0 is in sync",
+        "remove the old storage of the primary replica of disk 0",
+        "end",
+    ];
+    assert_eq!(with_drbd().step_names(mode("replace_on_primary")), expected);
+}
+
+// covers: S101 S104 D91
+#[test]
+fn auto_replaces_the_side_that_has_failed_and_never_the_last_good_one() {
+    let mut rig = with_drbd();
+    assert_eq!(rig.step_names(mode("replace_auto")), ["end"]);
+    rig.troubles.insert(node_id(3), ReplicaTrouble::StorageFailed);
+    let first = [
+        "check the primary replica of disk 0",
+        "give new storage to the secondary replica of disk 0",
+    ];
+    assert_eq!(rig.step_names(mode("replace_auto"))[..2], first);
+    assert!(rig.refusal(mode("replace_on_primary")).1.contains("nothing to copy"));
+    rig.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
+    assert_eq!(rig.refusal(mode("replace_auto")).0, FaultCode::WrongState);
+}
+
+// covers: S102 D53 D55 D56 D90
+#[test]
+fn a_new_secondary_node_comes_with_a_new_port_and_secret_but_the_same_device() {
+    let mut rig = with_drbd();
+    let link = |rig: &Rig| rig.instance().disks[0].location.link().cloned().expect("DRBD");
+    let old = link(&rig);
+    rig.run(to_node1(json!({})));
+    let new = link(&rig);
+    assert_eq!(
+        (new.minor, &new.addresses),
+        (old.minor, &["192.0.2.2", "192.0.2.1"].map(String::from))
+    );
+    assert!(new.port != old.port && new.secret != old.secret);
+    rig.run(crate::lu::samples::remove());
+    assert!(rig.state.network_ports.is_empty());
+}
+
+// covers: L44
+#[test]
+fn the_old_replica_stays_until_the_copy_is_complete_unless_it_is_released_early() {
+    for (early_release, last) in
+        [(false, "remove the old replica of disk 0"), (true, "wait until disk 0 is in sync")]
+    {
+        let names = with_drbd().step_names(to_node1(json!({ "early_release": early_release })));
+        assert_eq!(names[names.len() - 2], last);
+    }
+}
+
+// covers: S103 D92
+#[test]
+fn a_dead_secondary_node_is_replaced_without_being_asked() {
+    let mut rig = with_drbd();
+    rig.silent.insert(node_id(3));
+    rig.change_node(3, |node| node.offline = true);
+    let op = mode("replace_new_secondary");
+    let steps = all_steps(&op, &rig.check(&op).expect("planned"));
+    assert!(steps.iter().all(|step| !step.name.contains("old replica")), "{steps:?}");
+    rig.run(op);
+    assert_eq!(rig.instance().secondary, Some(node_id(1)));
+}
+
+#[test]
+fn only_mirrored_disks_move_and_only_to_a_third_node() {
+    assert!(Rig::with_instance().refusal(mode("replace_auto")).1.contains("only mirrored"));
+    for node in ["node2", "node3"] {
+        let op = replace(json!({ "mode": "replace_new_secondary", "remote_node": node }));
+        assert_eq!(with_drbd().refusal(op).0, FaultCode::WrongInput);
+    }
+}

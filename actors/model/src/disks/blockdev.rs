@@ -1,0 +1,35 @@
+//! Block devices that an administrator has attached to all nodes (rows D9, D77).
+
+use super::{DiskKind, DiskLocation, Reach, Rules};
+use crate::params::is_plain_path;
+
+/// Only the names below it are the same on every node and after every boot.
+const STABLE_NAMES: &str = "/dev/disk/";
+
+/// Such a disk is always adopted, and keeps its path.
+pub(super) const RULES: Rules = Rules {
+    in_ganeti: "blockdev",
+    reach: Reach::Everywhere,
+    kind: DiskKind::BlockDevice,
+    pool_option: None,
+    adopts: true,
+    pool: |_| STABLE_NAMES,
+    locate: |_| DiskLocation::Blockdev { path: STABLE_NAMES.to_owned() },
+    pool_of: path,
+    id: |location| vec![("DRIVER", "manual".into()), ("ID", path(location).into())],
+};
+
+fn path(location: &DiskLocation) -> &str {
+    if let DiskLocation::Blockdev { path } = location { path } else { "" }
+}
+
+/// Whether a device of this path may become a disk.
+///
+/// # Errors
+/// Why not, to go after the path.
+pub fn check_device_path(path: &str) -> Result<(), &'static str> {
+    match path.starts_with(STABLE_NAMES) && is_plain_path(path) {
+        true => Ok(()),
+        false => Err("is not a path below /dev/disk/"),
+    }
+}

@@ -1,0 +1,181 @@
+//! DRBD on two logical volumes of each of two nodes (rows D3, D50, D53 to D56).
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules, plain};
+use crate::objects::disk_parameters_of;
+use crate::params::REDACTED;
+use crate::units::MiB;
+
+/// The first port for replication and displays (row D53). Firewalls know this range.
+pub const PORT_FIRST: u16 = 11_000;
+/// The last of them.
+pub const PORT_LAST: u16 = 14_999;
+/// Replication uses the ports up to this one when those are taken. Linux gives higher ones to
+/// outgoing connections.
+pub const PORT_SPARE_LAST: u16 = 32_767;
+
+/// The key of the cluster's usermode helper among [`DrbdLink::parameters`].
+pub const DRBD_HELPER: &str = "usermode-helper";
+
+pub(super) const RULES: Rules = Rules {
+    in_ganeti: "drbd",
+    reach: Reach::Pair,
+    kind: DiskKind::BlockDevice,
+    pool_option: Some("vg"),
+    adopts: false,
+    locate,
+    pool_of: |location| location.logical_volumes().first().map_or("", |(group, _)| group),
+    id,
+    ..plain::RULES
+};
+
+/// How the two replicas of a disk reach each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DrbdLink {
+    /// The number of its device on both nodes. It stays for life, and occupies the port
+    /// [`PORT_FIRST`] + `minor`, so that one reservation covers both.
+    pub minor: u16,
+    /// The TCP port on both nodes; 0 until it is chosen. A new secondary node comes with a new port
+    /// and secret, which lock the old one out.
+    pub port: u16,
+    pub secret: SharedSecret,
+    /// Where the primary and the secondary node replicate. The state keeps this up to date.
+    pub addresses: [String; 2],
+    /// The parameters that the cluster or the group sets. The state keeps this up to date.
+    pub parameters: BTreeMap<String, String>,
+}
+
+/// What the replicas of a disk prove to each other that they know.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct SharedSecret(pub String);
+
+impl fmt::Debug for SharedSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(REDACTED)
+    }
+}
+
+impl DrbdLink {
+    /// The value of one of DRBD's disk parameters, which may be its default.
+    #[must_use]
+    pub fn parameter(&self, name: &str) -> &str {
+        let mut known = disk_parameters_of("drbd").unwrap_or_default().iter();
+        let default = || known.find(|it| it.name == name).map_or("", |it| it.default);
+        self.parameters.get(name).map_or_else(default, String::as_str)
+    }
+
+    /// The ports that it occupies.
+    pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
+        let of_minor = Some(PORT_FIRST.saturating_add(self.minor)).filter(|it| *it != self.port);
+        let is_chosen = self.port != 0;
+        of_minor.into_iter().chain([self.port]).filter(move |_| is_chosen)
+    }
+}
+
+/// Bytes of a disk that one byte of DRBD's bitmap describes.
+const BITMAP_RATIO: u64 = 32_768;
+
+/// The size of the metadata for a disk. It cannot grow safely, so it has room for twice the size.
+#[must_use]
+pub fn drbd_metadata_for(size: MiB) -> MiB {
+    MiB((2 * size.0.div_ceil(BITMAP_RATIO) + 1).max(128))
+}
+
+/// The largest disk that metadata of this size describes. DRBD truncates larger ones silently.
+#[must_use]
+pub fn drbd_size_max(metadata: MiB) -> MiB {
+    MiB(metadata.0.saturating_sub(1) * BITMAP_RATIO)
+}
+
+fn locate(new: &NewDisk<'_>) -> DiskLocation {
+    let set = new.defaults.disk_parameters_set("drbd");
+    DiskLocation::Drbd {
+        group: new.pool.to_owned(),
+        name: format!("{}.disk{}_data", new.uuid, new.index),
+        meta_group: set.get("metavg").map_or(new.pool, String::as_str).to_owned(),
+        meta_name: format!("{}.disk{}_meta", new.uuid, new.index),
+        link: Box::default(),
+    }
+}
+
+fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
+    let DiskLocation::Drbd { group, name, meta_group, meta_name, link } = location else {
+        return Vec::new();
+    };
+    vec![
+        ("VG", group.clone()),
+        ("ID", name.clone()),
+        ("META_VG", meta_group.clone()),
+        ("META_ID", meta_name.clone()),
+        ("PORT", link.port.to_string()),
+        ("MINOR", link.minor.to_string()),
+    ]
+}
+
+impl DiskLocation {
+    /// How its replicas reach each other, if it is a DRBD disk.
+    #[must_use]
+    pub fn link(&self) -> Option<&DrbdLink> {
+        if let Self::Drbd { link, .. } = self { Some(link) } else { None }
+    }
+
+    /// The same, to change it.
+    pub fn link_mut(&mut self) -> Option<&mut DrbdLink> {
+        if let Self::Drbd { link, .. } = self { Some(link) } else { None }
+    }
+
+    /// The ports that it occupies.
+    pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
+        self.link().map(DrbdLink::ports).into_iter().flatten()
+    }
+
+    /// Takes out what views must not show.
+    pub fn redact(&mut self) {
+        if let Some(link) = self.link_mut() {
+            REDACTED.clone_into(&mut link.secret.0);
+        }
+    }
+
+    /// The logical volumes that it has on each of its nodes, as group and name; the data first.
+    #[must_use]
+    pub fn logical_volumes(&self) -> Vec<(&str, &str)> {
+        match self {
+            Self::Plain { group, name, .. } | Self::Thin { group, name } => vec![(group, name)],
+            Self::Drbd { group, name, meta_group, meta_name, .. } => {
+                vec![(group, name), (meta_group, meta_name)]
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: D81
+    #[test]
+    fn metadata_describes_twice_its_disk_and_stays_within_what_was_measured() {
+        assert_eq!(drbd_metadata_for(MiB(50 * 1024)), MiB(128));
+        assert!(drbd_size_max(MiB(128)) <= MiB(4_193_152));
+        for tebibytes in [1, 2, 4, 5, 64] {
+            let size = MiB(tebibytes << 20);
+            assert!(drbd_size_max(drbd_metadata_for(size)).0 >= 2 * size.0, "{size}");
+        }
+    }
+
+    // covers: D53 D54
+    #[test]
+    fn a_minor_keeps_its_port_when_the_link_gets_another() {
+        let ports = |minor, port| DrbdLink { minor, port, ..DrbdLink::default() }.ports();
+        assert_eq!(ports(0, 0).count(), 0);
+        assert_eq!(ports(7, 11_007).collect::<Vec<_>>(), [11_007]);
+        assert_eq!(ports(7, 12_000).collect::<Vec<_>>(), [11_007, 12_000]);
+    }
+}

@@ -1,0 +1,49 @@
+//! Volumes that the scripts of an external provider manage (rows D8, D50, X88).
+
+use std::collections::BTreeMap;
+
+use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use crate::search_paths::is_program_name;
+
+/// The key of the provider's name among the parameters of a new disk.
+pub const PROVIDER: &str = "provider";
+
+pub(super) const RULES: Rules = Rules {
+    in_ganeti: "ext",
+    reach: Reach::Everywhere,
+    kind: DiskKind::BlockDevice,
+    pool_option: None,
+    adopts: false,
+    pool: |_| "external storage",
+    locate,
+    pool_of: |_| "external storage",
+    id,
+};
+
+fn locate(new: &NewDisk<'_>) -> DiskLocation {
+    let mut parameters = new.ext_params.clone();
+    let provider = parameters.remove(PROVIDER).unwrap_or_default();
+    DiskLocation::Ext { provider, name: format!("{}.ext.disk{}", new.uuid, new.index), parameters }
+}
+
+fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
+    let DiskLocation::Ext { provider, name, .. } = location else { return Vec::new() };
+    vec![("DRIVER", provider.clone()), ("ID", name.clone())]
+}
+
+/// Whether these name a provider, and can be given to its scripts as variables.
+///
+/// # Errors
+/// Why not, as a sentence.
+pub fn check_ext_params(parameters: &BTreeMap<String, String>) -> Result<(), String> {
+    let is_word = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+    let is_bad = |(key, value): &(&String, &String)| {
+        key.is_empty() || !is_word(key) || value.len() > 4096 || value.contains('\0')
+    };
+    match (parameters.get(PROVIDER), parameters.iter().find(is_bad)) {
+        (None, _) => Err("template ext needs provider=NAME".to_owned()),
+        (Some(name), _) if !is_program_name(name) => Err(format!("{name:?} is no provider's name")),
+        (_, Some((key, _))) => Err(format!("parameter {key:?} cannot be passed to a script")),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,83 @@
+//! What nodes report to be wrong with disks, and what repairs it (rows S66, D84, D85).
+
+use serde::{Deserialize, Serialize};
+
+use crate::names::InstanceName;
+use crate::units::MiB;
+
+/// What is wrong with a disk, as one of its nodes sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskTrouble {
+    /// Its storage on this node is missing or has failed.
+    Failed,
+    /// The storage of the other replica has failed.
+    PeerFailed,
+    /// The replicas try to reach each other, in vain.
+    Disconnected,
+    /// This replica has stopped trying, usually because both were written independently.
+    StandAlone,
+    /// One replica is being copied to the other.
+    Syncing { missing: MiB },
+    /// Its thin pool is nearly or completely full, of data or of metadata.
+    PoolFull { percent: u8 },
+}
+
+impl DiskTrouble {
+    /// One word, for lists and filters.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::PeerFailed => "secondary-failed",
+            Self::Disconnected => "disconnected",
+            Self::StandAlone => "standalone",
+            Self::Syncing { .. } => "syncing",
+            Self::PoolFull { .. } => "pool-full",
+        }
+    }
+
+    /// Whether what the guest writes reaches only one of two replicas.
+    #[must_use]
+    pub fn is_cut_off(self) -> bool {
+        matches!(self, Self::Disconnected | Self::StandAlone)
+    }
+
+    /// What the primary node's report means for a disk of `instance`, and what to do.
+    #[must_use]
+    pub fn advice(self, instance: &InstanceName, disk: &crate::objects::Disk) -> String {
+        let replace = |how: &str| format!("`gnt-instance replace-disks {how} {instance}`");
+        match self {
+            Self::Failed if disk.template().is_mirrored() => {
+                format!("its storage on the primary node has failed; run {}", replace("--auto"))
+            }
+            Self::Failed => format!(
+                "its storage has failed; if the device does not return, run `gnt-node \
+                 repair-storage` and `gnt-instance recreate-disks {instance}`, and restore a backup"
+            ),
+            Self::PeerFailed => {
+                format!("its storage on the secondary node has failed; run {}", replace("--auto"))
+            }
+            Self::Disconnected => format!(
+                "the secondary node does not replicate it; check that node and the network, or \
+                 choose another one with {}",
+                replace("-I hail")
+            ),
+            Self::StandAlone => format!(
+                "the replicas refuse each other, usually after a split brain; {} discards the \
+                 data on the secondary node",
+                replace("--on-secondary")
+            ),
+            Self::Syncing { missing } => {
+                let done = disk.size.0.saturating_sub(missing.0) * 100 / disk.size.0.max(1);
+                format!("its replicas are being synchronized: {done}% done, {missing} to go")
+            }
+            Self::PoolFull { percent } => format!(
+                "its thin pool is {percent}% full, and guests pause \
+                 when it is full; run `lvextend` \
+                 on {}/thin, then `gnt-instance startup {instance}` if it has paused",
+                disk.location.pool()
+            ),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Calls as views get them: without the secrets of their disks.
+
+use super::{Hotplug, NodeCall};
+use crate::objects::{DiskLocation, Volume};
+
+impl NodeCall {
+    /// Without the secrets of replication.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut shown = self.clone();
+        shown.locations().into_iter().for_each(DiskLocation::redact);
+        shown
+    }
+
+    /// Without a wildcard, so that a new call cannot be forgotten.
+    fn locations(&mut self) -> Vec<&mut DiskLocation> {
+        let volumes: Vec<&mut Volume> = match self {
+            Self::DiskRename(call) => return vec![&mut call.disk.location, &mut call.from],
+            Self::DiskCopy(call) => vec![&mut call.disk, &mut call.from],
+            Self::DiskOffer(call) => vec![&mut call.disk],
+            Self::DiskFetch(call) => vec![&mut call.disk],
+            Self::DiskCreate(call) => vec![&mut call.disk],
+            Self::DiskRemove(call) => vec![&mut call.disk],
+            Self::DiskWriteImage(call) => vec![&mut call.disk],
+            Self::DiskWipe(call) => vec![&mut call.disk],
+            Self::DiskGrow(call) => vec![&mut call.disk],
+            Self::DiskActivate(call) => vec![&mut call.disk],
+            Self::DiskSetRole(call) => vec![&mut call.disk],
+            Self::DiskChangeReplica(call) => vec![&mut call.disk],
+            Self::DiskAwaitSync(call) => vec![&mut call.disk],
+            Self::InstanceResizeDisk(call) => vec![&mut call.disk],
+            Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceStop(call) => call.disks.iter_mut().collect(),
+            Self::InstanceHotplug(call) => match &mut call.change {
+                Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
+                Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),
+            },
+            Self::InstanceReboot(_)
+            | Self::InstanceMigrate(_)
+            | Self::InstanceResume(_)
+            | Self::NodeDelay(_)
+            | Self::NodeLeave(_)
+            | Self::NodeTrust(_)
+            | Self::NodeRenewCertificate(_)
+            | Self::NodeOob(_)
+            | Self::NodeRunHooks(_)
+            | Self::NodeRunRestricted(_)
+            | Self::NodePowerCycle(_)
+            | Self::StorageModify(_)
+            | Self::StorageRepair(_) => Vec::new(),
+        };
+        volumes.into_iter().map(|volume| &mut volume.location).collect()
+    }
+}

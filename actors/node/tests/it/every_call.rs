@@ -1,0 +1,73 @@
+//! One of each node call.
+
+use gantry_model::hooks::HookPhase;
+use gantry_model::ids::RunEpoch;
+use gantry_model::node_calls::*;
+use gantry_model::objects::{MirrorRole, Volume};
+use gantry_model::oob::OobAction;
+use gantry_model::params::HypervisorKind;
+use gantry_model::units::{MiB, Millis, Timestamp};
+use gantry_storage::conformance::new_disk;
+use uuid::Uuid;
+
+use crate::bench::*;
+use crate::oob::oob;
+
+/// Another disk of the same size, to copy from.
+pub(crate) fn original(bench: &Bench) -> Volume {
+    let uuid = gantry_model::ids::DiskUuid(uuid::Uuid::from_u128(0x0419));
+    Volume { uuid, location: rename(bench).from, ..disk(bench) }
+}
+
+/// From a node that this one has no link to.
+fn fetch(bench: &Bench) -> DiskFetch {
+    let (disk, from, source_address) = (disk(bench), original(bench).uuid, "127.0.0.1:1".into());
+    let (offset, size) = (MiB(0), MiB(1));
+    DiskFetch { disk, offset, size, is_blank: true, from, source: NODE, source_address }
+}
+
+/// Every call there is, each in its own test; a new one in the table must be added here.
+pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
+    let calls: Vec<NodeCall> = vec![
+        new_disk(&disk(bench)).into(),
+        DiskRemove { disk: disk(bench) }.into(),
+        DiskWriteImage { disk: disk(bench), image: bench.image().display().to_string() }.into(),
+        DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
+        DiskGrow { disk: grown(bench) }.into(),
+        rename(bench).into(),
+        DiskSetRole { disk: replica(), role: MirrorRole::Primary, force: false }.into(),
+        DiskAwaitSync { disk: replica(), report_after: None }.into(),
+        DiskChangeReplica { disk: replica(), change: ReplicaChange::Connect }.into(),
+        DiskActivate { disk: replica(), active: true }.into(),
+        DiskCopy { disk: disk(bench), from: original(bench) }.into(),
+        DiskOffer { disk: disk(bench), to: Some(NODE) }.into(),
+        fetch(bench).into(),
+        start(1).into(),
+        stop(1_000).into(),
+        reboot().into(),
+        InstanceAccept { spec: spec(2), from: NODE }.into(),
+        migrate().into(),
+        InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk: grown(bench) }.into(),
+        InstanceHotplug {
+            instance: WEB1,
+            hypervisor: HypervisorKind::Fake,
+            change: Hotplug::AddDisk(disk(bench)),
+        }
+        .into(),
+        InstanceResume { instance: WEB1, hypervisor: HypervisorKind::Fake, epoch: RunEpoch(1) }
+            .into(),
+        NodeDelay::of(Millis(500)).into(),
+        NodeLeave {}.into(),
+        NodeTrust { bundle: "two authorities".into() }.into(),
+        NodeRenewCertificate { authority: AUTHORITY.into(), issued_from: Timestamp(1) }.into(),
+        oob(OobAction::PowerOff).into(),
+        hooks(HookPhase::Post).into(),
+        NodeRunRestricted { command: "df".into(), timeout: Millis(1_000) }.into(),
+        NodePowerCycle { boot: Uuid::max() }.into(),
+        StorageModify { name: "/dev/sdb".into(), allocatable: false }.into(),
+        StorageRepair { group: "vg0".into(), remove_volumes: false }.into(),
+    ];
+    let names: Vec<_> = calls.iter().map(NodeCall::wire_name).collect();
+    assert_eq!(names, NodeCall::ALL, "every call of the table is tested");
+    calls
+}

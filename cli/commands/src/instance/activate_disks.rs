@@ -1,0 +1,40 @@
+//! `gantry instance activate-disks` (C77)
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceActivateDisks;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::records::leaf;
+
+/// Make the disks of an instance usable on its primary node
+///
+/// Prints NODE:DISK:PATH for each disk. Unmount them and run deactivate-disks before you start the
+/// instance. For a running instance, this restarts the replication after a reboot of the secondary
+/// node.
+///
+/// Example: gantry instance activate-disks web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Wait until the replicas are in sync
+    #[arg(long)]
+    wait_for_sync: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, wait_for_sync, job } = args;
+    let request = ctx.request(InstanceActivateDisks { instance_name, wait_for_sync }, &job.op());
+    let end = run_one(ctx, request, job.submit).await?.filter(|_| !ctx.json());
+    let rows = end.iter().filter_map(|end| end.results.first()?.as_array()).flatten();
+    for row in rows {
+        ctx.say(&[0, 1, 2].map(|part| leaf(&row[part])).join(":"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! `gantry instance recreate-disks` (C79)
+
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{InstanceRecreateDisks, RecreatedDisk};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::parse::disk::parse_recreated_disk;
+
+/// Create empty disks for a stopped instance that has lost them
+///
+/// This fails if a disk still exists. Reinstall the instance or restore a backup afterwards.
+///
+/// Example: gantry instance recreate-disks -n node3 web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Only this disk, optionally with another size or mode; can be repeated
+    #[arg(long = "disk", value_name = "N[:size=SIZE,mode=MODE]")]
+    #[arg(value_parser = parse_recreated_disk)]
+    disks: Vec<RecreatedDisk>,
+    /// Create all disks on these nodes, for example because the old ones are gone
+    #[arg(short = 'n', long = "node", value_name = "PRIMARY[:SECONDARY]", value_delimiter = ':')]
+    nodes: Vec<NodeName>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, disks, nodes, job } = args;
+    let request = ctx.request(InstanceRecreateDisks { instance_name, disks, nodes }, &job.op());
+    run_one(ctx, request, job.submit).await.map(drop)
+}

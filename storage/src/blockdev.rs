@@ -1,0 +1,117 @@
+//! Disks that are block devices which all nodes have (template `blockdev`, row D77).
+//!
+//! They belong to the administrator: Gantry never creates, grows or erases one.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Seek, SeekFrom};
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Blocking, Device, run_blocking};
+use gantry_model::disks::check_device_path;
+use gantry_model::node_calls::{DiskCreate, Recovery};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+
+use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds};
+use crate::error::StorageError;
+
+/// Linux refuses to open a block device with this flag while it is mounted or part of another one.
+const O_EXCL: i32 = 0o200;
+
+/// The devices below `/dev/disk`.
+pub struct BlockdevStorage(Arc<dyn Blocking>);
+
+fn inspect(path: &Path) -> io::Result<Option<Found>> {
+    let mut file = match path.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Ok(about) if !about.file_type().is_block_device() => {
+            return Err(io::Error::other("it is not a block device"));
+        }
+        _ => File::open(path)?,
+    };
+    let alone = File::options().read(true).custom_flags(O_EXCL).open(path);
+    let in_use = alone.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
+    Ok(Some(Found { size_bytes: file.seek(SeekFrom::End(0))?, in_use }))
+}
+
+/// The block device at a path, if there is one.
+pub(crate) async fn find_device(
+    blocking: &dyn Blocking,
+    path: PathBuf,
+) -> Result<Option<Found>, StorageError> {
+    let attempt = "inspect";
+    let look = move || inspect(&path).map_err(|source| StorageError::Io { attempt, path, source });
+    run_blocking(blocking, look)
+        .await
+        .map_err(|source| StorageError::NoThread { attempt, source })?
+}
+
+fn path_of(disk: &Volume) -> Result<PathBuf, StorageError> {
+    let DiskLocation::Blockdev { path } = &disk.location else {
+        return Err(StorageError::not_of(DiskTemplate::Blockdev, disk));
+    };
+    let accepted = "a path below /dev/disk/".to_owned();
+    let refused = |_| StorageError::PathNotAllowed { path: path.clone(), accepted };
+    check_device_path(path).map(|()| path.into()).map_err(refused)
+}
+
+impl BlockdevStorage {
+    /// Opens devices on these threads.
+    #[must_use]
+    pub fn new(blocking: Arc<dyn Blocking>) -> Self {
+        Self(blocking)
+    }
+}
+
+impl Storage for BlockdevStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Blockdev
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities::default()
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        Box::pin(async { Ok(Room::default()) })
+    }
+
+    /// Only checks that the device exists.
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let size_bytes = self.find(&new.disk).await?.map(|found| found.size_bytes);
+            Ok(Allocated { size_bytes: check_holds(&new.disk, size_bytes)?, reads_as_zeros: false })
+        })
+    }
+
+    /// The device stays, with its data.
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        self.detach(disk)
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        Box::pin(async { find_device(&*self.0, path_of(disk)?).await })
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(async {
+            check_holds(disk, self.find(disk).await?.map(|found| found.size_bytes))?;
+            path_of(disk).map(Device::Path)
+        })
+    }
+
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { path_of(disk).map(drop) })
+    }
+
+    /// Nothing has an effect, so everything can be done again.
+    fn recover<'a>(&'a self, _intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(async { Recovery::NotStarted })
+    }
+}

@@ -1,0 +1,264 @@
+//! Disks that DRBD 8.4 replicates between logical volumes of two nodes (template `drbd`, row D71).
+//!
+//! A replica keeps running and stays connected while its guest is stopped, so the next start does
+//! not wait for a connection. After a boot of the node it starts when it is first used.
+//!
+//! Deliberately absent: DRBD's configuration files and `drbdadm`; every call is complete.
+
+mod options;
+mod replica;
+mod resource;
+mod status;
+mod volumes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{CommandRunner, Device};
+use gantry_model::disks::DiskTrouble;
+use gantry_model::errors::Fault;
+use gantry_model::ids::DiskUuid;
+use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
+use gantry_model::objects::{DiskTemplate, MirrorRole, MirrorState, Volume};
+
+use self::resource::Resource;
+use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
+use crate::error::StorageError;
+use crate::grow::Grow;
+use crate::lvm::{LvmStorage, OWNER_TAG};
+use crate::mirror::Mirror;
+use crate::rename::Rename;
+
+/// How long a replica waits for the other one before it is used alone. DRBD tries to connect every
+/// ten seconds, so with less an outdated replica could be used although the current one is there.
+/// More delays each start while the secondary node is down.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The replicas of a machine.
+pub struct DrbdStorage {
+    runner: Arc<dyn CommandRunner>,
+    lvm: Arc<LvmStorage>,
+    patience: Duration,
+}
+
+impl DrbdStorage {
+    /// On the volume groups of `lvm`.
+    #[must_use]
+    pub fn new(runner: Arc<dyn CommandRunner>, lvm: Arc<LvmStorage>) -> Self {
+        Self { runner, lvm, patience: PATIENCE }
+    }
+
+    /// Waits this long for the other replica. For tests of replicas that have none.
+    #[must_use]
+    pub fn with_patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
+    fn resource<'a>(&'a self, disk: &'a Volume) -> Result<Resource<'a>, StorageError> {
+        if disk.size.0 == 0 {
+            return Err(StorageError::BadSize { size: disk.size });
+        }
+        Resource::of(&*self.runner, disk)
+    }
+
+    async fn find_replica(&self, disk: &Volume) -> Result<Option<Found>, StorageError> {
+        let resource = self.resource(disk)?;
+        let Some(volumes) = self.volumes(&resource).await? else { return Ok(None) };
+        let status = resource.status().await?.unwrap_or_default();
+        let device_bytes = Some(status.size_kib * 1024).filter(|bytes| *bytes > 0);
+        let size_bytes = device_bytes.unwrap_or(volumes.data.lv_size);
+        Ok(Some(Found { size_bytes, in_use: status.is_primary }))
+    }
+
+    async fn attach_replica(&self, disk: &Volume) -> Result<Device, StorageError> {
+        let resource = self.resource(disk)?;
+        let is_shared = self.state_of(&resource).await?.role == Some(MirrorRole::Shared);
+        if !is_shared {
+            self.open(&resource, false, false).await?;
+        }
+        let actual_bytes = replica::running(&resource).await?.size_kib * 1024;
+        if actual_bytes < disk.size.bytes() {
+            let (path, expected_bytes) = (resource.device(), disk.size.bytes());
+            return Err(StorageError::Conflict { path, expected_bytes, actual_bytes });
+        }
+        Ok(Device::Path(resource.device()))
+    }
+
+    /// Whatever is not certainly done is done again: each operation continues where it stopped.
+    async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
+        match intent {
+            DiskIntent::Create(create) => {
+                let resource = self.resource(&create.disk)?;
+                if self.volumes(&resource).await?.is_some() {
+                    self.create_replica(&resource, &create.owner).await?;
+                    return Ok(Recovery::Done(allocated(&create.disk).outcome()));
+                }
+            }
+            DiskIntent::Remove(remove) => {
+                let resource = self.resource(&remove.disk)?;
+                // The data go last.
+                let is_gone = self.lvm.tools.find(resource.data).await?.is_none()
+                    && self.lvm.tools.find(resource.meta).await?.is_none()
+                    && resource.status().await?.is_none();
+                if is_gone {
+                    return Ok(Recovery::Done(CallOutcome::default()));
+                }
+            }
+            DiskIntent::Grow(_) | DiskIntent::Rename(_) => {}
+        }
+        Ok(Recovery::NotStarted)
+    }
+}
+
+fn allocated(disk: &Volume) -> Allocated {
+    Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false }
+}
+
+impl Storage for DrbdStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Drbd
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        let (grow, rename, mirror) = (Some(self as _), Some(self as _), Some(self as _));
+        Capabilities { grow, rename, mirror, ..Capabilities::default() }
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        self.lvm.pools()
+    }
+
+    fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
+        Box::pin(async {
+            let all = resource::all(&*self.runner).await?.into_iter();
+            Ok(all.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
+        })
+    }
+
+    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        self.lvm.room(pool)
+    }
+
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            self.create_replica(&self.resource(&new.disk)?, &new.owner).await?;
+            Ok(allocated(&new.disk))
+        })
+    }
+
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let resource = self.resource(disk)?;
+            self.release(&resource).await?;
+            let removed = self.lvm.tools.remove(resource.data).await;
+            self.lvm.remember_pools(None);
+            removed
+        })
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        Box::pin(self.find_replica(disk))
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(self.attach_replica(disk))
+    }
+
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { replica::close(&self.resource(disk)?).await })
+    }
+
+    fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(async move {
+            self.recover_intent(intent).await.unwrap_or_else(|error| {
+                let fault = Fault::from_error(error.code(), "ask what became of a disk", &error);
+                Recovery::Unknown(fault.one_line())
+            })
+        })
+    }
+}
+
+impl Grow for DrbdStorage {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async { self.grow_replica(&self.resource(disk)?).await.map(|()| allocated(disk)) })
+    }
+}
+
+/// Its volumes keep their names, and only get the tag of the new owner.
+impl Rename for DrbdStorage {
+    fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let resource = self.resource(&rename.disk)?;
+            let tags = self.existing(&resource).await?.data.lv_tags;
+            let new = rename.owner.as_ref().map(|owner| format!("{OWNER_TAG}{owner}"));
+            let is_old = |tag: &&String| tag.starts_with(OWNER_TAG) && Some(*tag) != new.as_ref();
+            for name in [resource.meta, resource.data] {
+                let old = tags.iter().filter(is_old).map(String::as_str);
+                self.lvm.tools.tag(name, old, new.as_deref()).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Mirror for DrbdStorage {
+    fn set_role<'a>(
+        &'a self,
+        disk: &'a Volume,
+        role: MirrorRole,
+        force: bool,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let resource = self.resource(disk)?;
+            if role != MirrorRole::Secondary {
+                return self.open(&resource, role == MirrorRole::Shared, force).await;
+            }
+            replica::close(&resource).await?;
+            self.start(&resource).await
+        })
+    }
+
+    fn change<'a>(
+        &'a self,
+        disk: &'a Volume,
+        change: &'a ReplicaChange,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let resource = &self.resource(disk)?;
+            match change {
+                ReplicaChange::Connect => self.start(resource).await,
+                ReplicaChange::Outdate => {
+                    self.start(resource).await?;
+                    match resource.outdate().await {
+                        // It is connected, so DRBD knows better.
+                        Err(StorageError::Drbd { status: Some(resource::REFUSED), .. }) => Ok(()),
+                        outdated => outdated,
+                    }
+                }
+                ReplicaChange::Verify => {
+                    self.start(resource).await?;
+                    // A replica that is in use cannot be outdated without knowing it.
+                    if !replica::running(resource).await?.is_primary {
+                        self.await_peer(resource).await?;
+                    }
+                    Ok(())
+                }
+                ReplicaChange::Renew { mark, owner, keeps_old } => {
+                    self.renew(resource, (*mark, owner), *keeps_old).await
+                }
+                ReplicaChange::DropOld => self.drop_old(resource).await,
+                ReplicaChange::Adopt { owner } => self.adopt(resource, owner).await,
+                ReplicaChange::Release => self.release(resource).await,
+            }
+        })
+    }
+
+    fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { replica::stop(&self.resource(disk)?).await })
+    }
+
+    fn state<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<MirrorState, StorageError>> {
+        Box::pin(async { self.state_of(&self.resource(disk)?).await })
+    }
+}

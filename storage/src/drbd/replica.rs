@@ -1,0 +1,186 @@
+//! Starting a replica, connecting it, and changing its role (rows D71, D87).
+//!
+//! Nothing here resolves a split brain or attaches storage that has failed: both may destroy the
+//! only good data, so they wait for `replace-disks`.
+
+use std::time::Duration;
+
+use gantry_model::objects::{MirrorRole, MirrorState, ReplicaTrouble};
+use gantry_model::units::MiB;
+use tokio::time::Instant;
+
+use super::DrbdStorage;
+use super::resource::{NO_CURRENT_DATA, REFUSED, Resource};
+use super::status::{Connection, DiskState, Status};
+use crate::error::StorageError;
+
+/// How often the kernel is asked whether a change has happened.
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a device is closed again that something has open, and the wait between them. udev
+/// opens devices that have just been written to.
+const CLOSE_TRIES: u32 = 20;
+const CLOSE_PAUSE: Duration = Duration::from_millis(250);
+
+impl DrbdStorage {
+    /// Starts a replica as far as it is not running, and gives it the present peer and parameters.
+    /// Its role stays.
+    pub(super) async fn start(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+        let status = resource.define().await?;
+        let is_new = !status.is_primary && status.connection == Connection::StandAlone;
+        if status.disk != DiskState::Diskless {
+            resource.set_disk_options().await?;
+        } else if is_new {
+            self.activate_volumes(resource).await?;
+            resource.attach().await?;
+        }
+        connect(resource, &status, None).await
+    }
+
+    /// Polls until `is_done`, or until the patience has run out; returns the last status.
+    pub(super) async fn wait(
+        &self,
+        resource: &Resource<'_>,
+        is_done: impl Fn(&Status) -> bool,
+    ) -> Result<Status, StorageError> {
+        let until = Instant::now() + self.patience;
+        loop {
+            let status = running(resource).await?;
+            if is_done(&status) || Instant::now() >= until {
+                return Ok(status);
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// Only the other replica can tell whether this one is outdated, so it gets time to answer.
+    pub(super) async fn await_peer(&self, resource: &Resource<'_>) -> Result<Status, StorageError> {
+        self.wait(resource, |status| status.connection != Connection::Connecting).await
+    }
+
+    pub(super) async fn open(
+        &self,
+        resource: &Resource<'_>,
+        shared: bool,
+        force: bool,
+    ) -> Result<(), StorageError> {
+        self.start(resource).await?;
+        let disk = resource.disk.uuid;
+        let mut status = running(resource).await?;
+        if !status.is_primary {
+            status = self.await_peer(resource).await?;
+        }
+        // DRBD itself would ping the peer, and go ahead if the link has just failed.
+        match (shared, status.is_primary, status.peer_is_primary) {
+            (false, true, true) => return Err(StorageError::StillShared { disk }),
+            (false, false, true) => return Err(StorageError::InUseElsewhere { disk }),
+            (true, false, _) => check_equal(resource, &status)?,
+            _ => {}
+        }
+        connect(resource, &status, Some(shared)).await?;
+        match resource.promote(force).await {
+            Err(StorageError::Drbd { status: Some(NO_CURRENT_DATA), .. }) => {
+                Err(StorageError::Outdated { disk })
+            }
+            promoted => promoted,
+        }
+    }
+
+    pub(super) async fn state_of(
+        &self,
+        resource: &Resource<'_>,
+    ) -> Result<MirrorState, StorageError> {
+        let size = resource.disk.size;
+        let Some(status) = resource.status().await?.filter(|it| it.minor.is_some()) else {
+            // It may have missed any amount of writes while it was not running.
+            let is_whole = self.volumes(resource).await?.is_some_and(|it| it.is_healthy());
+            let trouble =
+                if is_whole { ReplicaTrouble::Disconnected } else { ReplicaTrouble::StorageFailed };
+            let (role, in_sync) = (None, false);
+            return Ok(MirrorState { role, in_sync, missing: size, trouble: Some(trouble) });
+        };
+        let role = match status.is_primary {
+            false => MirrorRole::Secondary,
+            true if resource.network().await?.allows_two_primaries => MirrorRole::Shared,
+            true => MirrorRole::Primary,
+        };
+        let in_sync = status.disk == DiskState::UpToDate;
+        let missing = match (in_sync, status.trouble()) {
+            (true, _) => MiB(0),
+            (false, None) => MiB(status.out_of_sync_kib.div_ceil(1024)),
+            (false, Some(_)) => size,
+        };
+        Ok(MirrorState { role: Some(role), in_sync, missing, trouble: status.trouble() })
+    }
+}
+
+pub(super) async fn running(resource: &Resource<'_>) -> Result<Status, StorageError> {
+    let gone = || resource.failure("use", "somebody has stopped it meanwhile".to_owned());
+    resource.status().await?.ok_or_else(gone)
+}
+
+/// Both replicas are connected and have the same data.
+pub(super) fn check_equal(resource: &Resource<'_>, status: &Status) -> Result<(), StorageError> {
+    let disk = resource.disk.uuid;
+    match status.trouble() {
+        Some(trouble) => Err(StorageError::ReplicaInTrouble { disk, trouble }),
+        None if status.disk != DiskState::UpToDate => Err(StorageError::Outdated { disk }),
+        None => Ok(()),
+    }
+}
+
+/// Connects to the peer of the configuration. `shared` says whether there may be two primaries;
+/// `None` leaves that as it is for a primary replica.
+pub(super) async fn connect(
+    resource: &Resource<'_>,
+    status: &Status,
+    shared: Option<bool>,
+) -> Result<(), StorageError> {
+    let ends = resource.ends().await?;
+    if status.connection == Connection::StandAlone {
+        return resource.connect(&ends, shared.unwrap_or(false)).await;
+    }
+    let network = resource.network().await?;
+    let shared = shared.unwrap_or(status.is_primary && network.allows_two_primaries);
+    if network.ends == ends {
+        return resource.set_network(&ends, shared).await;
+    }
+    // A peer that refuses it can make it stand alone at any moment.
+    if network.ends.iter().all(|end| !end.is_empty()) {
+        resource.disconnect(&network.ends).await?;
+    }
+    resource.connect(&ends, shared).await
+}
+
+/// Makes a running replica secondary. Replicas that disagree about two primaries refuse each other
+/// at their next connection, so that setting goes, too.
+pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
+    if !resource.status().await?.is_some_and(|status| status.is_primary) {
+        return Ok(());
+    }
+    for _ in 0..CLOSE_TRIES {
+        match resource.demote().await {
+            Err(StorageError::Drbd { status: Some(REFUSED), .. }) => {
+                tokio::time::sleep(CLOSE_PAUSE).await;
+            }
+            Err(error) => return Err(error),
+            Ok(()) => {
+                let network = resource.network().await?;
+                if network.allows_two_primaries {
+                    resource.set_network(&network.ends, false).await?;
+                }
+                return Ok(());
+            }
+        }
+    }
+    Err(StorageError::InUse { name: resource.device().display().to_string() })
+}
+
+/// Removes a replica from the kernel.
+pub(super) async fn stop(resource: &Resource<'_>) -> Result<(), StorageError> {
+    close(resource).await?;
+    match resource.status().await? {
+        Some(_) => resource.down().await,
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,289 @@
+//! One replica in the kernel: the commands of DRBD 8.4, and nothing about when to run them.
+//!
+//! The resource is named after the disk, so a minor or a port that something else uses is never
+//! mistaken for this disk.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use gantry_host::{Command, CommandError, CommandRunner};
+use gantry_model::disks::{DRBD_HELPER, DrbdLink};
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{DiskLocation, DiskTemplate, Replica, Volume};
+
+use super::options;
+use super::status::{Network, Status};
+use crate::error::StorageError;
+use crate::lvm::tools::Name;
+
+const DRBDSETUP: &str = "/sbin/drbdsetup";
+const DRBDMETA: &str = "/sbin/drbdmeta";
+const MODULE: &str = "/sys/module/drbd";
+
+/// The kernel calls this program before each resync, and disconnects if it fails. The default,
+/// `drbdadm`, fails for resources that are not in its own files.
+const HELPER: &str = "/bin/true";
+
+/// How long a command may take. Lower fails while the metadata of a large disk are written.
+const TIME: Duration = Duration::from_secs(4 * 60);
+
+/// How long the list of all resources may take. The report of the node waits for it.
+const LIST_TIME: Duration = Duration::from_secs(5);
+
+/// The exit status if the present state forbids a change, for example because the device is open.
+pub(super) const REFUSED: i32 = 11;
+/// The exit status if no replica has current data.
+pub(super) const NO_CURRENT_DATA: i32 = 17;
+
+pub(super) struct Resource<'a> {
+    runner: &'a dyn CommandRunner,
+    pub(super) disk: &'a Volume,
+    pub(super) link: &'a DrbdLink,
+    pub(super) data: Name<'a>,
+    pub(super) meta: Name<'a>,
+    name: String,
+    minor: String,
+}
+
+fn path_of(volume: Name<'_>) -> String {
+    format!("/dev/{volume}")
+}
+
+fn unusable(why: impl Into<String>) -> StorageError {
+    StorageError::DrbdUnusable { why: why.into() }
+}
+
+fn of_module(file: &str) -> Option<String> {
+    let text = std::fs::read_to_string(Path::new(MODULE).join(file)).ok()?;
+    Some(text.trim().to_owned())
+}
+
+/// Loads the module if it is not loaded yet, and checks that it is one that we can drive.
+pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(), StorageError> {
+    if !Path::new(DRBDSETUP).exists() {
+        return Err(unusable("drbdsetup is missing; install the package drbd-utils"));
+    }
+    if !Path::new(MODULE).exists() {
+        let load =
+            Command::new("/sbin/modprobe").args(["drbd", &format!("usermode_helper={HELPER}")]);
+        runner.run(load.timeout(TIME)).await.map_err(|error| unusable(error.to_string()))?;
+    }
+    let version = of_module("version").unwrap_or_default();
+    if !version.starts_with("8.4.") {
+        return Err(unusable(format!(
+            "its module has version {version}, and Gantry supports only 8.4, which is part of Linux"
+        )));
+    }
+    let (actual, wanted) = (of_module("parameters/usermode_helper").unwrap_or_default(), helper);
+    if actual != wanted {
+        return Err(unusable(format!(
+            "its usermode helper is {actual} instead of {wanted}; write that into \
+             {MODULE}/parameters/usermode_helper, and `options drbd usermode_helper={wanted}` into \
+             /etc/modprobe.d/drbd.conf"
+        )));
+    }
+    Ok(())
+}
+
+/// All replicas that run on this node.
+pub(super) async fn all(
+    runner: &dyn CommandRunner,
+) -> Result<Vec<(DiskUuid, Status)>, StorageError> {
+    if !Path::new(MODULE).exists() || !Path::new(DRBDSETUP).exists() {
+        return Ok(Vec::new());
+    }
+    let events = Command::new(DRBDSETUP).args(["events2", "all", "--now", "--statistics"]);
+    let output = runner.run(events.timeout(LIST_TIME)).await;
+    Ok(Status::read_all(&output.map_err(|error| unusable(error.to_string()))?.text()))
+}
+
+impl<'a> Resource<'a> {
+    pub(super) fn of(
+        runner: &'a dyn CommandRunner,
+        disk: &'a Volume,
+    ) -> Result<Self, StorageError> {
+        let DiskLocation::Drbd { group, name, meta_group, meta_name, link } = &disk.location else {
+            let (expected, actual) = (DiskTemplate::Drbd, disk.template());
+            return Err(StorageError::WrongTemplate { disk: disk.uuid, expected, actual });
+        };
+        Ok(Self {
+            runner,
+            disk,
+            link,
+            data: Name { group, volume: name },
+            meta: Name { group: meta_group, volume: meta_name },
+            name: disk.uuid.to_string(),
+            minor: link.minor.to_string(),
+        })
+    }
+
+    pub(super) fn device(&self) -> PathBuf {
+        format!("/dev/drbd{}", self.minor).into()
+    }
+
+    pub(super) fn failure(&self, attempt: &'static str, said: String) -> StorageError {
+        StorageError::Drbd { attempt, disk: self.disk.uuid, status: None, said }
+    }
+
+    async fn run(&self, attempt: &'static str, command: Command) -> Result<String, StorageError> {
+        let (status, said) = match self.runner.run(command.timeout(TIME)).await {
+            Ok(output) => return Ok(output.text()),
+            Err(CommandError::Failed { status, stderr_tail, .. }) => (status.code(), stderr_tail),
+            Err(other) => (None, other.to_string()),
+        };
+        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let secret = Some(self.link.secret.0.as_str()).filter(|secret| !secret.is_empty());
+        let said = secret.map_or(said.clone(), |secret| said.replace(secret, "SECRET"));
+        Err(StorageError::Drbd { attempt, disk: self.disk.uuid, status, said })
+    }
+
+    async fn setup(
+        &self,
+        attempt: &'static str,
+        words: &[&str],
+        options: Vec<String>,
+    ) -> Result<(), StorageError> {
+        self.run(attempt, Command::new(DRBDSETUP).args(words).args(options)).await.map(drop)
+    }
+
+    async fn on_metadata(&self, attempt: &'static str, verb: &str) -> Result<(), StorageError> {
+        let words = ["--force", &self.minor, "v08", &path_of(self.meta), "flex-external", verb];
+        self.run(attempt, Command::new(DRBDMETA).args(words)).await.map(drop)
+    }
+
+    pub(super) async fn load_module(&self) -> Result<(), StorageError> {
+        load(self.runner, self.link.parameters.get(DRBD_HELPER).map_or(HELPER, String::as_str))
+            .await
+    }
+
+    /// Does not load the module: `drbdsetup` would do that with the wrong helper.
+    pub(super) async fn status(&self) -> Result<Option<Status>, StorageError> {
+        if !Path::new(MODULE).exists() {
+            return Ok(None);
+        }
+        let events = Command::new(DRBDSETUP).args(["events2", &self.name, "--now", "--statistics"]);
+        Ok(Status::read(&self.run("inspect", events).await?))
+    }
+
+    pub(super) async fn network(&self) -> Result<Network, StorageError> {
+        let show = Command::new(DRBDSETUP).args(["show", &self.name]);
+        Ok(Network::read(&self.run("inspect", show).await?))
+    }
+
+    /// Makes the resource and its device, as far as they are missing.
+    pub(super) async fn define(&self) -> Result<Status, StorageError> {
+        self.load_module().await?;
+        let found = self.status().await?;
+        if found.is_none() {
+            self.setup("define", &["new-resource", &self.name], Vec::new()).await?;
+        }
+        let status = found.unwrap_or_default();
+        match status.minor {
+            None => {
+                let words = ["new-minor", &self.name, &self.minor, "0"];
+                self.setup("make the device of", &words, Vec::new()).await?;
+            }
+            Some(minor) if minor == self.link.minor => {}
+            Some(other) => {
+                let said = format!("it runs as /dev/drbd{other}, not as /dev/drbd{}", self.minor);
+                return Err(self.failure("use", said));
+            }
+        }
+        Ok(status)
+    }
+
+    /// Overwrites the metadata: DRBD then knows nothing about the data.
+    pub(super) async fn format(&self) -> Result<(), StorageError> {
+        self.on_metadata("create the metadata of", "create-md").await
+    }
+
+    pub(super) async fn attach(&self) -> Result<(), StorageError> {
+        // After a crash the activity log says which parts may differ.
+        self.on_metadata("apply the activity log of", "apply-al").await?;
+        let (data, meta) = (path_of(self.data), path_of(self.meta));
+        let words = ["attach", &self.minor, &data, &meta, "flexible"];
+        let mut sized = options::of_disk(self.link);
+        sized.push(format!("--size={}m", self.disk.size.0));
+        match self.setup("attach", &words, sized).await {
+            // It has grown since the disk was described, and DRBD refuses to truncate it.
+            Err(StorageError::Drbd { said, .. }) if said.contains("too small") => {
+                self.setup("attach", &words, options::of_disk(self.link)).await
+            }
+            attached => attached,
+        }
+    }
+
+    /// Its own end and the other one, as the configuration has them.
+    pub(super) async fn ends(&self) -> Result<[String; 2], StorageError> {
+        let [primary, secondary] = &self.link.addresses;
+        let is_primary = self.disk.replica == Some(Replica::Primary);
+        let (own, other) = if is_primary { (primary, secondary) } else { (secondary, primary) };
+        Ok([self.end(own).await?, self.end(other).await?])
+    }
+
+    async fn end(&self, host: &str) -> Result<String, StorageError> {
+        let found = tokio::net::lookup_host((host, self.link.port)).await;
+        match found.ok().and_then(|all| all.min_by_key(|it| (it.is_ipv6(), *it))) {
+            Some(SocketAddr::V4(address)) => Ok(format!("ipv4:{address}")),
+            Some(SocketAddr::V6(address)) => Ok(format!("ipv6:{address}")),
+            None => Err(self.failure("connect", format!("the name {host:?} does not resolve"))),
+        }
+    }
+
+    pub(super) async fn connect(
+        &self,
+        [own, other]: &[String; 2],
+        two_primaries: bool,
+    ) -> Result<(), StorageError> {
+        let options = options::of_network(self.link, two_primaries);
+        self.setup("connect", &["connect", &self.name, own, other], options).await
+    }
+
+    pub(super) async fn disconnect(&self, [own, other]: &[String; 2]) -> Result<(), StorageError> {
+        self.setup("disconnect", &["disconnect", own, other, "--force"], Vec::new()).await
+    }
+
+    /// A connected peer takes over the protocol and whether there may be two primaries.
+    pub(super) async fn set_network(
+        &self,
+        [own, other]: &[String; 2],
+        two_primaries: bool,
+    ) -> Result<(), StorageError> {
+        let options = options::of_network(self.link, two_primaries);
+        let words = ["net-options", own, other, "--set-defaults"];
+        self.setup("set the network options of", &words, options).await
+    }
+
+    pub(super) async fn set_disk_options(&self) -> Result<(), StorageError> {
+        let words = ["disk-options", &self.minor];
+        self.setup("set the options of", &words, options::of_disk(self.link)).await
+    }
+
+    pub(super) async fn promote(&self, force: bool) -> Result<(), StorageError> {
+        let force = Vec::from_iter(force.then(|| "--force".to_owned()));
+        self.setup("open", &["primary", &self.minor], force).await
+    }
+
+    pub(super) async fn demote(&self) -> Result<(), StorageError> {
+        self.setup("close", &["secondary", &self.minor], Vec::new()).await
+    }
+
+    pub(super) async fn outdate(&self) -> Result<(), StorageError> {
+        self.setup("mark as outdated", &["outdate", &self.minor], Vec::new()).await
+    }
+
+    /// DRBD refuses this for a primary replica, unless its peer has current data.
+    pub(super) async fn detach(&self) -> Result<(), StorageError> {
+        self.setup("detach the storage of", &["detach", &self.minor], Vec::new()).await
+    }
+
+    pub(super) async fn resize(&self) -> Result<(), StorageError> {
+        let size = vec![format!("--size={}m", self.disk.size.0)];
+        self.setup("resize", &["resize", &self.minor], size).await
+    }
+
+    pub(super) async fn down(&self) -> Result<(), StorageError> {
+        self.setup("stop", &["down", &self.name], Vec::new()).await
+    }
+}

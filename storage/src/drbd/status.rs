@@ -1,0 +1,192 @@
+//! What `drbdsetup events2 --now --statistics` and `drbdsetup show` say about one resource.
+//!
+//! Unknown lines and keys are ignored: other versions of the tools have more.
+
+use std::collections::BTreeMap;
+
+use gantry_model::disks::DiskTrouble;
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::ReplicaTrouble;
+use gantry_model::units::MiB;
+
+/// A resource that exists in the kernel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Status {
+    pub(super) is_primary: bool,
+    /// `None` until it has a device.
+    pub(super) minor: Option<u16>,
+    pub(super) disk: DiskState,
+    pub(super) connection: Connection,
+    /// As last heard, which is only known while it is connected.
+    pub(super) peer_is_primary: bool,
+    pub(super) peer_disk: DiskState,
+    pub(super) size_kib: u64,
+    /// How much differs between the replicas.
+    pub(super) out_of_sync_kib: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum DiskState {
+    /// Not attached, or detached after an error.
+    #[default]
+    Diskless,
+    /// Attached, but inconsistent, outdated or unknown.
+    Behind,
+    UpToDate,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Connection {
+    /// It does not try to connect.
+    #[default]
+    StandAlone,
+    Connecting,
+    Connected,
+}
+
+fn disk_state(word: &str) -> DiskState {
+    match word {
+        "UpToDate" => DiskState::UpToDate,
+        "Diskless" | "Failed" => DiskState::Diskless,
+        _ => DiskState::Behind,
+    }
+}
+
+impl Status {
+    /// `None` if there is no such resource.
+    pub(super) fn read(events: &str) -> Option<Self> {
+        let (mut status, mut exists) = (Self::default(), false);
+        for line in events.lines() {
+            let mut words = line.split_whitespace().skip(1);
+            let object = words.next().unwrap_or_default();
+            exists |= object == "resource";
+            for (key, value) in words.filter_map(|word| word.split_once(':')) {
+                status.note(object, key, value);
+            }
+        }
+        exists.then_some(status)
+    }
+
+    /// Of all resources that are named after a disk.
+    pub(super) fn read_all(events: &str) -> Vec<(DiskUuid, Self)> {
+        let mut lines: BTreeMap<DiskUuid, String> = BTreeMap::new();
+        for line in events.lines() {
+            let name = line.split_whitespace().find_map(|word| word.strip_prefix("name:"));
+            if let Some(disk) = name.and_then(|name| name.parse().ok()) {
+                lines.entry(disk).or_default().extend([line, "\n"]);
+            }
+        }
+        lines.into_iter().filter_map(|(disk, own)| Some((disk, Self::read(&own)?))).collect()
+    }
+
+    /// What is wrong with either replica, as this one sees it.
+    pub(super) fn of_disk(&self) -> Option<DiskTrouble> {
+        let missing = MiB(self.out_of_sync_kib.div_ceil(1024));
+        Some(match (self.trouble(), self.disk, self.peer_disk) {
+            (Some(ReplicaTrouble::StorageFailed), ..) => DiskTrouble::Failed,
+            (Some(ReplicaTrouble::Disconnected), ..) => DiskTrouble::Disconnected,
+            (Some(ReplicaTrouble::StandAlone), ..) => DiskTrouble::StandAlone,
+            (None, _, DiskState::Diskless) => DiskTrouble::PeerFailed,
+            (None, DiskState::UpToDate, DiskState::UpToDate) => return None,
+            (None, ..) => DiskTrouble::Syncing { missing },
+        })
+    }
+
+    fn note(&mut self, object: &str, key: &str, value: &str) {
+        match (object, key) {
+            ("resource", "role") => self.is_primary = value == "Primary",
+            ("connection", "role") => self.peer_is_primary = value == "Primary",
+            ("connection", "connection") => {
+                self.connection = match value {
+                    "StandAlone" => Connection::StandAlone,
+                    "Connected" => Connection::Connected,
+                    _ => Connection::Connecting,
+                };
+            }
+            ("device", "minor") => self.minor = value.parse().ok(),
+            ("device", "disk") => self.disk = disk_state(value),
+            ("device", "size") => self.size_kib = value.parse().unwrap_or_default(),
+            ("peer-device", "peer-disk") => self.peer_disk = disk_state(value),
+            ("peer-device", "out-of-sync") => {
+                self.out_of_sync_kib = value.parse().unwrap_or_default();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn trouble(&self) -> Option<ReplicaTrouble> {
+        match (self.disk, self.connection) {
+            (DiskState::Diskless, _) => Some(ReplicaTrouble::StorageFailed),
+            (_, Connection::StandAlone) => Some(ReplicaTrouble::StandAlone),
+            (_, Connection::Connecting) => Some(ReplicaTrouble::Disconnected),
+            (_, Connection::Connected) => None,
+        }
+    }
+}
+
+/// The network settings of a resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Network {
+    /// Its own end and the other one, as `drbdsetup` takes them: `ipv4:192.0.2.1:11000`.
+    pub(super) ends: [String; 2],
+    pub(super) allows_two_primaries: bool,
+}
+
+impl Network {
+    pub(super) fn read(shown: &str) -> Self {
+        let (mut network, mut side) = (Self::default(), 0);
+        for line in shown.lines() {
+            let words: Vec<&str> = line.trim_end_matches(';').split_whitespace().collect();
+            match words[..] {
+                ["_this_host", ..] => side = 0,
+                ["_remote_host", ..] => side = 1,
+                ["address", family, address] => network.ends[side] = format!("{family}:{address}"),
+                ["allow-two-primaries", value] => network.allows_two_primaries = value == "yes",
+                _ => {}
+            }
+        }
+        network
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: D84 D85
+    #[test]
+    fn a_replica_that_is_being_synchronized_is_connected_but_behind() {
+        let events = "exists resource name:r role:Secondary suspended:no write-ordering:flush\n\
+            exists connection name:r conn-name:peer connection:Connected role:Primary\n\
+            exists device name:r volume:0 minor:7 disk:Inconsistent size:16384 read:0\n\
+            exists peer-device name:r replication:SyncTarget peer-disk:UpToDate out-of-sync:4096\n\
+            exists -\n";
+        let expected = Status {
+            is_primary: false,
+            minor: Some(7),
+            disk: DiskState::Behind,
+            connection: Connection::Connected,
+            peer_is_primary: true,
+            peer_disk: DiskState::UpToDate,
+            size_kib: 16_384,
+            out_of_sync_kib: 4_096,
+        };
+        assert_eq!(Status::read(events), Some(expected));
+        assert_eq!(Status::read("exists -\n"), None);
+    }
+
+    #[test]
+    fn the_ends_are_read_in_the_form_in_which_they_are_given() {
+        let shown = "resource r {\n net {\n allow-two-primaries\tyes;\n }\n _remote_host {\n \
+            address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
+        let ends = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
+        assert_eq!(Network::read(shown), Network { ends, allows_two_primaries: true });
+    }
+
+    #[test]
+    fn any_output_can_be_read() {
+        bolero::check!().with_type::<String>().for_each(|text| {
+            let _read = (Status::read_all(text), Network::read(text));
+        });
+    }
+}

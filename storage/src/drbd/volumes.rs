@@ -1,0 +1,262 @@
+//! The two logical volumes of a replica: creating, replacing, growing and removing them (rows D71,
+//! D81, D89, D93).
+//!
+//! Every operation can be interrupted anywhere and repeated. Tags on the volumes say how far it
+//! came.
+
+use gantry_model::disks::{drbd_metadata_for, drbd_size_max};
+use gantry_model::names::InstanceName;
+use gantry_model::objects::Replica;
+use gantry_model::units::MiB;
+use uuid::Uuid;
+
+use super::DrbdStorage;
+use super::replica::{check_equal, close, connect, running, stop};
+use super::resource::Resource;
+use super::status::DiskState;
+use crate::error::StorageError;
+use crate::lvm::OWNER_TAG;
+use crate::lvm::report::LogicalVolume;
+use crate::lvm::tools::Name;
+
+/// Marks a metadata volume until it is ready. It may contain the metadata of a removed disk.
+const UNFORMATTED: &str = "gantry+unformatted";
+
+/// Marks the volumes of one renewal.
+const RENEWAL_TAG: &str = "gantry+renewal+";
+
+/// The volumes of a replica that is complete.
+pub(super) struct Volumes {
+    pub(super) data: LogicalVolume,
+    meta: LogicalVolume,
+}
+
+impl Volumes {
+    pub(super) fn is_healthy(&self) -> bool {
+        [&self.data, &self.meta].iter().all(|volume| volume.lv_health_status.is_empty())
+    }
+}
+
+fn has_tag(volume: &LogicalVolume, tag: &str) -> bool {
+    volume.lv_tags.iter().any(|own| own == tag)
+}
+
+/// The name under which a renewal keeps a volume.
+fn replaced(name: Name<'_>) -> String {
+    format!("{}_replaced", name.volume)
+}
+
+fn missing(resource: &Resource<'_>) -> StorageError {
+    let place = format!("volumes {} and {}", resource.data, resource.meta);
+    StorageError::NotFound { disk: resource.disk.uuid, place }
+}
+
+fn check_describes(resource: &Resource<'_>, meta: &LogicalVolume) -> Result<(), StorageError> {
+    let size_max = drbd_size_max(MiB::whole(meta.lv_size));
+    match resource.disk.size <= size_max {
+        true => Ok(()),
+        false => Err(StorageError::MetadataTooSmall { disk: resource.disk.uuid, size_max }),
+    }
+}
+
+impl DrbdStorage {
+    /// `None` unless both exist and the metadata are ready.
+    pub(super) async fn volumes(
+        &self,
+        resource: &Resource<'_>,
+    ) -> Result<Option<Volumes>, StorageError> {
+        let meta = self.lvm.tools.find(resource.meta).await?;
+        let Some(meta) = meta.filter(|meta| !has_tag(meta, UNFORMATTED)) else { return Ok(None) };
+        Ok(self.lvm.tools.find(resource.data).await?.map(|data| Volumes { data, meta }))
+    }
+
+    pub(super) async fn existing(&self, resource: &Resource<'_>) -> Result<Volumes, StorageError> {
+        self.volumes(resource).await?.ok_or_else(|| missing(resource))
+    }
+
+    pub(super) async fn activate_volumes(&self, at: &Resource<'_>) -> Result<(), StorageError> {
+        let Volumes { data, meta } = self.existing(at).await?;
+        check_size(at, &data)?;
+        check_describes(at, &meta)?;
+        for (name, _) in [(at.data, data), (at.meta, meta)].iter().filter(|it| !it.1.lv_active) {
+            self.lvm.tools.activate(*name).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the volumes that are missing, empty metadata, and a running replica of them. The data
+    /// of a source count as current, those of any other replica as unknown.
+    async fn build(
+        &self,
+        resource: &Resource<'_>,
+        mut tags: Vec<String>,
+        is_source: bool,
+    ) -> Result<(), StorageError> {
+        let (tools, size) = (&self.lvm.tools, resource.disk.size);
+        let stripes = |name| resource.link.parameter(name).parse().unwrap_or(1);
+        match tools.find(resource.data).await? {
+            None => self.create_volume(resource.data, size, stripes("data-stripes"), &tags).await?,
+            Some(data) => {
+                check_size(resource, &data)?;
+                tools.activate(resource.data).await?;
+            }
+        }
+        tags.push(UNFORMATTED.to_owned());
+        let (meta, size) = (resource.meta, drbd_metadata_for(size));
+        match tools.find(meta).await? {
+            None => self.create_volume(meta, size, stripes("meta-stripes"), &tags).await?,
+            Some(_) => tools.activate(meta).await?,
+        }
+        let status = resource.define().await?;
+        resource.format().await?;
+        resource.attach().await?;
+        if is_source {
+            resource.promote(true).await?;
+            close(resource).await?;
+        }
+        let size_kib = running(resource).await?.size_kib;
+        if size_kib * 1024 < resource.disk.size.bytes() {
+            return Err(resource.failure("attach", format!("its device has only {size_kib} KiB")));
+        }
+        tools.tag(meta, [UNFORMATTED].into_iter(), None).await?;
+        connect(resource, &status, None).await
+    }
+
+    async fn create_volume(
+        &self,
+        name: Name<'_>,
+        size: MiB,
+        stripes: u32,
+        tags: &[String],
+    ) -> Result<(), StorageError> {
+        let group = self.lvm.tools.group(name.group).await?;
+        if group.room.free < size {
+            return Err(StorageError::NoSpace {
+                path: name.to_string().into(),
+                size,
+                source: None,
+            });
+        }
+        let created = self.lvm.tools.create(name, size, stripes.min(group.n_usable), tags).await;
+        self.lvm.remember_pools(None);
+        created
+    }
+
+    /// Keeps a data volume that exists, with its content.
+    pub(super) async fn create_replica(
+        &self,
+        resource: &Resource<'_>,
+        owner: &InstanceName,
+    ) -> Result<(), StorageError> {
+        resource.load_module().await?;
+        if let Some(volumes) = self.volumes(resource).await? {
+            check_size(resource, &volumes.data)?;
+            return self.start(resource).await;
+        }
+        stop(resource).await?;
+        let is_source = resource.disk.replica == Some(Replica::Primary);
+        self.build(resource, vec![format!("{OWNER_TAG}{owner}")], is_source).await
+    }
+
+    pub(super) async fn adopt(
+        &self,
+        resource: &Resource<'_>,
+        owner: &InstanceName,
+    ) -> Result<(), StorageError> {
+        self.lvm.tools.find(resource.data).await?.ok_or_else(|| missing(resource))?;
+        self.create_replica(resource, owner).await
+    }
+
+    /// Stops the replica and removes its metadata. Its data stay.
+    pub(super) async fn release(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+        stop(resource).await?;
+        self.lvm.tools.remove(resource.meta).await?;
+        self.drop_old(resource).await
+    }
+
+    pub(super) async fn drop_old(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+        for name in [resource.meta, resource.data] {
+            self.lvm.tools.remove(Name { volume: &replaced(name), ..name }).await?;
+        }
+        self.lvm.remember_pools(None);
+        Ok(())
+    }
+
+    /// A guest that uses the replica reads from the other one meanwhile.
+    pub(super) async fn renew(
+        &self,
+        resource: &Resource<'_>,
+        (mark, owner): (Uuid, &InstanceName),
+        keeps_old: bool,
+    ) -> Result<(), StorageError> {
+        resource.load_module().await?;
+        let (tools, mark) = (&self.lvm.tools, format!("{RENEWAL_TAG}{mark}"));
+        if self.volumes(resource).await?.is_some_and(|volumes| has_tag(&volumes.meta, &mark)) {
+            let status = resource.define().await?;
+            if status.disk == DiskState::Diskless {
+                self.activate_volumes(resource).await?;
+                resource.attach().await?;
+            }
+            return connect(resource, &status, None).await;
+        }
+        match resource.status().await? {
+            Some(status) if !status.is_primary => stop(resource).await?,
+            Some(status) if status.disk != DiskState::Diskless => resource.detach().await?,
+            Some(_) | None => {}
+        }
+        // The metadata first: with new data they would call an empty volume current.
+        for name in [resource.meta, resource.data] {
+            if tools.find(name).await?.is_none_or(|found| has_tag(&found, &mark)) {
+                continue;
+            }
+            let aside = replaced(name);
+            tools.remove(Name { volume: &aside, ..name }).await?;
+            if keeps_old { tools.rename(name, &aside).await? } else { tools.remove(name).await? }
+        }
+        self.build(resource, vec![format!("{OWNER_TAG}{owner}"), mark], false).await
+    }
+
+    /// The secondary replica grows first. The primary one then tells DRBD the new size.
+    pub(super) async fn grow_replica(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+        let (size, Volumes { data, meta }) = (resource.disk.size, self.existing(resource).await?);
+        check_describes(resource, &meta)?;
+        if data.lv_size < size.bytes() {
+            let extended = self.lvm.tools.extend(resource.data, size).await;
+            self.lvm.remember_pools(None);
+            extended?;
+        }
+        self.start(resource).await?;
+        let has_grown = |status: &super::status::Status| status.size_kib * 1024 >= size.bytes();
+        if resource.disk.replica != Some(Replica::Primary) {
+            return Ok(());
+        }
+        let status = self.await_peer(resource).await?;
+        if has_grown(&status) {
+            return Ok(());
+        }
+        check_equal(resource, &status)?;
+        // DRBD resizes only while one replica is primary.
+        resource.promote(false).await?;
+        let resized = async {
+            resource.resize().await?;
+            self.wait(resource, has_grown).await
+        };
+        let resized = resized.await;
+        if !status.is_primary {
+            close(resource).await?;
+        }
+        match has_grown(&resized?) {
+            true => Ok(()),
+            false => Err(resource.failure("resize", "the other replica has not grown".to_owned())),
+        }
+    }
+}
+
+fn check_size(resource: &Resource<'_>, data: &LogicalVolume) -> Result<(), StorageError> {
+    let (expected_bytes, actual_bytes) = (resource.disk.size.bytes(), data.lv_size);
+    if actual_bytes >= expected_bytes {
+        return Ok(());
+    }
+    let path = format!("volume {}", resource.data).into();
+    Err(StorageError::Conflict { path, expected_bytes, actual_bytes })
+}

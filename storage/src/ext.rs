@@ -1,0 +1,304 @@
+//! Disks that the scripts of a provider manage, as in Ganeti (template `ext`, rows D76, X85 to
+//! X90).
+//!
+//! A provider cannot be asked whether a volume exists: one that it cannot attach counts as missing.
+//! So looking attaches it, and detaches it again unless it was attached before. A file for each
+//! volume that is attached here remembers that, also for the next daemon.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, run_blocking};
+use gantry_model::names::InstanceName;
+use gantry_model::node_calls::{DiskCreate, DiskRename, Recovery};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::search_paths::is_program_name;
+use gantry_wire::ErrorChain;
+use tokio::sync::Mutex;
+
+use crate::blockdev::find_device;
+use crate::contract::{
+    Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
+};
+use crate::error::StorageError;
+use crate::grow::Grow;
+use crate::lvm::OWNER_TAG;
+use crate::rename::Rename;
+
+const REQUIRED: [&str; 8] =
+    ["attach", "create", "detach", "grow", "remove", "setinfo", "verify", "parameters.list"];
+
+/// How long a script may take. A storage array may need minutes for a volume.
+const TIME: Duration = Duration::from_secs(10 * 60);
+
+/// The providers of a machine.
+pub struct ExtStorage {
+    runner: Arc<dyn CommandRunner>,
+    blocking: Arc<dyn Blocking>,
+    search_path: Vec<PathBuf>,
+    /// The directory with a file for each attached volume.
+    marks: PathBuf,
+    /// A look must not detach a volume that a guest has just got. By the first byte of its id.
+    turns: [Mutex<()>; 16],
+}
+
+/// The scripts of a provider, for one disk.
+struct Scripts<'a> {
+    storage: &'a ExtStorage,
+    disk: &'a Volume,
+    provider: &'a str,
+    directory: PathBuf,
+    /// The names in its `parameters.list`, in lower case.
+    known: Vec<String>,
+    variables: Vec<(String, String)>,
+    _turn: tokio::sync::MutexGuard<'a, ()>,
+}
+
+/// The directory of a provider, and the names of its parameters.
+fn find_provider(search_path: &[PathBuf], name: &str) -> Result<(PathBuf, Vec<String>), String> {
+    let mut places = search_path.iter().filter(|_| is_program_name(name)).map(|it| it.join(name));
+    let Some(directory) = places.find(|place| place.is_dir()) else {
+        let places: Vec<_> = search_path.iter().map(|place| place.display().to_string()).collect();
+        return Err(format!("there is no storage provider {name} in {}", places.join(" or ")));
+    };
+    if let Some(file) = REQUIRED.iter().find(|file| !directory.join(file).is_file()) {
+        return Err(format!("storage provider {name} lacks {}", directory.join(file).display()));
+    }
+    let list = std::fs::read_to_string(directory.join("parameters.list"));
+    let list = list.map_err(|error| format!("parameters.list of provider {name}: {error}"))?;
+    let names = list.lines().filter_map(|line| line.split_whitespace().next());
+    Ok((directory, names.map(str::to_lowercase).collect()))
+}
+
+impl ExtStorage {
+    /// With the providers in `search_path`. `marks` is a directory of its own.
+    #[must_use]
+    pub fn new(
+        runner: Arc<dyn CommandRunner>,
+        blocking: Arc<dyn Blocking>,
+        search_path: Vec<PathBuf>,
+        marks: PathBuf,
+    ) -> Self {
+        Self { runner, blocking, search_path, marks, turns: Default::default() }
+    }
+
+    async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let done = run_blocking(&*self.blocking, work).await;
+        done.map_err(|source| StorageError::NoThread { attempt: "use a provider", source })
+    }
+
+    async fn scripts<'a>(&'a self, disk: &'a Volume) -> Result<Scripts<'a>, StorageError> {
+        let DiskLocation::Ext { provider, name, parameters } = &disk.location else {
+            return Err(StorageError::not_of(DiskTemplate::Ext, disk));
+        };
+        if disk.size.0 == 0 {
+            return Err(StorageError::BadSize { size: disk.size });
+        }
+        let (search_path, wanted) = (self.search_path.clone(), provider.clone());
+        let found = self.work(move || find_provider(&search_path, &wanted)).await?;
+        let (directory, known) = found.map_err(|why| StorageError::NotSetUp { why })?;
+        let own =
+            parameters.iter().map(|(key, it)| (format!("EXTP_{}", key.to_uppercase()), it.clone()));
+        let ids = [("VOL_NAME".into(), name.clone()), ("VOL_UUID".into(), disk.uuid.to_string())];
+        let (storage, variables) = (self, own.chain(ids).collect());
+        let _turn =
+            self.turns[usize::from(disk.uuid.0.as_bytes()[0]) % self.turns.len()].lock().await;
+        Ok(Scripts { storage, disk, provider, directory, known, variables, _turn })
+    }
+}
+
+impl Scripts<'_> {
+    async fn run(
+        &self,
+        script: &'static str,
+        more: &[(&str, String)],
+    ) -> Result<String, StorageError> {
+        let all = self.variables.iter().map(|(key, value)| (key.as_str(), value));
+        let command = Command::new(self.directory.join(script)).cwd(&self.directory).timeout(TIME);
+        let all = all.chain(more.iter().map(|(key, value)| (*key, value)));
+        let command = all.fold(command, |command, (key, value)| command.env(key, value));
+        match self.storage.runner.run(command).await {
+            Ok(output) => Ok(output.text()),
+            Err(CommandError::NotFound { .. }) if !REQUIRED.contains(&script) => Ok(String::new()),
+            Err(source) => Err(StorageError::Tool {
+                program: format!("provider {}", self.provider),
+                attempt: script,
+                name: self.disk.location.to_string(),
+                hint: "",
+                source: source.into(),
+            }),
+        }
+    }
+
+    /// Says whether the volume was marked as attached, and sets the mark if `new` has a value.
+    async fn mark(&self, new: Option<bool>) -> Result<bool, StorageError> {
+        let (marks, attempt) = (self.storage.marks.clone(), "update");
+        let path = marks.join(self.disk.uuid.to_string());
+        let update = move |path: &PathBuf| -> io::Result<bool> {
+            let old = path.try_exists()?;
+            match new.filter(|new| *new != old) {
+                Some(true) => {
+                    std::fs::create_dir_all(marks).and_then(|()| std::fs::write(path, ""))?;
+                }
+                Some(false) => std::fs::remove_file(path)?,
+                None => {}
+            }
+            Ok(old)
+        };
+        let work =
+            move || update(&path).map_err(|source| StorageError::Io { attempt, path, source });
+        self.storage.work(work).await?
+    }
+
+    /// The device of the volume and its size; `None` if the provider refuses to attach it.
+    async fn device(&self) -> Result<Option<(PathBuf, Found)>, StorageError> {
+        let said = match self.run("attach", &[]).await {
+            Err(StorageError::Tool { source, .. })
+                if matches!(*source, CommandError::Failed { .. }) =>
+            {
+                let (disk, error) = (self.disk.uuid, ErrorChain(&*source));
+                tracing::info!(%disk, %error, "a volume that cannot be attached counts as missing");
+                return Ok(None);
+            }
+            said => said?,
+        };
+        let path = PathBuf::from(said.lines().next().unwrap_or_default());
+        let found = find_device(&*self.storage.blocking, path.clone()).await?;
+        let why = format!("provider {} names no block device, but {path:?}", self.provider);
+        found.map(|found| Some((path, found))).ok_or(StorageError::NotSetUp { why })
+    }
+
+    async fn find(&self) -> Result<Option<Found>, StorageError> {
+        let Some((_, found)) = self.device().await? else { return Ok(None) };
+        let in_use = self.mark(None).await?;
+        if !in_use {
+            self.run("detach", &[]).await?;
+        }
+        Ok(Some(Found { in_use, ..found }))
+    }
+
+    async fn size(&self) -> Result<Option<u64>, StorageError> {
+        Ok(self.find().await?.map(|found| found.size_bytes))
+    }
+
+    async fn detach(&self) -> Result<(), StorageError> {
+        if self.mark(None).await? {
+            self.run("close", &[]).await?;
+            self.run("detach", &[]).await?;
+        }
+        self.mark(Some(false)).await.map(drop)
+    }
+
+    async fn set_owner(&self, owner: &InstanceName) -> Result<(), StorageError> {
+        let text = format!("{OWNER_TAG}{owner}").chars().take(128).collect();
+        self.run("setinfo", &[("VOL_METADATA", text)]).await.map(drop)
+    }
+
+    fn check_parameters(&self) -> Result<(), StorageError> {
+        let mut given = self.variables.iter().filter_map(|(key, _)| key.strip_prefix("EXTP_"));
+        let Some(key) = given.find(|key| !self.known.contains(&key.to_lowercase())) else {
+            return Ok(());
+        };
+        let (provider, key, known) = (self.provider, key.to_lowercase(), self.known.join(", "));
+        let why = format!("provider {provider} has no parameter {key}; it has: {known}");
+        Err(StorageError::NotSetUp { why })
+    }
+}
+
+impl Storage for ExtStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Ext
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities { grow: Some(self), rename: Some(self), ..Capabilities::default() }
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        Box::pin(async { Ok(Room::UNLIMITED) })
+    }
+
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (disk, scripts) = (&new.disk, self.scripts(&new.disk).await?);
+            scripts.check_parameters()?;
+            if scripts.find().await?.is_none() {
+                scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
+            }
+            let size_bytes = check_holds(disk, scripts.size().await?)?;
+            scripts.set_owner(&new.owner).await?;
+            Ok(Allocated { size_bytes, reads_as_zeros: false })
+        })
+    }
+
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let scripts = self.scripts(disk).await?;
+            scripts.detach().await?;
+            match scripts.run("remove", &[]).await {
+                Err(_) if scripts.find().await?.is_none() => Ok(()),
+                removed => removed.map(drop),
+            }
+        })
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        Box::pin(async { self.scripts(disk).await?.find().await })
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(async {
+            let scripts = self.scripts(disk).await?;
+            let (path, found) = scripts.device().await?.unzip();
+            if found.is_some() {
+                scripts.mark(Some(true)).await?;
+            }
+            check_holds(disk, found.map(|found| found.size_bytes))?;
+            // A migration opens it on two nodes, and this call cannot know that none will follow.
+            scripts.run("open", &[("VOL_OPEN_EXCLUSIVE", "False".to_owned())]).await?;
+            Ok(Device::Path(path.unwrap_or_default()))
+        })
+    }
+
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { self.scripts(disk).await?.detach().await })
+    }
+
+    fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(recover_by_finding(self, intent, false))
+    }
+}
+
+impl Grow for ExtStorage {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let scripts = self.scripts(disk).await?;
+            if let Some(old) = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes()) {
+                let sizes = [("VOL_SIZE", old >> 20), ("VOL_NEW_SIZE", disk.size.0)];
+                scripts.run("grow", &sizes.map(|(key, size)| (key, size.to_string()))).await?;
+            }
+            let size_bytes = check_holds(disk, scripts.size().await?)?;
+            Ok(Allocated { size_bytes, reads_as_zeros: false })
+        })
+    }
+}
+
+/// A volume keeps its name; its provider is told the new owner.
+impl Rename for ExtStorage {
+    fn rename<'a>(&'a self, rename: &'a DiskRename) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let Some(owner) = &rename.owner else { return Ok(()) };
+            self.scripts(&rename.disk).await?.set_owner(owner).await
+        })
+    }
+}

@@ -1,0 +1,216 @@
+//! Disks that are files in a Gluster volume (template `gluster`, rows D74, S31).
+//!
+//! A volume is mounted through FUSE when a disk in it is first needed, and stays mounted: guests
+//! outlive the daemon. QEMU 11 has no driver of its own any more. Below the mount, a disk is one of
+//! template `sharedfile`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Blocking, Command, CommandRunner, Device, run_blocking};
+use gantry_model::disks::GLUSTER_DIRECTORY;
+use gantry_model::node_calls::{DiskCreate, Recovery};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use tokio::sync::Mutex;
+
+use crate::allowed_paths::AllowedPaths;
+use crate::contract::{
+    Allocated, Capabilities, DiskIntent, Found, Room, Storage, recover_by_finding,
+};
+use crate::error::StorageError;
+use crate::file::FileStorage;
+use crate::grow::Grow;
+
+const GLUSTERFS: &str = "/usr/sbin/glusterfs";
+
+/// How long mounting may take. Gluster gives up on a server after 42 seconds.
+const TIME: Duration = Duration::from_secs(120);
+
+/// The Gluster volumes that this machine can mount.
+pub struct GlusterStorage {
+    runner: Arc<dyn CommandRunner>,
+    blocking: Arc<dyn Blocking>,
+    allowed: AllowedPaths,
+    /// Two disks must not mount one volume twice.
+    mounting: Mutex<()>,
+}
+
+/// What is mounted at `place`, as `host:volume`, according to the text of `/proc/self/mounts`.
+fn mounted<'a>(mounts: &'a str, place: &Path) -> Option<&'a str> {
+    mounts.lines().rev().find_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        [source, at, "fuse.glusterfs", ..] if Path::new(&at.replace("\\040", " ")) == place => {
+            Some(source)
+        }
+        _ => None,
+    })
+}
+
+impl GlusterStorage {
+    /// Mounts below the default directory, or below one that `allowed` lists.
+    #[must_use]
+    pub fn new(
+        runner: Arc<dyn CommandRunner>,
+        blocking: Arc<dyn Blocking>,
+        allowed: AllowedPaths,
+    ) -> Self {
+        Self { runner, blocking, allowed, mounting: Mutex::default() }
+    }
+
+    /// What is mounted at a mount point, which is made if it is missing. The mount itself is not
+    /// touched: that would block while its bricks are down.
+    async fn source_at(&self, point: &Path) -> Result<Option<String>, StorageError> {
+        let (path, allowed, attempt) =
+            (point.to_owned(), self.allowed.clone(), "mount a volume at");
+        let look = move || {
+            if path.parent() != Some(Path::new(GLUSTER_DIRECTORY)) {
+                allowed.check(&path)?;
+            }
+            let find = |parent: &Path, name| {
+                std::fs::create_dir_all(parent)?;
+                let mounts = std::fs::read_to_string("/proc/self/mounts")?;
+                match mounted(&mounts, &parent.canonicalize()?.join(name)) {
+                    Some(source) => Ok(Some(source.to_owned())),
+                    None => std::fs::create_dir_all(&path).map(|()| None),
+                }
+            };
+            let found =
+                path.parent().zip(path.file_name()).map(|(parent, name)| find(parent, name));
+            let found = found.unwrap_or_else(|| Err(std::io::ErrorKind::InvalidInput.into()));
+            found.map_err(|source| StorageError::Io { attempt, path, source })
+        };
+        let found = run_blocking(&*self.blocking, look).await;
+        found.map_err(|source| StorageError::NoThread { attempt, source })?
+    }
+
+    /// Mounts the volume of a disk. Returns the files in it, and the disk as one of them.
+    async fn files(&self, disk: &Volume) -> Result<(FileStorage, Volume), StorageError> {
+        let DiskLocation::Gluster { host, port, volume, path } = &disk.location else {
+            return Err(StorageError::not_of(DiskTemplate::Gluster, disk));
+        };
+        let point: PathBuf = Path::new(path).ancestors().nth(2).unwrap_or(Path::new("")).into();
+        let files = FileStorage::shared(&point, Arc::clone(&self.blocking))?;
+        let _alone = self.mounting.lock().await;
+        if self.source_at(&point).await?.is_none() {
+            let values = [
+                ("server", host.clone()),
+                ("server-port", port.to_string()),
+                ("id", volume.clone()),
+            ];
+            let options = values.map(|(key, value)| format!("--volfile-{key}={value}"));
+            let mount = Command::new(GLUSTERFS).args(options).arg(&point).timeout(TIME);
+            self.runner.run(mount).await.map_err(|source| StorageError::Tool {
+                program: "glusterfs".to_owned(),
+                attempt: "mount",
+                name: format!("volume {volume} of {host}"),
+                hint: "; check the package glusterfs-client here, and `gluster volume status` \
+                 there",
+                source: source.into(),
+            })?;
+        }
+        // The program may report success without a mount. Files would then go to the local disk.
+        let (found, wanted) = (self.source_at(&point).await?, format!("{host}:{volume}"));
+        if found.as_deref().map(|source| source.replace(":/", ":")) != Some(wanted.clone()) {
+            let (found, point) = (found.unwrap_or("nothing".into()), point.display());
+            let why = format!(
+                "{found} is mounted at {point} instead of {wanted}; see /var/log/glusterfs"
+            );
+            return Err(StorageError::NotSetUp { why });
+        }
+        let location = DiskLocation::SharedFile { path: path.clone() };
+        Ok((files, Volume { location, ..disk.clone() }))
+    }
+}
+
+/// Says what to do if no brick answers.
+fn explained(error: StorageError) -> StorageError {
+    match error {
+        StorageError::Io { path, source, .. }
+            if source.kind() == std::io::ErrorKind::NotConnected =>
+        {
+            let why = format!(
+                "the Gluster volume of {} is not connected; `gluster volume status` shows which \
+                 bricks are down, and `gluster volume start NAME force` restarts them",
+                path.display()
+            );
+            StorageError::NotSetUp { why }
+        }
+        other => other,
+    }
+}
+
+impl Storage for GlusterStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Gluster
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities { grow: Some(self), ..Capabilities::default() }
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        Box::pin(async { Ok(Room::UNLIMITED) })
+    }
+
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.files(&new.disk).await?;
+            files.create(&DiskCreate { disk, owner: new.owner.clone() }).await.map_err(explained)
+        })
+    }
+
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.files(disk).await?;
+            files.remove(&disk).await.map_err(explained)
+        })
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.files(disk).await?;
+            files.find(&disk).await.map_err(explained)
+        })
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.files(disk).await?;
+            files.attach(&disk).await.map_err(explained)
+        })
+    }
+
+    fn detach<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(recover_by_finding(self, intent, true))
+    }
+}
+
+impl Grow for GlusterStorage {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (files, disk) = self.files(disk).await?;
+            files.grow(&disk).await.map_err(explained)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_gluster_volume_at_that_very_place_counts_as_mounted() {
+        let mounts = "tmp /run/g/gv1 tmpfs rw 0 0\nh:gv0 /run/g/my\\040gv fuse.glusterfs rw 0 0\n";
+        assert_eq!(mounted(mounts, Path::new("/run/g/my gv")), Some("h:gv0"));
+        assert_eq!(mounted(mounts, Path::new("/run/g/gv1")), None);
+    }
+}

@@ -1,0 +1,59 @@
+//! Which volumes have lost a device, and which are in a thin pool that fills up.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use gantry_model::disks::DiskTrouble;
+use gantry_model::ids::DiskUuid;
+use tokio::time::Instant;
+
+use super::report::LogicalVolume;
+use super::{LvmStorage, POOLS_AGE_MAX};
+use crate::error::StorageError;
+
+/// How old the list may be on a machine with a thin pool, which guests can fill in minutes.
+const THIN_AGE_MAX: Duration = Duration::from_secs(8);
+
+/// From how many percent on a thin pool is reported.
+const NEARLY_FULL: u8 = 80;
+
+/// All volumes at some time.
+pub(super) type Listing = (Instant, Arc<Vec<LogicalVolume>>);
+
+impl LvmStorage {
+    /// All volumes of the machine, as of a short time ago.
+    pub(super) async fn listing(&self) -> Result<Arc<Vec<LogicalVolume>>, StorageError> {
+        let known = self.listed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((at, all)) = known {
+            let has_thin = all.iter().any(LogicalVolume::is_thin_pool);
+            if at.elapsed() < if has_thin { THIN_AGE_MAX } else { POOLS_AGE_MAX } {
+                return Ok(all);
+            }
+        }
+        let all = Arc::new(self.tools.health().await?);
+        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((Instant::now(), Arc::clone(&all)));
+        Ok(all)
+    }
+
+    pub(super) fn forget_listing(&self) {
+        *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+/// Of the volumes that are named after a disk. DRBD reports its own.
+pub(super) fn troubles(all: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
+    let pools: Vec<_> = all.iter().filter(|volume| volume.is_thin_pool()).collect();
+    let trouble = |volume: &LogicalVolume| {
+        let (disk, index) = volume.lv_name.split_once(".disk")?;
+        let disk = index.parse::<u32>().ok().and(disk.parse().ok())?;
+        if ["partial", "failed"].contains(&volume.lv_health_status.as_str()) {
+            return Some((disk, DiskTrouble::Failed));
+        }
+        let own = (&volume.vg_name, &volume.pool_lv);
+        let pool = pools.iter().find(|pool| (&pool.vg_name, &pool.lv_name) == own)?;
+        let percent = pool.data_percent.max(pool.metadata_percent);
+        (percent >= NEARLY_FULL).then_some((disk, DiskTrouble::PoolFull { percent }))
+    };
+    all.iter().filter_map(trouble).collect()
+}

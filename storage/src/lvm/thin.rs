@@ -1,0 +1,150 @@
+//! Disks that are thin volumes (template `thin`), in the pool that the administrator has made.
+//!
+//! All disks together may be larger than their pool. Each new one must fit into what is left, and
+//! a tenth of the pool stays for the guests that run.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use gantry_host::Device;
+use gantry_model::disks::THIN_POOL;
+use gantry_model::node_calls::{DiskCreate, Recovery};
+use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::units::MiB;
+
+use super::report::LogicalVolume;
+use super::tools::Name;
+use super::{LvmStorage, OWNER_TAG, name_of};
+use crate::contract::{
+    Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
+};
+use crate::error::StorageError;
+use crate::grow::Grow;
+
+/// How full a pool may be, in percent, when a new disk or a growth has been written completely.
+const FULL_MAX: u64 = 90;
+
+/// The thin volumes of all groups of a machine.
+pub struct ThinStorage(Arc<LvmStorage>);
+
+fn room_of(pool: &LogicalVolume) -> Room {
+    let total = MiB::whole(pool.lv_size);
+    let left = FULL_MAX.saturating_sub(pool.data_percent.into());
+    let has_metadata = u64::from(pool.metadata_percent) < FULL_MAX;
+    Room { total, free: MiB(if has_metadata { total.0 * left / 100 } else { 0 }) }
+}
+
+impl ThinStorage {
+    /// In the volume groups of `lvm`.
+    #[must_use]
+    pub fn new(lvm: Arc<LvmStorage>) -> Self {
+        Self(lvm)
+    }
+
+    /// The pool of a group, ready for guests.
+    async fn pool(&self, group: &str) -> Result<LogicalVolume, StorageError> {
+        let (tools, name) = (&self.0.tools, Name { group, volume: THIN_POOL });
+        let why =
+            format!("there is no thin pool {name}; create it with `lvcreate -T -L SIZE {name}`");
+        let pool = tools.find(name).await?.filter(LogicalVolume::is_thin_pool);
+        let pool = pool.ok_or(StorageError::NotSetUp { why: why.clone() })?;
+        if pool.lv_active && pool.lv_when_full == "error" {
+            return Ok(pool);
+        }
+        tools.activate(name).await?;
+        if tools.find(name).await?.is_some_and(|pool| pool.lv_when_full != "error") {
+            tools.fail_when_full(name).await?;
+        }
+        tools.find(name).await?.ok_or(StorageError::NotSetUp { why })
+    }
+
+    /// Returns whether the pool clears the blocks that it gives to a volume.
+    async fn check_room(&self, name: Name<'_>, size: MiB) -> Result<bool, StorageError> {
+        let pool = self.pool(name.group).await?;
+        self.0.forget_listing();
+        match room_of(&pool).free < size {
+            true => {
+                Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
+            }
+            false => Ok(pool.zero),
+        }
+    }
+
+    async fn size(&self, disk: &Volume) -> Result<Option<u64>, StorageError> {
+        Ok(self.find(disk).await?.map(|found| found.size_bytes))
+    }
+}
+
+impl Storage for ThinStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Thin
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities { grow: Some(self), rename: Some(&*self.0), ..Capabilities::default() }
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        Box::pin(async {
+            let all = self.0.listing().await?;
+            let pools = all.iter().filter(|it| it.lv_name == THIN_POOL && it.is_thin_pool());
+            Ok(pools.map(|pool| (pool.vg_name.clone(), room_of(pool))).collect())
+        })
+    }
+
+    fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        Box::pin(async { Ok(room_of(&self.pool(pool).await?)) })
+    }
+
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (disk, name) = (&new.disk, name_of(&new.disk)?);
+            if disk.size.0 == 0 {
+                return Err(StorageError::BadSize { size: disk.size });
+            }
+            let mut reads_as_zeros = false;
+            if self.size(disk).await?.is_none() {
+                reads_as_zeros = self.check_room(name, disk.size).await?;
+                self.0
+                    .tools
+                    .create_thin(name, disk.size, &format!("{OWNER_TAG}{}", new.owner))
+                    .await?;
+            }
+            Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })
+        })
+    }
+
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        self.0.remove(disk)
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        self.0.find(disk)
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        self.0.attach(disk)
+    }
+
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        self.0.detach(disk)
+    }
+
+    fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(recover_by_finding(self, intent, false))
+    }
+}
+
+impl Grow for ThinStorage {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (name, mut reads_as_zeros) = (name_of(disk)?, false);
+            if let Some(old) = self.size(disk).await?.filter(|bytes| *bytes < disk.size.bytes()) {
+                reads_as_zeros =
+                    self.check_room(name, MiB(disk.size.0 - MiB::whole(old).0)).await?;
+                self.0.tools.extend(name, disk.size).await?;
+            }
+            Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! Disks that are images in a Ceph cluster (template `rbd`, row D75).
+//!
+//! The program `rbd` finds the cluster and the keys in `/etc/ceph`. Gantry's own writes, such as an
+//! image, go through the kernel also where the hypervisor connects by itself.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, CommandError, CommandRunner, Device};
+use gantry_model::node_calls::{DiskCreate, Recovery};
+use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::contract::{
+    Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
+};
+use crate::error::StorageError;
+use crate::grow::Grow;
+
+const RBD: &str = "/usr/bin/rbd";
+
+/// Without these, `rbd` waits for a cluster that does not answer for ever. Lower fails jobs while
+/// monitors elect a leader; higher exceeds the time that a node has to answer a question.
+const PATIENCE: [&str; 3] =
+    ["--client_mount_timeout=20", "--rados_mon_op_timeout=20", "--rados_osd_op_timeout=60"];
+
+/// How long a command may take. The removal of a large image needs minutes.
+const TIME: Duration = Duration::from_secs(30 * 60);
+
+/// How often a busy image is tried again, and the wait between. udev opens new devices, and Ceph
+/// keeps the watch of a client that has died for 30 seconds.
+const BUSY_TRIES: u32 = 40;
+const BUSY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Its exit statuses are error numbers.
+const NOT_FOUND: i32 = 2;
+const BUSY: i32 = 16;
+const TIMED_OUT: i32 = 110;
+
+/// The images of the Ceph cluster that this machine is a client of.
+pub struct RbdStorage(Arc<dyn CommandRunner>);
+
+/// One image, and the commands on it.
+struct Image<'a> {
+    runner: &'a dyn CommandRunner,
+    pool: &'a str,
+    namespace: &'a str,
+    name: &'a str,
+    user: &'a str,
+}
+
+#[derive(Deserialize)]
+struct Info {
+    size: u64,
+}
+
+#[derive(Deserialize)]
+struct Mapping {
+    pool: String,
+    #[serde(default)]
+    namespace: String,
+    name: String,
+    snap: String,
+    device: PathBuf,
+}
+
+fn status(error: &CommandError) -> Option<i32> {
+    if let CommandError::Failed { status, .. } = error { status.code() } else { None }
+}
+
+impl Image<'_> {
+    fn command(&self, words: &[&str]) -> Command {
+        let user = Some(format!("--id={}", self.user)).filter(|_| !self.user.is_empty());
+        Command::new(RBD).args(user).args(PATIENCE).args(words).timeout(TIME)
+    }
+
+    /// Each value is part of its option, so that none is taken for another option.
+    fn on_it(&self, words: &[&str]) -> Command {
+        let values = [("pool", self.pool), ("namespace", self.namespace), ("image", self.name)];
+        let given = values.into_iter().filter(|(_, value)| !value.is_empty());
+        self.command(words).args(given.map(|(key, value)| format!("--{key}={value}")))
+    }
+
+    fn failed(&self, attempt: &'static str) -> impl Fn(CommandError) -> StorageError + '_ {
+        move |source| {
+            let hint = match (&source, status(&source)) {
+                (CommandError::NotFound { .. }, _) => "; install the package ceph-common",
+                (CommandError::TimedOut { .. }, _) | (_, Some(TIMED_OUT)) => {
+                    ", because Ceph does not answer; see `ceph health detail`"
+                }
+                (_, Some(BUSY)) => ", which is in use; `rbd status` names its clients",
+                _ => "",
+            };
+            let (program, name) = ("rbd".into(), format!("image {}/{}", self.pool, self.name));
+            StorageError::Tool { program, attempt, name, hint, source: source.into() }
+        }
+    }
+
+    async fn read<T: DeserializeOwned>(&self, command: Command) -> Result<T, CommandError> {
+        let command_line = command.line();
+        let output = self.runner.run(command.arg("--format=json")).await?;
+        serde_json::from_slice(&output.stdout)
+            .map_err(|error| CommandError::Lost { command_line, source: error.into() })
+    }
+
+    async fn change(&self, attempt: &'static str, command: Command) -> Result<(), StorageError> {
+        let mut outcome = self.runner.run(command.clone()).await;
+        for _ in 0..BUSY_TRIES {
+            if outcome.as_ref().err().and_then(status) != Some(BUSY) {
+                break;
+            }
+            tokio::time::sleep(BUSY_PAUSE).await;
+            outcome = self.runner.run(command.clone()).await;
+        }
+        outcome.map(drop).map_err(self.failed(attempt))
+    }
+
+    async fn size(&self) -> Result<Option<u64>, StorageError> {
+        let error = match self.read::<Info>(self.on_it(&["info"])).await {
+            Ok(info) => return Ok(Some(info.size)),
+            Err(error) => error,
+        };
+        // A missing pool or configuration has the same status, and says nothing about the image.
+        let is_about_it = matches!(&error, CommandError::Failed { stderr_tail, .. }
+            if stderr_tail.contains("error opening image"));
+        match status(&error) {
+            Some(NOT_FOUND) if is_about_it => Ok(None),
+            _ => Err(self.failed("look for")(error)),
+        }
+    }
+
+    /// Mapping an image again would make a second device.
+    async fn device(&self) -> Result<Option<PathBuf>, StorageError> {
+        let all = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
+        let is_it = |it: &Mapping| {
+            (&*it.pool, &*it.namespace, &*it.name, &*it.snap)
+                == (self.pool, self.namespace, self.name, "-")
+        };
+        Ok(all
+            .map_err(self.failed("find the device of"))?
+            .into_iter()
+            .find(is_it)
+            .map(|it| it.device))
+    }
+
+    async fn unmap(&self) -> Result<(), StorageError> {
+        let Some(device) = self.device().await? else { return Ok(()) };
+        self.change("unmap", self.command(&["device", "unmap"]).arg(device)).await
+    }
+}
+
+impl RbdStorage {
+    /// Through this runner.
+    #[must_use]
+    pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
+        Self(runner)
+    }
+
+    fn image<'a>(&'a self, disk: &'a Volume) -> Result<Image<'a>, StorageError> {
+        let DiskLocation::Rbd { pool, namespace, name, user, .. } = &disk.location else {
+            return Err(StorageError::not_of(DiskTemplate::Rbd, disk));
+        };
+        if disk.size.0 == 0 {
+            return Err(StorageError::BadSize { size: disk.size });
+        }
+        Ok(Image { runner: &*self.0, pool, namespace, name, user })
+    }
+}
+
+fn size_option(disk: &Volume) -> String {
+    format!("--size={}", disk.size.0)
+}
+
+impl Storage for RbdStorage {
+    fn template(&self) -> DiskTemplate {
+        DiskTemplate::Rbd
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities { grow: Some(self), ..Capabilities::default() }
+    }
+
+    fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
+        Box::pin(async { Ok(Room::UNLIMITED) })
+    }
+
+    fn create<'a>(&'a self, new: &'a DiskCreate) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let (disk, image) = (&new.disk, self.image(&new.disk)?);
+            let found = image.size().await?;
+            if found.is_none() {
+                image.change("create", image.on_it(&["create", &size_option(disk)])).await?;
+            }
+            let size_bytes = check_holds(disk, found.or(Some(disk.size.bytes())))?;
+            Ok(Allocated { size_bytes, reads_as_zeros: true })
+        })
+    }
+
+    fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            image.unmap().await?;
+            match image.size().await? {
+                Some(_) => image.change("remove", image.on_it(&["rm", "--no-progress"])).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
+        Box::pin(async {
+            let size = self.image(disk)?.size().await?;
+            // The kernel does not tell, but it refuses to unmap a device that is open.
+            Ok(size.map(|size_bytes| Found { size_bytes, in_use: false }))
+        })
+    }
+
+    fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            check_holds(disk, image.size().await?)?;
+            if let Some(device) = image.device().await? {
+                return Ok(Device::Path(device));
+            }
+            let mapped = self.0.run(image.on_it(&["device", "map"])).await;
+            Ok(Device::Path(mapped.map_err(image.failed("map"))?.text().trim().into()))
+        })
+    }
+
+    fn attach_for_guest<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Device, StorageError>> {
+        if !matches!(disk.location, DiskLocation::Rbd { userspace: true, .. }) {
+            return self.attach(disk);
+        }
+        Box::pin(async {
+            check_holds(disk, self.image(disk)?.size().await?).map(|_| Device::Network)
+        })
+    }
+
+    fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { self.image(disk)?.unmap().await })
+    }
+
+    fn recover<'a>(&'a self, intent: DiskIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(recover_by_finding(self, intent, true))
+    }
+}
+
+impl Grow for RbdStorage {
+    fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            let found = image.size().await?;
+            if found.is_some_and(|bytes| bytes < disk.size.bytes()) {
+                let resize = image.on_it(&["resize", "--no-progress", &size_option(disk)]);
+                image.change("grow", resize).await?;
+            }
+            let size_bytes = check_holds(disk, found.map(|bytes| bytes.max(disk.size.bytes())))?;
+            Ok(Allocated { size_bytes, reads_as_zeros: true })
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! The conformance suites for thin volumes, DRBD, Ceph, Gluster and external providers.
+//!
+//! They need the real software, set up as the scripts in `tests/lab` do it. These name the volume
+//! group in `GANTRY_TEST_VG`. DRBD's replicas have no peer here: `tests/lab/drbd` tests what needs
+//! one.
+//!
+//! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, CommandRunner, Pool, RealRunner};
+use gantry_model::disks::{DrbdLink, GLUSTER_DIRECTORY, PORT_FIRST, SharedSecret};
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::objects::{DiskLocation, DiskMode, DiskTemplate, Replica, Volume};
+use gantry_model::search_paths::EXTSTORAGE_SEARCH_PATH;
+use gantry_model::units::MiB;
+use gantry_storage::conformance::Bench;
+use gantry_storage::{
+    AllowedPaths, DrbdStorage, ExtStorage, GlusterStorage, LvmStorage, RbdStorage, Storage,
+    ThinStorage,
+};
+use uuid::Uuid;
+
+static NEXT_MINOR: AtomicU16 = AtomicU16::new(0);
+
+struct LabBench {
+    template: DiskTemplate,
+    dir: tempfile::TempDir,
+    group: String,
+    n_files: u32,
+}
+
+impl LabBench {
+    #[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
+    fn new(template: DiskTemplate) -> Option<Self> {
+        let Ok(group) = std::env::var("GANTRY_TEST_VG") else {
+            eprintln!("skipped: GANTRY_TEST_VG names no volume group");
+            return None;
+        };
+        Some(Self { template, dir: tempfile::tempdir().expect("tempdir"), group, n_files: 0 })
+    }
+
+    fn locate(&self, uuid: Uuid) -> DiskLocation {
+        let (group, name) = (self.group.clone(), format!("{uuid}.disk0"));
+        match self.template {
+            DiskTemplate::Thin => DiskLocation::Thin { group, name },
+            DiskTemplate::Rbd => {
+                let (pool, namespace, user) = ("rbd".into(), "guests".into(), "admin".into());
+                DiskLocation::Rbd { pool, namespace, name, user, userspace: false }
+            }
+            DiskTemplate::Gluster => {
+                let path = format!("{GLUSTER_DIRECTORY}/gv0/ganeti/{name}");
+                DiskLocation::Gluster {
+                    host: "lab1".into(),
+                    port: 24_007,
+                    volume: "gv0".into(),
+                    path,
+                }
+            }
+            DiskTemplate::Ext => {
+                let parameters = BTreeMap::from([("dir".into(), "/srv/volumes".into())]);
+                DiskLocation::Ext { provider: "loop".into(), name, parameters }
+            }
+            _ => {
+                let minor = NEXT_MINOR.fetch_add(1, Ordering::Relaxed);
+                let link = Box::new(DrbdLink {
+                    minor,
+                    port: PORT_FIRST + minor,
+                    secret: SharedSecret("secret".into()),
+                    addresses: ["127.0.0.1".into(), "127.0.0.2".into()],
+                    ..DrbdLink::default()
+                });
+                let (meta_group, meta_name) = (group.clone(), format!("{name}_meta"));
+                DiskLocation::Drbd { group, name: name + "_data", meta_group, meta_name, link }
+            }
+        }
+    }
+}
+
+impl Bench for LabBench {
+    fn storage(&self) -> Arc<dyn Storage> {
+        let (runner, pool, own) = (Arc::new(RealRunner), Arc::new(Pool), self.dir.path());
+        let lvm = Arc::new(LvmStorage::new(runner.clone()));
+        match self.template {
+            DiskTemplate::Thin => Arc::new(ThinStorage::new(lvm)),
+            DiskTemplate::Rbd => Arc::new(RbdStorage::new(runner)),
+            DiskTemplate::Gluster => {
+                Arc::new(GlusterStorage::new(runner, pool, AllowedPaths::new(own.join("paths"))))
+            }
+            DiskTemplate::Ext => {
+                let providers = EXTSTORAGE_SEARCH_PATH.map(PathBuf::from).to_vec();
+                Arc::new(ExtStorage::new(runner, pool, providers, own.join("attached")))
+            }
+            _ => Arc::new(DrbdStorage::new(runner, lvm).with_patience(Duration::ZERO)),
+        }
+    }
+
+    fn disk(&mut self, size: MiB) -> Volume {
+        let (uuid, instance) = (DiskUuid(Uuid::new_v4()), InstanceUuid(Uuid::nil()));
+        let (mode, replica) =
+            (DiskMode::Rw, self.template.is_mirrored().then_some(Replica::Primary));
+        Volume { uuid, instance, index: 0, size, mode, replica, location: self.locate(uuid.0) }
+    }
+
+    fn too_large(&mut self) -> Volume {
+        self.disk(MiB(1024 * 1024))
+    }
+
+    fn image(&mut self, bytes: &[u8]) -> PathBuf {
+        self.n_files += 1;
+        let path = self.dir.path().join(format!("image{}", self.n_files));
+        std::fs::write(&path, bytes).expect("writes");
+        path
+    }
+
+    /// Each use makes a new storage anyway.
+    fn restart(&mut self) {}
+
+    /// DRBD's volume for the data exists, that for the metadata not yet. The others make one thing.
+    fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let [(group, name), _] = disk.location.logical_volumes()[..] else { return };
+            let words = ["lvcreate", "-y", "-L", &format!("{}m", disk.size.0), "-n", name, group];
+            RealRunner.run(Command::new("/sbin/lvm").args(words)).await.expect("created");
+        })
+    }
+}
+
+macro_rules! suites {
+    ($($module:ident: $template:ident $($more:ident)*;)*) => {
+        $(mod $module {
+            use super::*;
+            gantry_storage::conformance_tests!(|| LabBench::new(DiskTemplate::$template));
+            $(gantry_storage::$more!(|| LabBench::new(DiskTemplate::$template));)*
+        })*
+    };
+}
+
+// A replica grows only together with its peer.
+suites! {
+    drbd: Drbd;
+    thin: Thin growth_tests;
+    rbd: Rbd growth_tests;
+    gluster: Gluster growth_tests;
+    ext: Ext growth_tests;
+}
