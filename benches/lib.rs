@@ -9,6 +9,7 @@
 mod child;
 mod config_write;
 mod daemon_rig;
+mod disk_copy;
 mod earlier;
 mod fsync_floor;
 mod ganeti;
@@ -52,6 +53,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "snapshot", run: snapshot::run },
     Question { name: "steady", run: steady::run },
     Question { name: "large", run: large::run },
+    Question { name: "disk_copy", run: disk_copy::run },
     Question { name: "earlier", run: earlier::run },
     Question { name: "ganeti", run: ganeti::run },
     Question { name: "placement", run: placement::run },

@@ -59,7 +59,13 @@ impl Voters {
         self.dir.path()
     }
 
-    fn gantry(&self, of: usize, words: &[&str]) -> anyhow::Result<String> {
+    /// What all daemons have used of the processors.
+    pub(crate) fn cpu_us(&self) -> anyhow::Result<f64> {
+        let daemons = self.members.iter().filter_map(|member| member.daemon.as_ref());
+        daemons.map(|daemon| crate::child::cpu_us(daemon.id())).sum()
+    }
+
+    pub(crate) fn gantry(&self, of: usize, words: &[&str]) -> anyhow::Result<String> {
         let state = &self.members[of].state;
         let output = command(&self.binary).args(words).arg("--state-dir").arg(state).output()?;
         if !output.status.success() {
@@ -74,7 +80,8 @@ impl Voters {
         if number == 0 {
             let words = ["cluster", "init", "--node-name", name, "--address", address];
             let words = [&words[..], &["--enabled-hypervisors", "fake"]].concat();
-            let more = ["--enabled-disk-templates", "diskless", "cluster.bench"];
+            let files = format!("--file-storage-dir={}/disks", self.dir.path().display());
+            let more = ["--enabled-disk-templates", "diskless,file", &files, "cluster.bench"];
             return self.gantry(0, &[&words[..], &more].concat()).map(drop);
         }
         let issued = self.gantry(0, &["node", "add", "--json", name])?;

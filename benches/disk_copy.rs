@@ -1,0 +1,89 @@
+//! What does it cost to copy a disk to another node, beside Ganeti's `dd | socat | dd` with TLS?
+//!
+//! Both copy the same file over loopback and flush it. Gantry also reads the copy back. The CPU
+//! time is that of the daemons, and of all four programs.
+
+use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use crate::child::{children_cpu_us, command};
+use crate::daemon_rig::{block_on, free_address};
+use crate::harness::{Budget, Figure, Options};
+use crate::voters_rig::Voters;
+
+const SOCAT: &str = "/usr/bin/socat";
+const DISK_MIB: u64 = 1000;
+
+/// The pipeline, with the source as `$1` and the port as `$2`.
+const PIPELINE: &str =
+    "socat -b1048576 -u OPENSSL-LISTEN:$2,bind=127.0.0.1,reuseaddr,cert=pem,verify=0 - |
+  dd of=copy bs=1M conv=fsync status=none &
+  dd if=$1 bs=1M status=none |
+  socat -b1048576 -u - OPENSSL:127.0.0.1:$2,verify=0,retry=500,interval=0.01 && wait $! && rm copy";
+
+const CERTIFICATE: &str =
+    "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=bench -keyout pem -out pem";
+
+fn shell(script: &str, dir: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+    let mut shell = command(Path::new("/bin/sh"));
+    let output = shell.args(["-c", script, "sh"]).args(arguments).current_dir(dir).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+fn disk_of(rig: &Voters, name: &str) -> anyhow::Result<PathBuf> {
+    let listed = rig.gantry(0, &["instance", "list", "--json", "-o", "disk.logical_ids", name])?;
+    let listed: Value = serde_json::from_str(&listed)?;
+    Ok(listed[0]["disk.logical_ids"][0][1].as_str().context("no path of the disk")?.into())
+}
+
+/// An instance with random data in every `nth` MiB of its disk.
+fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
+    let words = format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
+    rig.gantry(0, &words.split(' ').chain(["-n", rig.name(0), name]).collect::<Vec<_>>())?;
+    let file = std::fs::File::options().write(true).open(disk_of(rig, name)?)?;
+    let (mut random, mut piece) = (std::fs::File::open("/dev/urandom")?, vec![0; 1 << 20]);
+    for mib in (0..size).step_by(nth) {
+        random.read_exact(&mut piece)?;
+        file.write_all_at(&piece, mib << 20)?;
+    }
+    Ok(file.sync_all()?)
+}
+
+/// CPU seconds and wall seconds of our copy, and of the pipeline.
+fn pass(rig: &Voters, name: &str, number: usize) -> anyhow::Result<[(f64, f64); 2]> {
+    let (begun, before) = (Instant::now(), rig.cpu_us()?);
+    rig.gantry(0, &["instance", "move", "-f", "-n", rig.name((number + 1) % 2), name])?;
+    let ours = ((rig.cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64());
+    let (source, address) = (disk_of(rig, name)?.display().to_string(), free_address()?);
+    let (begun, before) = (Instant::now(), children_cpu_us()?);
+    shell(PIPELINE, rig.dir(), &[&source, address.rsplit(':').next().unwrap_or_default()])?;
+    Ok([ours, ((children_cpu_us()? - before) / 1e6, begun.elapsed().as_secs_f64())])
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    if !Path::new(SOCAT).exists() {
+        return Ok(vec![Figure::alone("skipped: the package socat is missing", "-", 0.0)]);
+    }
+    block_on(async {
+        let (rig, size) = (Voters::start(3).await?, if options.quick { 20 } else { DISK_MIB });
+        shell(CERTIFICATE, rig.dir(), &[])?;
+        let measure = |name, nth, value: &dyn Fn((f64, f64)) -> f64| -> anyhow::Result<_> {
+            add(&rig, name, size, nth)?;
+            let passes = (0..options.passes(5)).map(|number| pass(&rig, name, number));
+            let passes = passes.collect::<anyhow::Result<Vec<_>>>()?;
+            Ok([0, 1].map(|side| passes.iter().map(|it| value(it[side])).collect::<Vec<_>>()))
+        };
+        let [ours, theirs] = measure("full.bench", 1, &|(cpu, _)| size as f64 / cpu)?;
+        let full =
+            Figure::of_passes("a full disk, per CPU second", "MiB", &ours, ("socat", &theirs));
+        let [ours, theirs] = measure("sparse.bench", 10, &|(_, wall)| wall * 1e3)?;
+        let sparse = Figure::of_passes("a disk that is 10 % full", "ms", &ours, ("socat", &theirs));
+        Ok(vec![full.budget(Budget::RatioMin(2.0)), sparse.budget(Budget::RatioMax(0.2))])
+    })
+}
