@@ -52,9 +52,7 @@ impl ThinStorage {
             return Ok(pool);
         }
         tools.activate(name).await?;
-        if tools.find(name).await?.is_some_and(|pool| pool.lv_when_full != "error") {
-            tools.fail_when_full(name).await?;
-        }
+        tools.fail_when_full(name).await?;
         tools.find(name).await?.ok_or(StorageError::NotSetUp { why })
     }
 

@@ -137,8 +137,10 @@ impl Tools {
 
     /// By default a write to a full pool hangs for a minute before it fails.
     pub(crate) async fn fail_when_full(&self, pool: Name<'_>) -> Result<(), StorageError> {
-        let changed = self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await;
-        changed.map(drop).map_err(failed("change", &pool))
+        match self.run("lvchange", ["-y", "--errorwhenfull", "y", &pool.to_string()]).await {
+            Err(error) if says(&error, "already set") => Ok(()),
+            changed => changed.map(drop).map_err(failed("change", &pool)),
+        }
     }
 
     pub(crate) async fn create_thin(
