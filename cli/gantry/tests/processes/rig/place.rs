@@ -52,8 +52,9 @@ impl Place {
     pub(crate) fn address(&self) -> String {
         let us = std::process::id();
         let one = ADDRESSES.fetch_add(1, Ordering::Relaxed);
-        assert!(one < 250, "no addresses left");
-        format!("127.{}.{}.{}:{PORT}", 64 + us / 256 % 128, us % 256, one + 1)
+        assert!(one < 750, "no addresses left");
+        let block = 32 + us / 256 % 64 * 3 + one / 250;
+        format!("127.{block}.{}.{}:{PORT}", us % 256, one % 250 + 1)
     }
 
     /// Every process that has this directory in its arguments.
