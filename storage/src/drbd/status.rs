@@ -55,14 +55,21 @@ fn disk_state(word: &str) -> DiskState {
 impl Status {
     /// `None` if there is no such resource.
     pub(super) fn read(events: &str) -> Option<Self> {
-        let (mut status, mut exists) = (Self::default(), false);
+        let (mut status, mut exists, mut are_compared) = (Self::default(), false, false);
         for line in events.lines() {
             let mut words = line.split_whitespace().skip(1);
             let object = words.next().unwrap_or_default();
             exists |= object == "resource";
+            are_compared |= object == "peer-device"
+                && !words.clone().any(|it| ["replication:Off", "peer-disk:DUnknown"].contains(&it));
             for (key, value) in words.filter_map(|word| word.split_once(':')) {
                 status.note(object, key, value);
             }
+        }
+        // DRBD says "Connected" before it has compared the replicas. An outdated one still calls
+        // itself current then.
+        if status.connection == Connection::Connected && !are_compared {
+            status.connection = Connection::Connecting;
         }
         exists.then_some(status)
     }
@@ -173,6 +180,17 @@ mod tests {
         };
         assert_eq!(Status::read(events), Some(expected));
         assert_eq!(Status::read("exists -\n"), None);
+    }
+
+    #[test]
+    fn replicas_that_have_not_been_compared_are_not_connected() {
+        let events = "exists resource name:r role:Secondary\n\
+            exists connection name:r connection:Connected role:Unknown\n\
+            exists device name:r minor:7 disk:UpToDate\n";
+        for peer in ["", "exists peer-device name:r replication:Off peer-disk:DUnknown\n"] {
+            let status = Status::read(&format!("{events}{peer}")).expect("exists");
+            assert_eq!(status.trouble(), Some(ReplicaTrouble::Disconnected), "{peer}");
+        }
     }
 
     #[test]

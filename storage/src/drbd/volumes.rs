@@ -41,6 +41,12 @@ fn has_tag(volume: &LogicalVolume, tag: &str) -> bool {
     volume.lv_tags.iter().any(|own| own == tag)
 }
 
+/// Marks metadata that were made for the present secret. Others are left from an earlier life of
+/// the disk, and would call data equal that have been written without DRBD since.
+fn link_tag(resource: &Resource<'_>) -> String {
+    format!("gantry+link+{:08x}", crc32fast::hash(resource.link.secret.0.as_bytes()))
+}
+
 /// The name under which a renewal keeps a volume.
 fn replaced(name: Name<'_>) -> String {
     format!("{}_replaced", name.volume)
@@ -118,7 +124,7 @@ impl DrbdStorage {
         if size_kib * 1024 < resource.disk.size.bytes() {
             return Err(resource.failure("attach", format!("its device has only {size_kib} KiB")));
         }
-        tools.tag(meta, [UNFORMATTED].into_iter(), None).await?;
+        tools.tag(meta, [UNFORMATTED].into_iter(), Some(&link_tag(resource))).await?;
         connect(resource, &status, None).await
     }
 
@@ -149,7 +155,8 @@ impl DrbdStorage {
         owner: &InstanceName,
     ) -> Result<(), StorageError> {
         resource.load_module().await?;
-        if let Some(volumes) = self.volumes(resource).await? {
+        let found = self.volumes(resource).await?;
+        if let Some(volumes) = found.filter(|it| has_tag(&it.meta, &link_tag(resource))) {
             check_size(resource, &volumes.data)?;
             return self.start(resource).await;
         }

@@ -63,7 +63,6 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskFetch(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
         }
-
         NodeCall::DiskRename(call) => {
             let old = Volume { location: call.from.clone(), ..disk(bench) };
             node.done(&message(0, new_disk(&old))).await;
@@ -86,7 +85,6 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             node.done(&message(0, new_disk(&replica()))).await;
         }
         NodeCall::DiskCopy(call) => with_original(bench, &node, &call.from).await,
-
         NodeCall::DiskWipe(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
             let image = bench.image().display().to_string();
@@ -97,7 +95,6 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) => {
             node.done(&message(0, start(1))).await;
         }
-
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.done(&message(0, start(1))).await;
             let other = FakeHypervisor::new(&bench.world, "node2");

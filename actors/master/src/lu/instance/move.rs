@@ -197,7 +197,7 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
     let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
     let is_its =
         |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
-    let mut failures = done.iter().filter(is_its).map(|it| it.answer::<DiskFetch>().is_none());
+    let mut failures = done.iter().filter(is_its).map(StepRecord::has_failed);
     let (is_blank, mut n_retries) = (reads_as_zeros(to, done), 0);
     for (offset, size) in parts(MiB(0), to.size) {
         loop {

@@ -244,13 +244,15 @@ pub(super) fn check(
     } else {
         notes.push(NO_MEMORY.to_owned());
     }
-    let (mut forced, mut asleep) = (false, None);
+    let mut asleep = None;
     let source_answers = source_answers(facts, instance, source)?;
-    if source_answers {
+    let forced = if source_answers {
         asleep = Some(Replicas::of(instance, source.uuid).inactive(facts));
+        // The other replica will never catch up with storage that has failed.
+        ignored.consistency && !Replicas::of(instance, source.uuid).failed(facts).is_empty()
     } else {
-        forced = lacks_something(facts, instance, source, target, ignored.consistency)?;
-    }
+        lacks_something(facts, instance, source, target, ignored.consistency)?
+    };
     let source_is_lost = asleep.clone().is_some_and(|asleep| !asleep.failed(facts).is_empty());
     let left = left_over(facts, instance, target)?;
     let growths = Unfinished::of(state, instance, target.uuid);
@@ -392,7 +394,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     let mut script = Script::saying(plan.notes.clone());
     let (here, there) = (Replicas::of(instance, source.uuid), Replicas::of(instance, target.uuid));
     // Also for a stopped instance: at its next start the old node may be gone.
-    let compares = *source_answers && !plan.source_is_lost;
+    let compares = *source_answers && !plan.source_is_lost && !plan.forced;
     script.say(match is_up || !there.is_empty() {
         true => "* checking disk consistency between source and target",
         false => "* not checking disk consistency as instance is not running",
@@ -401,7 +403,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
         script.add_all(plan.asleep.iter().flat_map(Replicas::follow));
         script.add_all(there.follow());
         script.add_all(there.await_sync());
-    } else if *source_answers {
+    } else if *source_answers && !plan.forced {
         script.add_all(there.change(&ReplicaChange::Verify));
     }
     script.say("* shutting down instance on source node");

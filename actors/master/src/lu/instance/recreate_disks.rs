@@ -7,10 +7,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::objects::{AdminState, Disk, DiskTemplate, Instance, Node};
+use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Node};
 use gantry_model::opcodes::{DiskRequest, InstanceRecreateDisks, RecreatedDisk};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,15 @@ fn outline<'a>(
     Ok((old, new))
 }
 
+/// Of a replica only the volume with the data counts: it is worth saving without its metadata.
+fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
+    let mut volume = instance.volume(disk, node);
+    if let DiskLocation::Drbd { group, name, .. } = disk.location.clone() {
+        (volume.location, volume.replica) = (DiskLocation::Plain { group, name, stripes: 1 }, None);
+    }
+    Question::disk_room(volume)
+}
+
 /// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
 fn places<'a>(state: &'a ClusterState, old: &Instance, new: &Instance) -> Vec<&'a Node> {
     let all: std::collections::BTreeSet<NodeUuid> = old.nodes().chain(new.nodes()).collect();
@@ -101,7 +110,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         let (old, new) = outline(self, state)?;
         let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
         for node in places(state, old, &new).into_iter().map(|node| node.uuid) {
-            let question = |disk| (node, Question::disk_room(old.volume(disk, node)).into());
+            let question = |disk| (node, size_of_data(old, disk, node).into());
             queries.extend(chosen(self, old).map(question));
             queries.extend((node == old.primary).then(|| (node, guest::guest_query(old))));
         }
@@ -119,7 +128,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         guest::not_elsewhere(state, facts, old, None)?;
         for node in places(state, old, &new) {
             for disk in chosen(self, old) {
-                let room = need(facts, node, &Question::disk_room(old.volume(disk, node.uuid)))?;
+                let room = need(facts, node, &size_of_data(old, disk, node.uuid))?;
                 if room.size.is_some() {
                     return Err(wrong_state(format!(
                         "disk {} still exists on node {} ({}); only lost disks are created again",

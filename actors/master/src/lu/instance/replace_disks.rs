@@ -7,18 +7,18 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::{DiskRemove, ReplicaChange};
-use gantry_model::objects::{Instance, Node};
+use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::create::create_replica;
-use super::growth::check_finished;
+
 use super::moving::Script;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
@@ -32,7 +32,7 @@ use crate::lu::{
 /// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    /// The instance as it was.
+    /// The instance as it was, with the sizes that its disks really have.
     instance: Instance,
     work: Work,
     /// For the job's log, said first.
@@ -46,14 +46,16 @@ enum Work {
     Renew {
         node: NodeUuid,
         disks: Vec<u32>,
-        /// Whether they work, so that the other side can be compared with them.
-        are_intact: bool,
+        /// Those that do not work, so that the other side cannot be compared with them.
+        failed: Vec<u32>,
         mark: Uuid,
     },
     /// The secondary replicas move.
     Move {
         /// The instance afterwards.
         new: Box<Instance>,
+        /// The same for the configuration, which keeps the sizes that disks are growing to.
+        record: Box<Hardware>,
         /// Whether the old node can remove its replicas.
         old_answers: bool,
     },
@@ -76,6 +78,26 @@ fn find<'a>(
             instance.name, instance.disk_template
         ))),
     }
+}
+
+/// Asks for the real size of a disk whose growth was interrupted.
+fn size_questions<'a>(
+    instance: &'a Instance,
+    disk: &'a Disk,
+) -> impl Iterator<Item = (NodeUuid, Question<DiskRoom>)> {
+    let nodes = instance.nodes().filter(|_| disk.growth.is_some());
+    nodes.map(|node| (node, Question::disk_room(instance.volume(disk, node))))
+}
+
+/// Only two replicas can finish a growth, so a new one gets the size that the disk has until then.
+fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
+    let mut real = instance.clone();
+    for (disk, planned) in real.disks.iter_mut().zip(&instance.disks) {
+        let sizes =
+            size_questions(instance, planned).filter_map(|(at, it)| facts.answer(at, &it)?.size);
+        disk.size = sizes.fold(planned.size, Ord::min);
+    }
+    real
 }
 
 /// The nodes that may get new storage.
@@ -144,6 +166,9 @@ impl LogicalUnit for InstanceReplaceDisks {
         for node in instance.nodes().filter(|node| *node != secondary.uuid || !secondary.offline) {
             queries.extend(Replicas::of(instance, node).queries());
         }
+        let sizes = instance.disks.iter().flat_map(|disk| size_questions(instance, disk));
+        let sizes = sizes.filter(|(node, _)| *node != secondary.uuid || !secondary.offline);
+        queries.extend(sizes.map(|(node, question)| (node, question.into())));
         let space = Space::of(&instance.disks);
         let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
         queries.extend(usable.flat_map(|node| space.queries(node.uuid)));
@@ -162,14 +187,14 @@ impl LogicalUnit for InstanceReplaceDisks {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (instance, _) = find(self, state)?;
-        check_finished(instance)?;
+
         guest::not_elsewhere(state, facts, instance, None)?;
         let mut lines = Vec::new();
         let work = match self.mode {
             ReplaceMode::NewSecondary => new_secondary(self, (state, facts), &mut lines)?,
             _ => renewal(self, (state, facts), &mut lines)?,
         };
-        Ok(Plan { instance: instance.clone(), work, lines })
+        Ok(Plan { instance: with_real_sizes(instance, facts), work, lines })
     }
 
     fn hook(&self, state: &ClusterState, plan: Option<&Plan>) -> Option<Hook> {
@@ -200,13 +225,13 @@ impl LogicalUnit for InstanceReplaceDisks {
         let mut script = Script::saying(plan.lines.clone());
         script.add_all(match &plan.work {
             Work::Nothing => Vec::new(),
-            Work::Renew { node, disks, are_intact, mark } => {
+            Work::Renew { node, disks, failed, mark } => {
                 let change =
                     ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
-                renewal_steps(old, (*node, disks, *are_intact), &change, done)
+                renewal_steps(old, (*node, disks, failed), &change, done)
             }
-            Work::Move { new, old_answers } => {
-                move_steps((old, new), *old_answers, keeps_old, done)
+            Work::Move { new, record, old_answers } => {
+                move_steps((old, new, record), *old_answers, keeps_old, done)
             }
         });
         if !matches!(plan.work, Work::Nothing) {
@@ -261,29 +286,30 @@ fn renewal(
     }
     let numbers: Vec<String> = disks.iter().map(u32::to_string).collect();
     lines.push(format!("Replacing disk(s) {} on node {}", numbers.join(", "), node.name));
-    let (are_intact, mark) = (failed.is_empty(), guest::derived(facts, "renewal", 0));
-    Ok(Work::Renew { node: node.uuid, disks, are_intact, mark })
+    Ok(Work::Renew { node: node.uuid, disks, failed, mark: guest::derived(facts, "renewal", 0) })
 }
 
 fn renewal_steps(
     instance: &Instance,
-    (node, disks, are_intact): (NodeUuid, &[u32], bool),
+    (node, disks, failed): (NodeUuid, &[u32], &[u32]),
     renew: &ReplicaChange,
     done: &[StepRecord],
 ) -> Vec<Step> {
-    let on = |node| {
+    let on = |node, disks: &[u32]| {
         let chosen = instance.volumes(node).into_iter().filter(|it| disks.contains(&it.index));
         Replicas::among(chosen.collect(), node)
     };
     let other = instance.nodes().find(|other| *other != node).unwrap_or(node);
-    let (target, source) = (on(node), on(other));
+    let (target, source) = (on(node, disks), on(other, disks));
+    let (lost, intact): (Vec<u32>, Vec<u32>) = disks.iter().partition(|it| failed.contains(it));
     // Connected, the source learns whether it is the one that is behind.
-    let connects = target.change(&ReplicaChange::Connect).into_iter().filter(|_| are_intact);
-    let mut steps: Vec<Step> = connects.map(Step::may_fail).collect();
-    if node == instance.primary && are_intact {
+    let connects = on(node, &intact).change(&ReplicaChange::Connect);
+    let mut steps: Vec<Step> = connects.into_iter().map(Step::may_fail).collect();
+    if node == instance.primary {
         // A secondary replica that is cut off calls itself current, whatever the guest has written.
-        steps.extend(source.change(&ReplicaChange::Connect));
-        steps.extend(source.await_sync());
+        steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
+        steps.extend(on(other, &intact).await_sync());
+        steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
     } else {
         steps.extend(source.change(&ReplicaChange::Verify));
     }
@@ -334,11 +360,14 @@ fn new_secondary(
             volumes.concat()
         ));
     }
-    Ok(Work::Move { new: Box::new(new), old_answers })
+    let record = Box::new(Hardware::of(&new));
+    let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
+    new.disks.iter_mut().zip(sizes).for_each(|(disk, size)| disk.size = size);
+    Ok(Work::Move { new: Box::new(new), record, old_answers })
 }
 
 fn move_steps(
-    (old, new): (&Instance, &Instance),
+    (old, new, record): (&Instance, &Instance, &Hardware),
     old_answers: bool,
     keeps_old: bool,
     done: &[StepRecord],
@@ -349,7 +378,7 @@ fn move_steps(
     steps.extend(leaving.change(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
     steps.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Verify));
     steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
-    let change = InstanceChange::Hardware(Box::new(Hardware::of(new)));
+    let change = InstanceChange::Hardware(Box::new(record.clone()));
     let record = guest::change(old.uuid, old.serial, change);
     steps.push(Step::new("record the new secondary node", record).settles());
     steps.extend(Replicas::of(new, new.primary).change(&ReplicaChange::Connect));

@@ -163,3 +163,12 @@ fn replicas_that_sleep_since_a_boot_of_the_old_node_wake_first() {
     rig.run(failover());
     assert_eq!(places(&rig), (node_id(3), Some(node_id(2)), Some(node_id(3))));
 }
+
+#[test]
+fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed() {
+    let mut rig = with_mirrored_down();
+    rig.troubles.insert(node_id(2), gantry_model::objects::ReplicaTrouble::StorageFailed);
+    let steps = rig.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
+    assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
+    assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
+}

@@ -1,6 +1,7 @@
 //! Which replicas are replaced, in which order, and when that is refused.
 
 use gantry_model::errors::FaultCode;
+use gantry_model::node_calls::ReplicaChange;
 use gantry_model::objects::ReplicaTrouble;
 use gantry_model::opcodes::OpCode;
 use serde_json::{Value, json};
@@ -88,6 +89,33 @@ fn a_dead_secondary_node_is_replaced_without_being_asked() {
     assert!(steps.iter().all(|step| !step.name.contains("old replica")), "{steps:?}");
     rig.run(op);
     assert_eq!(rig.instance().secondary, Some(node_id(1)));
+}
+
+#[test]
+fn a_disk_that_works_is_compared_before_it_is_discarded_beside_one_that_has_failed() {
+    let rig = crate::lu::samples::with_mirrored();
+    let renew = ReplicaChange::DropOld;
+    let steps = super::renewal_steps(rig.instance(), (node_id(2), &[0, 1], &[0]), &renew, &[]);
+    let before: Vec<&str> = steps.iter().take(4).map(|step| step.name.as_str()).collect();
+    assert_eq!(
+        before[2..],
+        ["wait until disk 1 is in sync", "check the secondary replica of disk 0"]
+    );
+}
+
+#[test]
+fn a_secondary_node_that_died_during_a_growth_is_replaced_and_the_growth_stays_open() {
+    let mut rig = with_drbd();
+    let fields = json!({ "instance_name": "web1", "disk": 0, "amount": 1024 });
+    let grow = crate::lu::samples::model::op("INSTANCE_GROW_DISK", fields);
+    let steps = all_steps(&grow, &rig.check(&grow).expect("planned"));
+    rig.act(&steps[0].act).expect("recorded");
+    rig.silent.insert(node_id(3));
+    rig.change_node(3, |node| node.offline = true);
+    rig.run(to_node1(json!({})));
+    let disk = &rig.instance().disks[0];
+    assert_eq!((disk.size.0, disk.growth.is_some()), (2048, true));
+    assert_eq!(rig.nodes.sizes[&(node_id(1), disk.uuid)].0, 1024);
 }
 
 #[test]
