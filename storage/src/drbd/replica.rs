@@ -17,6 +17,10 @@ use crate::error::StorageError;
 /// How often the kernel is asked whether a change has happened.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
+/// How often a connection is set up again that DRBD has refused. More delays the report of a wrong
+/// option.
+const CONNECT_RETRIES: u32 = 4;
+
 /// How often a device is closed again that something has open, and the wait between them. udev
 /// opens devices that have just been written to.
 const CLOSE_TRIES: u32 = 20;
@@ -136,6 +140,23 @@ pub(super) async fn connect(
     status: &Status,
     shared: Option<bool>,
 ) -> Result<(), StorageError> {
+    let mut outcome = connect_once(resource, status, shared).await;
+    // After a split brain, a replica gives up its connection between a look and the next command.
+    for _ in 0..CONNECT_RETRIES {
+        if !matches!(outcome, Err(StorageError::Drbd { status: Some(_), .. })) {
+            break;
+        }
+        tokio::time::sleep(CLOSE_PAUSE).await;
+        outcome = connect_once(resource, &running(resource).await?, shared).await;
+    }
+    outcome
+}
+
+async fn connect_once(
+    resource: &Resource<'_>,
+    status: &Status,
+    shared: Option<bool>,
+) -> Result<(), StorageError> {
     let ends = resource.ends().await?;
     if status.connection == Connection::StandAlone {
         return resource.connect(&ends, shared.unwrap_or(false)).await;
@@ -145,7 +166,7 @@ pub(super) async fn connect(
     if network.ends == ends {
         return resource.set_network(&ends, shared).await;
     }
-    // A peer that refuses it can make it stand alone at any moment.
+
     if network.ends.iter().all(|end| !end.is_empty()) {
         resource.disconnect(&network.ends).await?;
     }

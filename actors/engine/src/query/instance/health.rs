@@ -1,8 +1,8 @@
-//! How the disks of an instance are, as its primary node says (rows S66, D85).
+//! How the disks of an instance are, as its nodes say (rows S66, D85).
 
 use std::collections::BTreeSet;
 
-use gantry_model::disks::DiskTrouble;
+use gantry_model::disks::DiskTrouble::{self, Disconnected, StandAlone};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::{AdminState, Disk, Instance};
 use gantry_model::query::{Cell, FieldKind};
@@ -18,7 +18,14 @@ fn troubles<'a>(
     instance: &'a Instance,
 ) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
     let node = picture.node(instance.primary).filter(|node| node.connected)?;
-    Some(instance.disks.iter().map(|disk| (disk, node.info.troubles.get(&disk.uuid).copied())))
+    let other = instance.secondary.and_then(|node| picture.node(node)).filter(|it| it.connected);
+    Some(instance.disks.iter().map(move |disk| {
+        let own = node.info.troubles.get(&disk.uuid).copied();
+        // Only the replica that notices a split brain first may give up; the other keeps waiting.
+        let theirs = other.and_then(|other| other.info.troubles.get(&disk.uuid).copied());
+        let is_refused = (own, theirs) == (Some(Disconnected), Some(StandAlone));
+        (disk, if is_refused { theirs } else { own })
+    }))
 }
 
 /// The running instances whose replicas are cut off from each other, although both nodes report.
