@@ -175,6 +175,7 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
         run_epoch: RunEpoch(1),
         open_migration: None,
         unstopped: std::collections::BTreeSet::new(),
+        snapshots: Vec::new(),
         ctime: at,
         mtime: at,
         serial: Serial(1),

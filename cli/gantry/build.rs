@@ -1,12 +1,23 @@
-//! Makes the release program smaller, at no cost in speed.
+//! Packs the relocations of the program, where the C library can read them: that saves more than a
+//! megabyte on disk, and as much reading at each start.
+
+use std::process::Command;
+
+/// The first version of glibc that does.
+const GLIBC: (u32, u32) = (2, 36);
+
+#[expect(clippy::disallowed_methods, reason = "a build script does not depend on our crates")]
+fn glibc() -> Option<(u32, u32)> {
+    let said = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?.stdout;
+    let mut parts = str::from_utf8(&said).ok()?.trim().strip_prefix("glibc ")?.split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
 
 fn main() {
-    let is = |name, value| std::env::var(name).is_ok_and(|found| found == value);
-    let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
-    let has_other_linker = std::env::var_os("RUSTC_LINKER").is_some() || flags.contains("link");
-    // Only for this target does Rust bring its own linker, which can fold identical functions.
-    if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") && !has_other_linker {
-        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
-    }
     println!("cargo::rerun-if-changed=build.rs");
+    // The library of another target is unknown.
+    let is_native = std::env::var_os("HOST") == std::env::var_os("TARGET");
+    if is_native && glibc().is_some_and(|version| version >= GLIBC) {
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
 }

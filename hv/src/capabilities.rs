@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::contract::{Device, Hypervisor, Started};
 use crate::error::HvError;
+use crate::live_copy::{Hold, LiveCopy};
 use crate::migration::LiveMigration;
 
 /// The optional traits that a hypervisor implements.
@@ -30,6 +31,10 @@ pub struct Capabilities<'a> {
     pub disk_resize: Option<&'a dyn DiskResize>,
     /// A running guest can move to another node.
     pub live_migration: Option<&'a dyn LiveMigration>,
+    /// A running guest can be kept from writing for a moment.
+    pub hold: Option<&'a dyn Hold>,
+    /// The disks of a running guest can be copied.
+    pub live_copy: Option<&'a dyn LiveCopy>,
 }
 
 /// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if it is missing.
@@ -51,6 +56,17 @@ impl dyn Hypervisor {
         disks: &[Device],
     ) -> Result<Started, HvError> {
         self.needs(self.capabilities().pause, "pause guests")?.start_paused(spec, disks).await
+    }
+
+    /// See [`Hold`].
+    pub fn holds(&self) -> Result<&dyn Hold, HvError> {
+        self.needs(self.capabilities().hold, "pause a running guest; shut the instance down first")
+    }
+
+    /// See [`LiveCopy`].
+    pub fn copies(&self) -> Result<&dyn LiveCopy, HvError> {
+        let what = "copy the disks of a running guest; shut the instance down first";
+        self.needs(self.capabilities().live_copy, what)
     }
 
     fn needs<T>(&self, capability: Option<T>, what: &'static str) -> Result<T, HvError> {

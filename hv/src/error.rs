@@ -247,6 +247,15 @@ pub enum HvError {
         /// The size that was asked for.
         bytes: u64,
     },
+    /// The disks of a running guest were not copied. It keeps the ones that it has.
+    #[error("{why}")]
+    NotCopied { why: String },
+    /// The agent in a guest has not thawed its file systems.
+    #[error(
+        "the file systems of the guest may still be frozen ({why}); run `fsfreeze --unfreeze` in \
+         it, or reboot it"
+    )]
+    NotThawed { why: String },
     /// The guest has no console.
     #[error("instance {instance} has no serial console: its parameter serial_console is off")]
     NoConsole { instance: InstanceUuid },
@@ -324,6 +333,8 @@ impl HvError {
             | Self::NoThread { .. }
             | Self::NotArrived { .. }
             | Self::NotSent { .. }
+            | Self::NotCopied { .. }
+            | Self::NotThawed { .. }
             | Self::Injected { .. } => FaultCode::EnvironmentError,
         }
     }

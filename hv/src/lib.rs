@@ -20,6 +20,7 @@ mod error;
 pub mod fake;
 pub mod guest;
 pub mod kvm;
+mod live_copy;
 mod migration;
 mod patience;
 mod registry;
@@ -35,6 +36,7 @@ pub use contract::{
     StoppedBy,
 };
 pub use error::HvError;
+pub use live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
 pub use migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
 pub use patience::{Left, Patience, Urge};
 pub use registry::HypervisorRegistry;

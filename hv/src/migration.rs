@@ -85,6 +85,8 @@ pub struct Departure {
     pub epoch: RunEpoch,
     /// Whether it executes while its memory is sent.
     pub live: bool,
+    /// Whether its disks are being copied. The migration fails unless the copies are complete.
+    pub with_disks: bool,
     /// What the migration may cost.
     pub limits: MigrationLimits,
     /// Given up, the guest stays here.

@@ -45,6 +45,7 @@ fn departure(spec: &GuestSpec, live: bool) -> Departure {
         instance: spec.instance,
         epoch: spec.epoch.next(),
         live,
+        with_disks: false,
         limits: MigrationLimits::of(&spec.hvparams),
         patience: Urge::default().patience(),
         progress: watch::Sender::new(Progress::default()),

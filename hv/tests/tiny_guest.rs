@@ -22,7 +22,8 @@ async fn the_images_equal_their_sources() {
     let built = dir.path().join("built.img");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/build.sh");
     let sizes = include_bytes!("../guest/sizes.img").as_slice();
-    for (name, image) in [("tiny", TINY_GUEST_IMAGE), ("sizes", sizes)] {
+    let writer = include_bytes!("../guest/writer.img").as_slice();
+    for (name, image) in [("tiny", TINY_GUEST_IMAGE), ("sizes", sizes), ("writer", writer)] {
         let command = Command::new("/bin/sh").arg(script).arg(name).arg(&built);
         RealRunner.run(command).await.expect("builds");
         let built = std::fs::read(&built).expect("was built");

@@ -6,6 +6,7 @@
 //! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
+pub mod kept;
 pub mod mirror;
 pub mod rename;
 pub mod snapshot;

@@ -26,6 +26,7 @@ use crate::error::StorageError;
 use crate::groups::VolumeGroups;
 use crate::grow::Grow;
 use crate::image::ImageFormat;
+use crate::kept::KeptSnapshots;
 use crate::mirror::Mirror;
 use crate::rename::Rename;
 use crate::snapshot::Snapshot;
@@ -78,8 +79,10 @@ pub struct Capabilities<'a> {
     pub grow: Option<&'a dyn Grow>,
     /// A disk can get another name.
     pub rename: Option<&'a dyn Rename>,
-    /// A disk can have snapshots.
+    /// A disk can have a temporary snapshot to read from.
     pub snapshot: Option<&'a dyn Snapshot>,
+    /// A disk can have snapshots that last, and return to them.
+    pub kept: Option<&'a dyn KeptSnapshots>,
     /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
     /// Disks are in volume groups, which can be managed.

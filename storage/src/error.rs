@@ -217,6 +217,12 @@ pub enum StorageError {
     /// A storage whose disks keep their size.
     #[error("{0} disks cannot grow")]
     CannotGrow(DiskTemplate),
+    /// A storage without lasting snapshots.
+    #[error("{0} disks have no snapshots")]
+    NoSnapshots(DiskTemplate),
+    /// A snapshot that the configuration has is not in the storage.
+    #[error("the snapshot of disk {index} is missing: there is no {place}")]
+    SnapshotMissing { index: u32, place: String },
     /// A storage whose disks keep their names.
     #[error("{0} disks cannot be renamed")]
     CannotRename(DiskTemplate),
@@ -334,6 +340,7 @@ impl StorageError {
             | Self::OutOfDisk { .. }
             | Self::NotMirrored(_)
             | Self::CannotGrow(_)
+            | Self::NoSnapshots(_)
             | Self::CannotRename(_)
             | Self::OtherGroup { .. }
             | Self::NoData(_)
@@ -344,6 +351,7 @@ impl StorageError {
             Self::NoSpace { .. } => FaultCode::InsufficientResources,
             Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
             Self::NotFound { .. }
+            | Self::SnapshotMissing { .. }
             | Self::Outdated { .. }
             | Self::MetadataTooSmall { .. }
             | Self::ReplicaInTrouble { .. }

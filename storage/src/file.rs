@@ -6,6 +6,7 @@
 //! included.
 
 mod directory;
+mod snapshots;
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -160,7 +161,12 @@ impl Storage for FileStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), rename: Some(self), ..Capabilities::default() }
+        Capabilities {
+            grow: Some(self),
+            rename: Some(self),
+            kept: Some(self),
+            ..Capabilities::default()
+        }
     }
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
@@ -429,6 +435,7 @@ impl Place {
     }
 
     fn remove(&self) -> Result<(), StorageError> {
+        self.remove_snapshots()?;
         for path in [self.path.clone(), self.temporary()?] {
             match durable::remove(&path) {
                 // Then its directory is not there either.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, Device};
+use gantry_model::ids::SnapshotUuid;
 use gantry_model::node_calls::{DiskCreate, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use serde::Deserialize;
@@ -19,6 +20,9 @@ use crate::contract::{
 };
 use crate::error::StorageError;
 use crate::grow::Grow;
+use crate::kept::KeptSnapshots;
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 const RBD: &str = "/usr/bin/rbd";
 
@@ -30,6 +34,11 @@ const PATIENCE: [&str; 3] =
 /// How long a command may take. The removal of a large image needs minutes.
 const TIME: Duration = Duration::from_secs(30 * 60);
 
+/// How long a rollback may take, which visits every object of the image, and how often the node is
+/// told that it goes on. [`PATIENCE`] ends one that hangs.
+const ROLLBACK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
+const ROLLBACK_SIGN: Duration = Duration::from_secs(30);
+
 /// How often a busy image is tried again, and the wait between. udev opens new devices, and Ceph
 /// keeps the watch of a client that has died for 30 seconds.
 const BUSY_TRIES: u32 = 40;
@@ -38,6 +47,7 @@ const BUSY_PAUSE: Duration = Duration::from_secs(1);
 /// Its exit statuses are error numbers.
 const NOT_FOUND: i32 = 2;
 const BUSY: i32 = 16;
+const HAS_SNAPSHOTS: i32 = 39;
 const TIMED_OUT: i32 = 110;
 
 /// The images of the Ceph cluster that this machine is a client of.
@@ -55,6 +65,11 @@ struct Image<'a> {
 #[derive(Deserialize)]
 struct Info {
     size: u64,
+}
+
+#[derive(Deserialize)]
+struct Snap {
+    name: String,
 }
 
 #[derive(Deserialize)]
@@ -146,6 +161,18 @@ impl Image<'_> {
             .map(|it| it.device))
     }
 
+    fn on_snapshot(&self, verb: &str, id: SnapshotUuid) -> Command {
+        self.on_it(&["snap", verb]).arg(format!("--snap={id}"))
+    }
+
+    async fn has_snapshot(&self, id: SnapshotUuid) -> Result<bool, StorageError> {
+        let all = match self.read::<Vec<Snap>>(self.on_it(&["snap", "ls"])).await {
+            Err(_) if self.size().await?.is_none() => Vec::new(),
+            all => all.map_err(self.failed("list the snapshots of"))?,
+        };
+        Ok(all.iter().any(|snapshot| snapshot.name == id.to_string()))
+    }
+
     async fn unmap(&self) -> Result<(), StorageError> {
         let Some(device) = self.device().await? else { return Ok(()) };
         self.change("unmap", self.command(&["device", "unmap"]).arg(device)).await
@@ -180,7 +207,7 @@ impl Storage for RbdStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), ..Capabilities::default() }
+        Capabilities { grow: Some(self), kept: Some(self), ..Capabilities::default() }
     }
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
@@ -207,9 +234,21 @@ impl Storage for RbdStorage {
         Box::pin(async {
             let image = self.image(disk)?;
             image.unmap().await?;
-            match image.size().await? {
-                Some(_) => image.change("remove", image.on_it(&["rm", "--no-progress"])).await,
-                None => Ok(()),
+            let remove = || image.change("remove", image.on_it(&["rm", "--no-progress"]));
+            match remove().await {
+                Err(StorageError::Tool { source, .. })
+                    if status(&source) == Some(HAS_SNAPSHOTS) =>
+                {
+                    let purge = image.on_it(&["snap", "purge", "--no-progress"]);
+                    image.change("remove the snapshots of", purge).await?;
+                    remove().await
+                }
+                Err(StorageError::Tool { source, .. })
+                    if status(&source) == Some(NOT_FOUND) && image.size().await?.is_none() =>
+                {
+                    Ok(())
+                }
+                removed => removed,
             }
         })
     }
@@ -266,6 +305,60 @@ impl Grow for RbdStorage {
             }
             let size_bytes = check_holds(disk, found.map(|bytes| bytes.max(disk.size.bytes())))?;
             Ok(Allocated { size_bytes, reads_as_zeros: true })
+        })
+    }
+}
+
+impl KeptSnapshots for RbdStorage {
+    fn prepare<'a>(&'a self, _disk: &'a Volume, _id: SnapshotUuid) -> Done<'a, Option<PathBuf>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let image = self.image(disk)?;
+            image.change("take a snapshot of", image.on_snapshot("create", id)).await
+        })
+    }
+
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let image = self.image(disk)?;
+            if !image.has_snapshot(id).await? {
+                let place = format!("snapshot {}/{}@{id}", image.pool, image.name);
+                return Err(StorageError::SnapshotMissing { index: disk.index, place });
+            }
+            // The kernel would keep old blocks in its cache. This fails if the device is open.
+            image.unmap().await
+        })
+    }
+
+    fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let image = self.image(&new.disk)?;
+            image.unmap().await?;
+            let command = image.on_snapshot("rollback", id).arg("--no-progress");
+            let mut rollback =
+                std::pin::pin!(image.change("revert", command.timeout(ROLLBACK_TIME)));
+            loop {
+                match tokio::time::timeout(ROLLBACK_SIGN, &mut rollback).await {
+                    Ok(done) => break done?,
+                    Err(_) => gantry_host::progress::made(),
+                }
+            }
+            // The image has the size of its snapshot now.
+            self.grow(&new.disk).await.map(drop)
+        })
+    }
+
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let image = self.image(disk)?;
+            if !image.has_snapshot(id).await? {
+                return Ok(());
+            }
+            let remove = image.on_snapshot("rm", id).arg("--no-progress");
+            image.change("remove a snapshot of", remove).await
         })
     }
 }

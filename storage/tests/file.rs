@@ -126,6 +126,7 @@ mod on_the_pool {
     gantry_storage::conformance_tests!(FileBench::pool);
     gantry_storage::growth_tests!(FileBench::pool);
     gantry_storage::rename_tests!(FileBench::pool);
+    gantry_storage::kept_snapshot_tests!(FileBench::pool);
 }
 
 mod inline {

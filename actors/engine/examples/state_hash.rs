@@ -110,6 +110,7 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         run_epoch: RunEpoch(1),
         open_migration: None,
         unstopped: BTreeSet::new(),
+        snapshots: Vec::new(),
         ctime: AT,
         mtime: AT,
         serial: Serial(1),

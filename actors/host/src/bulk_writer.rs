@@ -53,17 +53,22 @@ impl<'a> BulkWriter<'a> {
     }
 
     /// Copies the first `length` bytes of `source`, without reading its holes.
-    pub fn copy(&self, mut source: &File, length: u64) -> io::Result<()> {
+    pub fn copy(&self, source: &File, length: u64) -> io::Result<()> {
         let mut done = 0;
         while done < length {
             let data = sparse::next_data(source, done)?.unwrap_or(length..length);
             let data = data.start.min(length)..data.end.min(length);
             self.zero(done..data.start)?;
             done = data.end;
-            source.seek(SeekFrom::Start(data.start))?;
-            self.fill(data, source)?;
+            self.copy_part(source, data)?;
         }
         Ok(())
+    }
+
+    /// Copies a part of `source` to the same place.
+    pub fn copy_part(&self, mut source: &File, part: Range<u64>) -> io::Result<()> {
+        source.seek(SeekFrom::Start(part.start))?;
+        self.fill(part, source)
     }
 
     fn fill(&self, part: Range<u64>, mut source: impl Read) -> io::Result<()> {

@@ -70,6 +70,20 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
+/// Gives `target` the content of `source` by sharing its blocks, as XFS and Btrfs can. Returns
+/// false, and changes nothing, if the file system cannot do that or the files are on two.
+///
+/// # Errors
+/// When it can, and fails.
+pub fn clone(source: &File, target: &File) -> io::Result<bool> {
+    use rustix::io::Errno;
+    match rustix::fs::ioctl_ficlone(target, source) {
+        Ok(()) => Ok(true),
+        Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::INVAL | Errno::NOTTY) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::FileExt;

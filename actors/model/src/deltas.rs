@@ -205,6 +205,8 @@ pub enum InstanceChange {
     },
     /// One of its disks has another size. Refused if it has no such disk.
     DiskSize { disk: DiskUuid, size: MiB, growth: Option<Growth> },
+    /// These are its snapshots.
+    Snapshots(Vec<crate::objects::Snapshot>),
     /// It has other parameters or devices. Refused if a MAC or IP address is in use.
     Hardware(Box<Hardware>),
     /// It has another name. Refused if an instance has that name.
@@ -252,6 +254,7 @@ impl InstanceChange {
             | Self::Start { .. }
             | Self::Move { .. }
             | Self::BeginMigration(_)
+            | Self::Snapshots(_)
             | Self::DiskSize { .. } => &mut [],
         };
         disks.iter_mut().for_each(|disk| disk.location.redact());

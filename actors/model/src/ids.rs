@@ -57,6 +57,8 @@ uuid_ids! {
     InstanceUuid
     /// A disk.
     DiskUuid
+    /// A snapshot of the disks of an instance.
+    SnapshotUuid
     /// A network interface.
     NicUuid
     /// Holder of certificates: a node, by the same value, or an operator.

@@ -8,7 +8,7 @@ use crate::errors::{Fault, FaultCode};
 use crate::hooks::{HookPhase, HookPlan};
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::locks::{LockMode, LockName};
-use crate::node_calls::{Answered, CallOutcome, NodeCall};
+use crate::node_calls::{Answered, CallOutcome, CopyStage, NodeCall, SnapshotAction};
 use crate::units::Millis;
 
 /// Most steps of one opcode. The longest real plan (16 disks created, imaged, started) has under
@@ -76,14 +76,20 @@ impl Act {
         Self::Config(vec![delta])
     }
 
-    /// The node and the guest, if it gives that time to shut down, or sends it to another node.
-    /// Such a call can be cut short.
+    /// The node and the guest, if it gives that time to shut down, sends it to another node, or
+    /// copies its disks. Such a call can be cut short.
     #[must_use]
     pub fn awaits_guest(&self) -> Option<(NodeUuid, InstanceUuid)> {
         let Self::Call { node, call } = self else { return None };
         match call.as_ref() {
             NodeCall::InstanceStop(stop) if stop.timeout.0 > 0 => Some((*node, stop.instance)),
             NodeCall::InstanceMigrate(migrate) => Some((*node, migrate.instance)),
+            NodeCall::InstanceCopyDisks(copy) if matches!(copy.stage, CopyStage::Run { .. }) => {
+                Some((*node, copy.instance))
+            }
+            NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
+                Some((*node, it.instance))
+            }
             _ => None,
         }
     }

@@ -36,6 +36,16 @@ impl BulkKind for GuestMemory {
     type Header = Coming;
 }
 
+/// What the hypervisor of another node writes to one disk of a guest that is awaited, and the
+/// answers.
+pub(crate) struct GuestDisk;
+
+impl BulkKind for GuestDisk {
+    const KIND: &'static str = "guest-disk";
+    const ACCESS: Access = Access::Peer;
+    type Header = Coming;
+}
+
 /// A guest that is awaited.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrival {
@@ -44,6 +54,8 @@ pub(crate) struct Arrival {
     pub(crate) from: NodeUuid,
     pub(crate) hypervisor: HypervisorKind,
     pub(crate) endpoint: Endpoint,
+    /// Where its disks are written, if they come too.
+    pub(crate) disks: Option<Endpoint>,
 }
 
 /// At most one per guest.
@@ -68,6 +80,13 @@ impl Arrivals {
             }
             _ => Err(format!("instance {} is not expected from that node", coming.instance)),
         })
+    }
+
+    /// Where this peer may write the disks of this guest.
+    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<Endpoint, String> {
+        self.check(from, coming)?;
+        let found = self.with(|awaited| awaited.get(&coming.instance)?.disks.clone());
+        found.ok_or_else(|| format!("instance {} is expected without disks", coming.instance))
     }
 
     fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
@@ -158,8 +177,9 @@ mod tests {
         let arrivals = Arrivals::default();
         let coming = Coming { instance, epoch };
         arrivals.check(&peer(from), &coming).expect_err("it is not awaited yet");
-        arrivals.expect(instance, Arrival { epoch, from, hypervisor, endpoint });
+        arrivals.expect(instance, Arrival { epoch, from, hypervisor, endpoint, disks: None });
         arrivals.check(&peer(from), &coming).expect("it is awaited");
+        arrivals.disks(&peer(from), &coming).expect_err("its disks are not");
         arrivals.check(&peer(other), &coming).expect_err("from another node");
         let older = Coming { epoch: RunEpoch(1), ..coming };
         arrivals.check(&peer(from), &older).expect_err("an older start");

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
 use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
 use gantry_model::node_calls::InstanceMigrate;
 use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
@@ -94,6 +94,7 @@ impl Departures {
             instance: call.instance,
             epoch: call.epoch,
             live: call.live,
+            with_disks: call.with_disks,
             limits: call.limits,
             patience: leaving.urge.patience(),
             progress,
@@ -127,22 +128,21 @@ struct LinkPassage {
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
 }
 
-impl LinkPassage {
-    async fn connect(&self) -> Result<BulkStream, BulkError> {
-        let InstanceMigrate { target, target_address, instance, epoch, .. } = &self.call;
-        let unreachable =
-            |reason: String| BulkError::Unreachable { node: target.to_string(), reason };
-        let link = self.link.as_ref().and_then(Weak::upgrade);
-        let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
-        // A node that does not hold the log knows only the master.
-        let found = tokio::net::lookup_host(target_address).await;
-        let addrs = found.map_err(|error| unreachable(format!("{target_address}: {error}")))?;
-        link.know((*target).into(), addrs.collect());
-        let header = gantry_wire::encode(&Coming { instance: *instance, epoch: *epoch });
-        let header = header.map_err(|error| unreachable(error.to_string()))?;
-        let open = BulkOpen { kind: GuestMemory::KIND.into(), header: header.into() };
-        link.open_bulk((*target).into(), open).await
-    }
+/// Opens a stream to the node that has accepted a guest.
+pub(crate) async fn connect<Kind: BulkKind<Header = Coming>>(
+    link: Option<&Weak<dyn Link>>,
+    (target, address): (NodeUuid, &str),
+    coming: Coming,
+) -> Result<BulkStream, BulkError> {
+    let unreachable = |reason: String| BulkError::Unreachable { node: target.to_string(), reason };
+    let link = link.and_then(Weak::upgrade);
+    let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
+    // A node that does not hold the log knows only the master.
+    let found = tokio::net::lookup_host(address).await;
+    let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
+    link.know(target.into(), addrs.collect());
+    let header = gantry_wire::encode(&coming).map_err(|error| unreachable(error.to_string()))?;
+    link.open_bulk(target.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
 }
 
 impl Passage for LinkPassage {
@@ -153,7 +153,10 @@ impl Passage for LinkPassage {
                 instance,
                 why: ErrorChain(error).to_string(),
             };
-            let stream = self.connect().await.map_err(|error| not_sent(&error))?;
+            let to = (self.call.target, &*self.call.target_address);
+            let coming = Coming { instance, epoch: self.call.epoch };
+            let stream = connect::<GuestMemory>(self.link.as_ref(), to, coming).await;
+            let stream = stream.map_err(|error| not_sent(&error))?;
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
             let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
             if let Some(opened) = opened {

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::arrivals::{GuestMemory, receive};
-use crate::calls::{DiskPart, send_part};
+use crate::calls::{DiskPart, receive_disk, send_part};
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
@@ -142,11 +142,27 @@ impl NodeSide {
             },
         )?;
         self.offer_disks()?;
+        self.receive_disks()?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));
         }
         Ok(())
+    }
+
+    fn receive_disks(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<crate::arrivals::GuestDisk>(
+            move |peer, coming| match check.upgrade() {
+                Some(env) => env.arrivals.disks(peer, coming).map(drop),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |peer, coming, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Ok(endpoint) = env.arrivals.disks(peer, &coming) else { return };
+                receive_disk(&env, endpoint, stream);
+            },
+        )
     }
 
     fn offer_disks(&self) -> Result<(), BulkError> {

@@ -4,9 +4,8 @@
 const NOUNS: [&str; 3] = ["backup", "os", "storage"];
 
 /// Verbs that come later, by noun.
-const VERBS: [(&str, &[&str]); 3] = [
+const VERBS: [(&str, &[&str]); 2] = [
     ("cluster", &["repair-disk-sizes", "upgrade", "verify", "verify-disks"]),
-    ("instance", &["snapshot"]),
     ("debug", &["test-jobqueue", "wconfd"]),
 ];
 

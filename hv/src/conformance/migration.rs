@@ -105,6 +105,7 @@ impl Accepted {
             instance: self.instance(),
             epoch: self.spec.epoch,
             live: true,
+            with_disks: false,
             limits: MigrationLimits::of(&self.spec.hvparams),
             patience,
             progress: watch::Sender::new(Progress::default()),
@@ -203,13 +204,15 @@ pub async fn a_guest_that_was_changed_since_its_start_cannot_move(pair: &mut dyn
 pub async fn a_lost_migration_is_resolved(pair: &mut dyn Pair) {
     let guest = accepted(pair).await;
     let done = Recovery::Done(CallOutcome::default());
-    let accept = InstanceAccept { spec: guest.spec.clone(), from: NodeUuid(Uuid::nil()) };
+    let accept =
+        InstanceAccept { spec: guest.spec.clone(), from: NodeUuid(Uuid::nil()), with_disks: false };
     assert_eq!(moves(&guest.new).recover(MigrationIntent::Accept(&accept)).await, done);
     let migrate = InstanceMigrate {
         instance: guest.instance(),
         hypervisor: guest.spec.hvparams.kind(),
         epoch: guest.spec.epoch,
         live: true,
+        with_disks: false,
         target: NodeUuid(Uuid::nil()),
         target_address: String::new(),
         limits: MigrationLimits::of(&guest.spec.hvparams),

@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::command_line::{check, device_id, is_q35, kvm_params};
-use super::devices::{blockdev, disk_device, disk_node, disk_slot, placed_disks};
+use super::copy::node_of;
+use super::devices::{blockdev, disk_device, disk_slot, placed_disks};
 use super::hypervisor::KvmHypervisor;
 use super::network::{Cable, netdev, nic_device, nic_slot, placed_nics};
 use super::run_dir::GuestRecord;
@@ -44,9 +45,13 @@ fn uuid_of(device: DeviceId) -> Uuid {
 }
 
 /// What QEMU calls it.
-fn name_of(device: DeviceId) -> String {
-    let kind = if matches!(device, DeviceId::Disk(_)) { "disk" } else { "nic" };
-    device_id(kind, &uuid_of(device).to_string())
+fn name_of(guest: &Attached, device: DeviceId) -> String {
+    match device {
+        DeviceId::Disk(id) => {
+            device_id("disk", &guest.record().work.replaced.get(&id).unwrap_or(&id).to_string())
+        }
+        DeviceId::Nic(id) => device_id("nic", &id.to_string()),
+    }
 }
 
 /// All devices of a guest with their places.
@@ -83,7 +88,7 @@ fn check_possible(spec: &GuestSpec, device: DeviceId, adds: bool) -> Result<(), 
 }
 
 /// The guest with all places written down, so that they survive a change of the order.
-fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
+pub(super) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
     let fixed = |(device, place)| (uuid_of(device), u32::try_from(place).unwrap_or(u32::MAX));
     GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
 }
@@ -151,8 +156,14 @@ async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
 }
 
 impl KvmHypervisor {
-    async fn remember(&self, guest: &Attached, spec: GuestSpec) -> Result<(), HvError> {
-        let record = GuestRecord { spec, ..GuestRecord::clone(&guest.record()) };
+    /// Changes the record of a guest, on disk first.
+    pub(super) async fn remember(
+        &self,
+        guest: &Attached,
+        change: impl FnOnce(&mut GuestRecord),
+    ) -> Result<(), HvError> {
+        let mut record = GuestRecord::clone(&guest.record());
+        change(&mut record);
         let written = record.clone();
         self.on_disk(&self.dir(guest.instance()), move |dir| dir.rewrite(&written)).await?;
         guest.set_record(record);
@@ -164,19 +175,21 @@ impl KvmHypervisor {
         let mut slot = slot.lock().await;
         let guest = self.current(&self.dir(instance), &mut slot).await?;
         let (guest, id) = (guest.ok_or(HvError::NotRunning { instance })?, id_of(&new));
-        if present(guest).await?.contains(&name_of(id)) {
+        if present(guest).await?.contains(&name_of(guest, id)) {
             return Ok(());
         }
         // An earlier attempt may have left the half that belongs to the node.
         self.forget_device(guest, id).await?;
         let (spec, place) = with_device(&guest.record().spec, &new)?;
-        self.remember(guest, spec).await?;
+        self.remember(guest, |record| record.spec = spec).await?;
         let added = match &new {
             NewDevice::Disk(disk, device) => add_disk(guest, disk, device, place).await,
             NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
         };
         // QEMU may have added it although its answer came too late.
-        if added.is_err() && present(guest).await.is_ok_and(|all| !all.contains(&name_of(id))) {
+        if added.is_err()
+            && present(guest).await.is_ok_and(|all| !all.contains(&name_of(guest, id)))
+        {
             self.forget_device(guest, id).await?;
         }
         added
@@ -197,31 +210,38 @@ impl KvmHypervisor {
     /// Removes what is left of a device that the guest does not have.
     async fn forget_device(&self, guest: &Attached, device: DeviceId) -> Result<(), HvError> {
         let mut spec = with_fixed_places(&guest.record().spec);
-        let Some(place) = spec.places.remove(&uuid_of(device)) else { return Ok(()) };
+        if spec.places.remove(&uuid_of(device)).is_none() {
+            return Ok(());
+        }
         match device {
             DeviceId::Disk(id) => {
-                close_image(guest, &disk_node(place as usize)).await?;
+                close_image(guest, &node_of(&guest.record(), id)?).await?;
                 spec.disks.retain(|disk| disk.uuid != id);
             }
             DeviceId::Nic(id) => {
-                let backend = json!({ "id": format!("net-{}", name_of(device)) });
+                let backend = json!({ "id": format!("net-{}", name_of(guest, device)) });
                 // QEMU has no list of them, and refuses only one that it does not have.
                 let _missing = guest.tell("netdev_del", Some(backend)).await;
                 let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
                 self.taps().remove(&gone).await?;
             }
         }
-        self.remember(guest, spec).await
+        self.remember(guest, |record| {
+            record.spec = spec;
+            record.work.replaced.retain(|disk, _| disk.0 != uuid_of(device));
+        })
+        .await
     }
 
     async fn unplug_device(&self, instance: InstanceUuid, device: DeviceId) -> Result<(), HvError> {
-        let (begun, name) = (Instant::now(), name_of(device));
+        let begun = Instant::now();
         let mut asked: Option<Instant> = None;
         while begun.elapsed() < RELEASE_TIME_MAX {
             let slot = self.slot(instance);
             let mut slot = slot.lock().await;
             let guest = self.current(&self.dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            let name = name_of(guest, device);
             if !present(guest).await?.contains(&name) {
                 return self.forget_device(guest, device).await;
             }
@@ -255,7 +275,7 @@ async fn add_disk(
 }
 
 /// Closes an image, if it is open. QEMU keeps it busy for a moment after its device is gone.
-async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
+pub(super) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
     let begun = Instant::now();
     loop {
         let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
@@ -286,7 +306,7 @@ impl Hotplug for KvmHypervisor {
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
             let (present, record) = (present(guest).await?, guest.record());
             let known = placed(&record.spec).map(|(device, _)| device);
-            Ok(known.filter(|device| present.contains(&name_of(*device))).collect())
+            Ok(known.filter(|device| present.contains(&name_of(guest, *device))).collect())
         })
     }
 }

@@ -497,6 +497,8 @@ impl Hypervisor for KvmHypervisor {
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
+            hold: Some(self),
+            live_copy: Some(self),
         }
     }
 

@@ -31,6 +31,7 @@ fn record(n: u128) -> GuestRecord {
         notes: Vec::new(),
         paused: false,
         incoming: false,
+        work: crate::kvm::DiskWork::default(),
         mark: Uuid::nil(),
     }
 }

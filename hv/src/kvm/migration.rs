@@ -102,7 +102,7 @@ impl KvmHypervisor {
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
         let launched = self.launch(&dir, &record, prepared.outside()).await;
         let ready = match launched {
-            Ok(attached) => tell_changes(slot.insert(attached)).await,
+            Ok(attached) => tell_changes(slot.insert(attached), false).await,
             Err(error) => Err(error),
         };
         if let Err(error) = ready {
@@ -168,7 +168,11 @@ impl KvmHypervisor {
         if departure.live {
             refuse_lossy(attached).await?;
         }
-        tell_changes(attached).await?;
+        if !departure.with_disks {
+            // A job that lost this node may have left some.
+            self.abandon_copies(attached, &[]).await?;
+        }
+        tell_changes(attached, departure.with_disks).await?;
         let limits = json!({
             "downtime-limit": departure.limits.downtime.0,
             "max-bandwidth": departure.limits.bandwidth.bytes(),
@@ -194,6 +198,12 @@ impl KvmHypervisor {
                 if status.progress != last {
                     (last, moved_at) = (status.progress, Instant::now());
                     departure.progress.send_replace(last);
+                }
+                if status.name == "pre-switchover" {
+                    match self.on_guest(instance, switch_over).await {
+                        Ok(()) => continue,
+                        Err(error) => return self.break_off(error, instance).await,
+                    }
                 }
                 if self.is_sent(instance, status).await? {
                     return Ok(());
@@ -451,14 +461,29 @@ async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
     Ok(())
 }
 
-/// QEMU tells when a migration reaches another state.
-async fn tell_changes(attached: &Attached) -> Result<(), HvError> {
-    let events = json!({ "capabilities": [{ "capability": "events", "state": true }] });
-    attached.tell("migrate-set-capabilities", Some(events)).await.map(|_| ())
+/// QEMU tells when a migration reaches another state. With `waits`, it stops the guest and waits
+/// before it gives up the disks and sends the last part.
+async fn tell_changes(attached: &Attached, waits: bool) -> Result<(), HvError> {
+    let wanted = json!({ "capabilities": [
+        { "capability": "events", "state": true },
+        { "capability": "pause-before-switchover", "state": waits },
+    ]});
+    attached.tell("migrate-set-capabilities", Some(wanted)).await.map(|_| ())
+}
+
+/// The other node never gets the last part of the memory unless it has the disks.
+async fn switch_over(attached: &Attached) -> Result<(), HvError> {
+    super::copy::finish(attached).await?;
+    attached.tell("migrate-continue", Some(json!({ "state": "pre-switchover" }))).await?;
+    let begun = Instant::now();
+    while attached.tell_slow("query-migrate", None).await?["status"] == "pre-switchover" {
+        settle(attached.instance(), begun).await?;
+    }
+    Ok(())
 }
 
 /// Waits until QEMU has the memory of the guest.
-async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
+pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
     let instance = attached.instance();
     let (changed, begun) = (attached.migration(), Instant::now());
     loop {

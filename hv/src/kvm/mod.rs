@@ -7,11 +7,14 @@
 //!
 //! Interfaces are taps on the node, or networks of QEMU's own where the daemon may not make taps.
 //!
-//! Deliberately absent, until built: SPICE, hotplug, ballooning.
+//! Deliberately absent, until built: SPICE, ballooning.
 
+mod agent;
 mod command_line;
+mod copy;
 mod devices;
 mod display;
+mod hold;
 mod hotplug;
 mod hypervisor;
 mod migration;
@@ -39,6 +42,6 @@ pub use hypervisor::{KvmConfig, KvmHypervisor};
 pub use network::Cable;
 pub use probe::{Accelerator, AcceleratorChoice, try_kvm};
 pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpError, QmpEvent};
-pub use run_dir::{GuestRecord, RunDir};
+pub use run_dir::{DiskWork, GuestRecord, RunDir};
 pub use scope::GuestScopes;
 pub use taps::SCRIPTS;

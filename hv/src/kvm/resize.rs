@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::capabilities::DiskResize;
 use crate::error::HvError;
-use crate::kvm::devices::{disk_node, placed_disks};
+use crate::kvm::copy::node_of;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::QmpError;
 use crate::kvm::watch::Attached;
@@ -34,10 +34,7 @@ impl DiskResize for KvmHypervisor {
 
 async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvError> {
     let (instance, disk) = (disk.instance, disk.uuid);
-    // Its place among the disks may have changed since the start.
-    let spec = &guest.record().spec;
-    let known = placed_disks(spec).find(|(_, known)| known.uuid == disk);
-    let node = disk_node(known.ok_or(HvError::NoSuchDisk { instance, disk })?.0);
+    let node = node_of(&guest.record(), disk)?;
     let nodes = guest.tell(QUERY, Some(json!({ "flat": true }))).await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {
         instance,
@@ -55,7 +52,7 @@ async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvErr
     }
 }
 
-fn virtual_size(nodes: &Value, name: &str) -> Option<u64> {
+pub(super) fn virtual_size(nodes: &Value, name: &str) -> Option<u64> {
     let node = nodes.as_array()?.iter().find(|node| node["node-name"] == name)?;
     node["image"]["virtual-size"].as_u64()
 }

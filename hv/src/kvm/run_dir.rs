@@ -7,13 +7,13 @@
 //!   reset     the last reset: written before QEMU is told, and again when it has done it
 //!   ended     written when the guest is gone; it stays until the next start
 //!   console   its last output; written and kept like `ended`
-//!   pid log qmp serial qga in      QEMU's own
+//!   pid log qmp serial qga in nbd  QEMU's own
 //! ```
 //!
 //! So `spec` alone means: whatever runs here has not executed anything and may be taken back. These
 //! functions block; [`super::hypervisor`] calls them on the blocking pool.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use gantry_host::{
     ProcessIdentity, durable, find_by_arguments, values_of_argument, was_started_with,
 };
-use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;
 use gantry_model::report::{GuestReport, GuestState};
@@ -62,6 +62,23 @@ pub struct GuestRecord {
     pub incoming: bool,
     /// Known to QEMU's process and to nobody else: any user can start one with the same arguments.
     pub mark: Uuid,
+    /// What has happened to its disks since the start.
+    pub work: DiskWork,
+}
+
+/// Work on the disks of a running guest. Each part is recorded before QEMU is told.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskWork {
+    /// The disks that are being copied, with the ids of their copies.
+    pub(super) copies: BTreeMap<DiskUuid, Uuid>,
+    /// The disks that have replaced others, with the disk that their device is still named after.
+    pub(super) replaced: BTreeMap<DiskUuid, DiskUuid>,
+    /// Whether the configuration may name the copies already.
+    pub(super) is_switching: bool,
+    /// Whether the guest was paused for a hold.
+    pub(super) is_held: bool,
+    /// Whether its agent was asked to freeze the file systems.
+    pub(super) is_frozen: bool,
 }
 
 impl GuestRecord {
@@ -191,6 +208,11 @@ impl RunDir {
     /// The last output of a guest that has ended.
     pub(super) fn console(&self) -> PathBuf {
         self.path.join("console")
+    }
+
+    /// The socket through which another node writes to the disks of an incoming guest.
+    pub(super) fn exports(&self) -> PathBuf {
+        self.path.join("nbd")
     }
 
     fn spec(&self) -> PathBuf {
@@ -372,7 +394,7 @@ impl RunDir {
 
     fn remove_volatile(&self) -> Result<(), HvError> {
         let sockets = [self.qmp(), self.serial(), self.guest_agent(), self.incoming()];
-        let files = [self.process(), self.reset_path(), self.pid(), self.log()];
+        let files = [self.process(), self.reset_path(), self.pid(), self.log(), self.exports()];
         for path in files.into_iter().chain(sockets) {
             durable::remove(&path).map_err(io_error("remove", &path))?;
         }

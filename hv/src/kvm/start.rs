@@ -317,6 +317,7 @@ impl Prepared {
             paused: false,
             incoming: false,
             mark: Uuid::new_v4(),
+            work: super::DiskWork::default(),
         }
     }
 

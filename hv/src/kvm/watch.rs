@@ -36,6 +36,10 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// twice; higher and a bug there is noticed later.
 const NOTED_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// How long QEMU may take for a command that waits for disks. Lower fails a snapshot of a guest
+/// that has much in the node's cache; higher keeps a guest paused for a storage that hangs.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(120);
+
 /// Bytes of console output taken at once.
 const CONSOLE_READ_BYTES: usize = 4096;
 
@@ -203,6 +207,20 @@ impl Attached {
         self.tell(command, None).await.map(|_| ())
     }
 
+    /// The same for a command that waits for the disks.
+    pub(super) async fn execute_slow(&self, command: &'static str) -> Result<(), HvError> {
+        self.tell_slow(command, None).await.map(drop)
+    }
+
+    /// The same with arguments and an answer.
+    pub(super) async fn tell_slow(
+        &self,
+        command: &'static str,
+        arguments: Option<Value>,
+    ) -> Result<Value, HvError> {
+        self.tell_within(FLUSH_TIME_MAX, command, arguments).await
+    }
+
     /// Asks its monitor.
     pub(super) async fn ask(&self, command: &'static str) -> Result<Value, HvError> {
         self.tell(command, None).await
@@ -214,8 +232,16 @@ impl Attached {
         command: &'static str,
         arguments: Option<Value>,
     ) -> Result<Value, HvError> {
-        let executed =
-            async { self.monitor()?.execute(command, arguments, MONITOR_TIME_MAX).await };
+        self.tell_within(MONITOR_TIME_MAX, command, arguments).await
+    }
+
+    async fn tell_within(
+        &self,
+        limit: Duration,
+        command: &'static str,
+        arguments: Option<Value>,
+    ) -> Result<Value, HvError> {
+        let executed = async { self.monitor()?.execute(command, arguments, limit).await };
         executed.await.map_err(|source| {
             let command = command.to_owned();
             HvError::Qmp { instance: self.instance(), command, source }

@@ -395,6 +395,7 @@ impl Storage for FakeStorage {
         let mirror = self.mirrored.then_some(self as &dyn Mirror);
         Capabilities {
             snapshot: None,
+            kept: None,
             grow: Some(self),
             mirror,
             records: Some(self),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_model::disks::THIN_POOL;
+use gantry_model::ids::SnapshotUuid;
 use gantry_model::node_calls::{DiskCreate, Recovery};
 use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::units::MiB;
@@ -20,6 +21,9 @@ use crate::contract::{
 };
 use crate::error::StorageError;
 use crate::grow::Grow;
+use crate::kept::KeptSnapshots;
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
 /// How full a pool may be, in percent, when a new disk or a growth has been written completely.
 const FULL_MAX: u64 = 90;
@@ -79,7 +83,12 @@ impl Storage for ThinStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), rename: Some(&*self.0), ..Capabilities::default() }
+        Capabilities {
+            grow: Some(self),
+            rename: Some(&*self.0),
+            kept: Some(self),
+            ..Capabilities::default()
+        }
     }
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
@@ -113,7 +122,15 @@ impl Storage for ThinStorage {
     }
 
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
-        self.0.remove(disk)
+        Box::pin(async {
+            let (tools, group, prefix) = (&self.0.tools, name_of(disk)?.group, beside(disk, ""));
+            for it in tools.health().await? {
+                if it.vg_name == group && it.lv_name.starts_with(&prefix) {
+                    tools.remove(Name { group, volume: &it.lv_name }).await?;
+                }
+            }
+            self.0.remove(disk).await
+        })
     }
 
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
@@ -143,6 +160,66 @@ impl Grow for ThinStorage {
                 self.0.tools.extend(name, disk.size).await?;
             }
             Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })
+        })
+    }
+}
+
+/// The name of a volume that belongs to the snapshots of a disk.
+fn beside(disk: &Volume, id: impl std::fmt::Display) -> String {
+    format!("{}.snap.{id}", disk.uuid)
+}
+
+/// A revert makes the new volume under this name, and then replaces the disk with it.
+const REVERTING: &str = "new";
+
+impl KeptSnapshots for ThinStorage {
+    /// After a snapshot every write takes a new block, so a pool that is nearly full gets none.
+    fn prepare<'a>(
+        &'a self,
+        disk: &'a Volume,
+        _id: SnapshotUuid,
+    ) -> Done<'a, Option<std::path::PathBuf>> {
+        Box::pin(async { self.check_room(name_of(disk)?, MiB(1)).await.map(|_| None) })
+    }
+
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(
+            async move { self.0.tools.clone_thin(name_of(disk)?, &beside(disk, id), None).await },
+        )
+    }
+
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let (tools, own, volume) = (&self.0.tools, name_of(disk)?, beside(disk, id));
+            let name = Name { volume: &volume, ..own };
+            let (index, place) = (disk.index, format!("volume {name}"));
+            tools.find(name).await?.ok_or(StorageError::SnapshotMissing { index, place })?;
+            match tools.find(own).await?.is_some_and(|it| it.lv_device_open) {
+                true => Err(StorageError::InUse { name: own.to_string() }),
+                false => Ok(()),
+            }
+        })
+    }
+
+    /// LVM's own way back, `lvconvert --merge`, would use the snapshot up.
+    fn revert<'a>(&'a self, new: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            let (tools, disk, own) = (&self.0.tools, &new.disk, name_of(&new.disk)?);
+            let (from, to) = (beside(disk, id), beside(disk, REVERTING));
+            let (from, to) = (Name { volume: &from, ..own }, Name { volume: &to, ..own });
+            tools.remove(to).await?;
+            tools.clone_thin(from, to.volume, Some(&format!("{OWNER_TAG}{}", new.owner))).await?;
+            if tools.find(to).await?.is_some_and(|it| it.lv_size < disk.size.bytes()) {
+                tools.extend(to, disk.size).await?;
+            }
+            tools.remove(own).await?;
+            tools.rename(to, own.volume).await
+        })
+    }
+
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(async move {
+            self.0.tools.remove(Name { volume: &beside(disk, id), ..name_of(disk)? }).await
         })
     }
 }

@@ -154,6 +154,21 @@ impl Tools {
         self.run("lvcreate", arguments).await.map(drop).map_err(failed("create", &name))
     }
 
+    /// Makes a thin volume that shares the blocks of another one. With the tag of an owner it is a
+    /// disk; without, it is read-only and stays inactive.
+    pub(crate) async fn clone_thin(
+        &self,
+        origin: Name<'_>,
+        name: &str,
+        tag: Option<&str>,
+    ) -> Result<(), StorageError> {
+        let place = origin.to_string();
+        let kind = tag.map_or(vec!["-pr", "-ky"], |tag| vec!["-prw", "-kn", "--addtag", tag]);
+        let arguments = ["-y", "-s", "-n", name].into_iter().chain(kind).chain([&*place]);
+        let made = self.run("lvcreate", arguments).await;
+        made.map(drop).map_err(failed("take a snapshot of", &origin))
+    }
+
     pub(crate) async fn set_allocatable(
         &self,
         device: &str,

@@ -370,6 +370,7 @@ impl ClusterState {
                 };
                 (found.size, found.growth) = (*size, *growth);
             }
+            InstanceChange::Snapshots(all) => instance.snapshots.clone_from(all),
             InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
                 (instance.name, instance.disks) = (name.clone(), disks.clone());

@@ -263,6 +263,11 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 }
                 // The first offer of a disk is withdrawn; the samples need no second one.
                 NodeCall::DiskOffer(call) => call.to.is_some(),
+                NodeCall::InstanceCopyDisks(call) => {
+                    matches!(call.stage, gantry_model::node_calls::CopyStage::Run { .. })
+                }
+                // Later steps clean up after it.
+                NodeCall::InstanceSnapshot(_) => false,
                 NodeCall::DiskChangeReplica(call) => {
                     matches!(call.change, gantry_model::node_calls::ReplicaChange::Adopt { .. })
                 }
@@ -495,11 +500,13 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
         // These make ids; they come from the seed in the facts.
         let makes = match &sample.op {
             OpCode::InstanceSetParams(op) => {
-                !op.disks.is_empty() || !op.nics.is_empty() || op.remote_node.is_some()
+                let copies = op.remote_node.is_some() || sample.name == "convert live";
+                !op.disks.is_empty() || !op.nics.is_empty() || copies
             }
             OpCode::InstanceCreate(_)
             | OpCode::InstanceReboot(_)
             | OpCode::InstanceMove(_)
+            | OpCode::InstanceTakeSnapshot(_)
             | OpCode::InstanceRecreateDisks(_)
             | OpCode::InstanceReplaceDisks(_) => true,
             op => matches!(op, OpCode::GroupAdd(_) | OpCode::NetworkAdd(_)),

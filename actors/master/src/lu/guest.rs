@@ -385,6 +385,10 @@ pub(super) fn can_run(
     node: &Node,
     spec: &GuestSpec,
 ) -> Result<Vec<String>, Fault> {
+    state
+        .instances
+        .get(&spec.instance)
+        .map_or(Ok(()), |it| super::instance::check_not_reverting(it))?;
     has_memory(state, facts, node, spec)?;
     need(facts, node, &Question::can_run(spec.clone())).cloned()
 }

@@ -96,6 +96,7 @@ pub(super) fn instance() -> Instance {
         run_epoch: RunEpoch(3),
         open_migration: None,
         unstopped: BTreeSet::new(),
+        snapshots: Vec::new(),
         ctime: NOW,
         mtime: NOW,
         serial: Serial(1),

@@ -248,6 +248,12 @@ impl DiskTemplate {
         matches!(self, Self::File | Self::SharedFile)
     }
 
+    /// Whether users can keep snapshots of such disks.
+    #[must_use]
+    pub fn has_snapshots(self) -> bool {
+        self.is_files() || matches!(self, Self::Thin | Self::Rbd)
+    }
+
     /// Whether Gantry creates and grows such disks. The others can only be adopted.
     #[must_use]
     pub fn is_allocated(self) -> bool {

@@ -54,6 +54,8 @@ pub struct InstanceAccept {
     pub spec: GuestSpec,
     /// The node where it runs. No other may send its memory.
     pub from: NodeUuid,
+    /// Whether that node also sends the content of the disks.
+    pub with_disks: bool,
 }
 
 /// Sends a running guest to the node that has accepted it. Afterwards it is stopped here, and the
@@ -67,6 +69,9 @@ pub struct InstanceMigrate {
     pub epoch: RunEpoch,
     /// Whether it executes while its memory moves.
     pub live: bool,
+    /// Whether its disks are being copied there. The copies end while the guest is stopped for the
+    /// last part of its memory.
+    pub with_disks: bool,
     /// The node that has accepted it.
     pub target: NodeUuid,
     /// Where the daemon of that node listens, `host:port`.

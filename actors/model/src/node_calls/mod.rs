@@ -5,6 +5,7 @@
 //! configuration), absolute (never "one more"), and named by its [`StepId`](crate::steps::StepId),
 //! so that it can be sent again after any crash.
 
+mod copies;
 mod disk;
 mod hooks;
 mod instance;
@@ -13,6 +14,7 @@ mod oob;
 mod redaction;
 mod storage;
 
+pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
     DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
     DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage, ReplicaChange,
@@ -37,7 +39,7 @@ use serde::{Deserialize, Serialize};
 use crate::errors::Fault;
 use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
-use crate::objects::Volume;
+use crate::objects::{Capture, Volume};
 use crate::oob::OobAnswer;
 
 /// How long a call may take without making progress. The classes follow Ganeti's (appendix B).
@@ -203,6 +205,12 @@ node_calls! {
     InstanceHotplug = "instance.hotplug", Normal, |call| Instance(call.instance);
     /// Lets a guest execute after a migration.
     InstanceResume = "instance.resume", Normal, |call| Instance(call.instance);
+    /// Takes a snapshot of the disks of an instance, reverts to it, or removes it.
+    InstanceSnapshot = "instance.snapshot", Long, |call| Instance(call.instance)
+        => Captured(Capture);
+    /// Copies the disks of a running guest.
+    InstanceCopyDisks = "instance.copy-disks", Long, |call| Instance(call.instance)
+        => Unfinished(u64);
     /// Waits.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.
@@ -297,6 +305,8 @@ pub enum CallAnswer {
     Interrupted(bool),
     /// How many bytes of a part of a disk came from another node; the rest were zeros.
     Copied(u64),
+    /// What the guest was doing when a snapshot was taken.
+    Captured(Capture),
     /// The path of a disk that was activated.
     Device(String),
     /// A migration or a sync is still under way, this far, in hundredths of a percent. The same

@@ -32,6 +32,8 @@ impl NodeCall {
             Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
+            Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
+            Self::InstanceCopyDisks(call) => call.disks.iter_mut().map(|it| &mut it.1).collect(),
             Self::InstanceHotplug(call) => match &mut call.change {
                 Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
                 Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),

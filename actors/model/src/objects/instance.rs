@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::ids::{InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial};
 use crate::names::InstanceName;
-use crate::objects::{Address, Disk, DiskTemplate, Nic, Replica, Volume};
+use crate::objects::{Address, Disk, DiskTemplate, Nic, Replica, Snapshot, Volume};
 use crate::params::{BackendOverrides, HvOverrides, HvParams, HypervisorKind, PrivateParams};
 use crate::units::{MiB, Timestamp};
 
@@ -71,6 +71,9 @@ pub struct Instance {
     pub disk_template: DiskTemplate,
     /// Its disks, in order.
     pub disks: Vec<Disk>,
+    /// The snapshots of its disks, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<Snapshot>,
     /// Its interfaces, in order.
     pub nics: Vec<Nic>,
     /// What the administrator wants.

@@ -13,6 +13,7 @@ mod node;
 mod node_change;
 mod policy;
 mod settings;
+mod snapshot;
 
 pub use crate::disks::{DiskLocation, DiskTemplate};
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
@@ -40,3 +41,4 @@ pub use settings::{
     HV_STATE_KEYS, JobPlacement, NODE_PARAMETERS, PlainKind, PlainParam, WatcherPause,
     custom_parameters, disk_parameters_of,
 };
+pub use snapshot::{Capture, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name};

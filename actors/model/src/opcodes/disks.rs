@@ -94,10 +94,12 @@ opcode! {
 }
 
 opcode! {
-    /// Copies the disks of an instance to another node. A running guest is stopped meanwhile (O42).
+    /// Copies the disks of an instance to another node (O42).
     InstanceMove(instance_name) {
         instance_name: InstanceName as Existing,
         target_node: NodeName as Existing,
+        /// Keep the guest running. Otherwise it is stopped for the time of the copy.
+        live: bool,
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Do it even if the policy of the node's group does not allow the instance.
@@ -152,5 +154,43 @@ opcode! {
     only {
         iallocator: (),
         node_uuids: (),
+    }
+}
+
+opcode! {
+    /// Submits the job that takes a mirrored instance to two nodes, by replacing replicas and
+    /// migrating. Ganeti has no such opcode.
+    InstanceRelocate(instance_name) {
+        instance_name: InstanceName as Existing,
+        pnode: NodeName as Existing,
+        snode: NodeName as Existing,
+    }
+}
+
+opcode! {
+    /// Takes a snapshot of all disks of an instance, and answers with its name. Ganeti has no such
+    /// opcode.
+    InstanceTakeSnapshot(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// If `None`, `snap` and the next number.
+        snapshot_name: Option<String>,
+    }
+}
+
+opcode! {
+    /// Gives the disks of a stopped instance the content of a snapshot. All snapshots stay.
+    InstanceRevertSnapshot(instance_name) {
+        instance_name: InstanceName as Existing,
+        snapshot_name: String,
+    }
+}
+
+opcode! {
+    /// Removes a snapshot of an instance.
+    InstanceRemoveSnapshot(instance_name) {
+        instance_name: InstanceName as Existing,
+        snapshot_name: String,
+        /// Forget it even if its storage cannot be reached.
+        ignore_failures: bool,
     }
 }

@@ -28,7 +28,8 @@ pub use devices::{
 };
 pub use disks::{
     InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove, InstanceRecreateDisks,
-    InstanceReplaceDisks, RecreatedDisk, RecreatedValues, ReplaceMode,
+    InstanceRelocate, InstanceRemoveSnapshot, InstanceReplaceDisks, InstanceRevertSnapshot,
+    InstanceTakeSnapshot, RecreatedDisk, RecreatedValues, ReplaceMode,
 };
 pub use ganeti_json::OpJsonError;
 pub use group::{
@@ -277,6 +278,14 @@ opcodes! {
     InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
     /// Copies the disks of an instance to another node.
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
+    /// Gives a mirrored instance two other nodes.
+    InstanceRelocate = "OP_INSTANCE_RELOCATE", "instance/relocate";
+    /// Takes a snapshot of the disks of an instance.
+    InstanceTakeSnapshot = "OP_INSTANCE_TAKE_SNAPSHOT", "instance/take_snapshot";
+    /// Gives the disks the content of a snapshot.
+    InstanceRevertSnapshot = "OP_INSTANCE_REVERT_SNAPSHOT", "instance/revert_snapshot";
+    /// Removes a snapshot.
+    InstanceRemoveSnapshot = "OP_INSTANCE_REMOVE_SNAPSHOT", "instance/remove_snapshot";
     /// Stops an instance and starts it on another node.
     InstanceFailover = "OP_INSTANCE_FAILOVER", "instance/failover";
     /// Moves a running instance to another node.

@@ -206,7 +206,13 @@ impl CallActor for InstanceActor {
     }
 
     fn call_begins(&mut self, message: &CallNode) {
-        if matches!(message.call, NodeCall::InstanceStop(_)) {
+        // These can be cut short.
+        if matches!(
+            message.call,
+            NodeCall::InstanceStop(_)
+                | NodeCall::InstanceCopyDisks(_)
+                | NodeCall::InstanceSnapshot(_)
+        ) {
             self.env.stops.begin(self.instance);
         }
         if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
@@ -235,6 +241,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceResizeDisk(resize) => resize.hypervisor,
             NodeCall::InstanceHotplug(hotplug) => hotplug.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
+            NodeCall::InstanceCopyDisks(copy) => copy.hypervisor,
             _ => return,
         };
         let instance = self.instance;

@@ -183,6 +183,17 @@ pub(super) async fn refuse_in_use(
     disk: &Volume,
     attempted: &str,
 ) -> Result<(), Fault> {
+    let Some(kind) = used_by(env, disk, attempted).await? else { return Ok(()) };
+    let text = format!("its guest runs under hypervisor {kind}");
+    Err(Fault::new(FaultCode::WrongState, text).within(attempted))
+}
+
+/// The hypervisor whose guest has the disk, if there is one.
+pub(super) async fn used_by(
+    env: &NodeEnv,
+    disk: &Volume,
+    attempted: &str,
+) -> Result<Option<gantry_model::params::HypervisorKind>, Fault> {
     for hypervisor in env.hypervisors.iter() {
         let running = hypervisor.query(disk.instance).await;
         let running = running.map_err(|error| instance::fault(&error, attempted))?;
@@ -196,11 +207,10 @@ pub(super) async fn refuse_in_use(
             }
         };
         if has_it {
-            let text = format!("its guest runs under hypervisor {}", hypervisor.kind());
-            return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
+            return Ok(Some(hypervisor.kind()));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 impl CallHandler for DiskWriteImage {

@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{HvError, MigrationIntent, Progress};
+use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationIntent, Progress};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
     Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, Recovery,
@@ -45,6 +45,10 @@ async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Resul
     Ok(())
 }
 
+async fn export(hypervisor: &dyn Hypervisor, spec: &GuestSpec) -> Result<Endpoint, HvError> {
+    hypervisor.copies()?.export(spec.instance).await
+}
+
 impl CallHandler for InstanceAccept {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
@@ -58,11 +62,18 @@ impl CallHandler for InstanceAccept {
             check_shared(env, spec, &attempted).await?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
             let accepted = moves.accept(spec, &disks).await;
+            // If this fails, the rollback removes the guest.
+            let disks = match self.with_disks && accepted.is_ok() {
+                true => {
+                    Some(export(&*hypervisor, spec).await.map_err(|it| fault(&it, &attempted))?)
+                }
+                false => None,
+            };
             env.resources_changed.notify_one();
             match accepted {
                 Ok(endpoint) => {
                     let (epoch, hypervisor) = (spec.epoch, spec.hvparams.kind());
-                    let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint };
+                    let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
                     env.arrivals.expect(spec.instance, arrival);
                     Ok(CallOutcome::default())
                 }
@@ -101,7 +112,7 @@ impl CallHandler for InstanceMigrate {
 }
 
 /// In hundredths of a percent. It is more than 100 % if the guest changes its memory meanwhile.
-fn part_of(progress: Progress) -> u64 {
+pub(super) fn part_of(progress: Progress) -> u64 {
     let Progress { sent_bytes, total_bytes } = progress;
     // Nothing is sent before the total is known.
     sent_bytes.saturating_mul(10_000).checked_div(total_bytes).unwrap_or_default()

@@ -64,7 +64,7 @@ async fn start(
     forced: bool,
 ) -> Result<Vec<String>, Fault> {
     let refuse = |code, text| Err(Fault::new(code, text));
-    let Some(LastStart { spec, is_growing, .. }) = last else {
+    let Some(LastStart { spec, is_growing, is_switching, .. }) = last else {
         let text =
             format!("this node has no record of how to start a guest of instance {instance}");
         return refuse(FaultCode::UnknownEntity, text);
@@ -86,10 +86,13 @@ async fn start(
             format!("instance {} is already running here (epoch {})", spec.name, guest.epoch);
         return refuse(FaultCode::WrongState, text);
     }
-    if is_growing && !is_paused {
+    if is_switching || (is_growing && !is_paused) {
+        let why = match is_switching {
+            true => "is being replaced by a copy, and only the master knows which one counts",
+            false => "has not finished growing, and the master may still wipe its new space",
+        };
         let text = format!(
-            "a disk of instance {} has not finished growing, and the master may still wipe its new \
-             space; start the instance with `gnt-instance startup`",
+            "a disk of instance {} {why}; start the instance with `gnt-instance startup`",
             spec.name
         );
         return refuse(FaultCode::WrongState, text);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gantry_model::ids::{DiskUuid, InstanceUuid, ReignId, RunEpoch};
 use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind};
-use gantry_model::node_calls::{Hotplug, NodeCall};
+use gantry_model::node_calls::{CopyStage, Hotplug, InstanceCopyDisks, NodeCall, SnapshotAction};
 use gantry_model::objects::GuestSpec;
 use gantry_model::units::Timestamp;
 use redb::{ReadableTable, ReadableTableMetadata};
@@ -27,6 +27,8 @@ pub struct LastStart {
     pub at: Timestamp,
     /// Whether a disk has new space that the master may still wipe. A new guest would see it.
     pub is_growing: bool,
+    /// Whether the configuration may name copies of its disks already.
+    pub is_switching: bool,
     /// Disks that the guest was asked to release. They count until they are removed.
     pub unplugged: Vec<DiskUuid>,
 }
@@ -149,7 +151,13 @@ pub(super) fn keep_start(
 ) -> Result<(), Stop> {
     put_start(
         tables,
-        &LastStart { spec: spec.clone(), at, is_growing: false, unplugged: Vec::new() },
+        &LastStart {
+            spec: spec.clone(),
+            at,
+            is_growing: false,
+            is_switching: false,
+            unplugged: Vec::new(),
+        },
     )
 }
 
@@ -177,6 +185,8 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
         NodeCall::DiskGrow(call) => call.disk.instance,
         NodeCall::InstanceResizeDisk(call) => call.disk.instance,
         NodeCall::InstanceHotplug(call) => call.instance,
+        NodeCall::InstanceCopyDisks(call) => call.instance,
+        NodeCall::InstanceSnapshot(call) => call.instance,
         _ => return Ok(()),
     };
     let key = instance.0.as_u128();
@@ -196,6 +206,15 @@ impl LastStart {
     /// `None` if the guest cannot be started as it was: it loses a disk that it has not released.
     fn after(mut self, call: &NodeCall) -> Option<Self> {
         match call {
+            // A copy that was abandoned, or a disk that a copy has replaced.
+            NodeCall::DiskRemove(call) if self.has_only_others(call.disk.uuid) => {}
+            NodeCall::InstanceCopyDisks(call) => self.copy(call),
+            // Only the master knows whether all disks were reverted.
+            NodeCall::InstanceSnapshot(call)
+                if matches!(call.action, SnapshotAction::Revert { .. }) =>
+            {
+                return None;
+            }
             NodeCall::DiskRemove(call) => {
                 let at = self.unplugged.iter().position(|id| *id == call.disk.uuid)?;
                 self.unplugged.remove(at);
@@ -211,6 +230,21 @@ impl LastStart {
         // A guest that boots has its devices in their order.
         self.spec.places.clear();
         Some(self)
+    }
+
+    fn has_only_others(&self, disk: DiskUuid) -> bool {
+        !self.spec.disks.is_empty() && self.spec.disks.iter().all(|it| it.uuid != disk)
+    }
+
+    fn copy(&mut self, call: &InstanceCopyDisks) {
+        self.is_switching = call.stage == CopyStage::Hold;
+        for (from, to) in call.disks.iter().filter(|_| call.stage == CopyStage::Switch) {
+            self.spec
+                .disks
+                .iter_mut()
+                .filter(|it| it.uuid == *from)
+                .for_each(|it| it.clone_from(to));
+        }
     }
 
     fn plug(&mut self, change: &Hotplug) {
@@ -290,7 +324,13 @@ mod tests {
             networks: Default::default(),
             places: Default::default(),
         };
-        let start = LastStart { spec, at: Timestamp(1), is_growing: false, unplugged: Vec::new() };
+        let start = LastStart {
+            spec,
+            at: Timestamp(1),
+            is_growing: false,
+            is_switching: false,
+            unplugged: Vec::new(),
+        };
         let growing = start.clone().after(&DiskGrow { disk: disk.clone() }.into()).expect("kept");
         assert!(growing.is_growing);
         let told = InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk };

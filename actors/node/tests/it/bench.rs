@@ -516,6 +516,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
         hypervisor: HypervisorKind::Fake,
         epoch: RunEpoch(2),
         live: true,
+        with_disks: false,
         target: NODE,
         target_address: String::new(),
         limits: MigrationLimits::of(&spec(1).hvparams),

@@ -60,6 +60,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskWriteImage(_)
         | NodeCall::DiskGrow(_)
         | NodeCall::DiskOffer(_)
+        | NodeCall::InstanceSnapshot(_)
         | NodeCall::DiskFetch(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
         }
@@ -106,6 +107,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             }
         }
         NodeCall::DiskCreate(_)
+        | NodeCall::InstanceCopyDisks(_)
         | NodeCall::InstanceAccept(_)
         | NodeCall::InstanceStart(_)
         | NodeCall::NodeDelay(_)
@@ -161,7 +163,12 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         NodeCall::InstanceResume(_) => {
             assert_eq!(executing(bench).await, [("node1", true), ("node2", false)]);
         }
-        NodeCall::NodeDelay(_) => {}
+        NodeCall::InstanceSnapshot(call) => {
+            let base = bench.disk_path().ancestors().nth(2).expect("is deep").join(".snapshots");
+            assert!(base.join(format!("{}/{}", call.disks[0].uuid, call.snapshot)).is_file());
+        }
+        // The fake hypervisor copies nothing; the tests of the processes kill real daemons.
+        NodeCall::NodeDelay(_) | NodeCall::InstanceCopyDisks(_) => {}
         NodeCall::NodeLeave(_) => assert_eq!(bench.membership.times_forgotten(), 1),
         NodeCall::NodeTrust(call) => {
             assert_eq!(*bench.membership.believed.lock().expect("no panic inside"), call.bundle);
@@ -219,8 +226,10 @@ async fn assert_disk(bench: &Bench, call: &NodeCall) {
 async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) {
     let bench = Bench { template, ..Bench::new() };
     let call = every_call(&bench).swap_remove(call);
-    if matches!(call, NodeCall::DiskCopy(_) | NodeCall::DiskOffer(_))
-        && template == DiskTemplate::Fake
+    if matches!(
+        call,
+        NodeCall::DiskCopy(_) | NodeCall::DiskOffer(_) | NodeCall::InstanceSnapshot(_)
+    ) && template == DiskTemplate::Fake
     {
         return;
     }
@@ -323,6 +332,8 @@ crash_tests! {
     instance_resize_disk = "instance.resize-disk";
     instance_hotplug = "instance.hotplug";
     instance_resume = "instance.resume";
+    instance_snapshot = "instance.snapshot";
+    instance_copy_disks = "instance.copy-disks";
     node_delay = "node.delay";
     node_leave = "node.leave";
     node_trust = "node.trust";

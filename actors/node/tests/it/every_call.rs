@@ -26,6 +26,12 @@ fn fetch(bench: &Bench) -> DiskFetch {
     DiskFetch { disk, offset, size, is_blank: true, from, source: NODE, source_address }
 }
 
+pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapshot {
+    let (snapshot, hypervisor) =
+        (gantry_model::ids::SnapshotUuid(Uuid::max()), HypervisorKind::Fake);
+    InstanceSnapshot { instance: WEB1, hypervisor, snapshot, disks: vec![disk(bench)], action }
+}
+
 /// Every call there is, each in its own test; a new one in the table must be added here.
 pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     let calls: Vec<NodeCall> = vec![
@@ -45,7 +51,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         start(1).into(),
         stop(1_000).into(),
         reboot().into(),
-        InstanceAccept { spec: spec(2), from: NODE }.into(),
+        InstanceAccept { spec: spec(2), from: NODE, with_disks: false }.into(),
         migrate().into(),
         InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk: grown(bench) }.into(),
         InstanceHotplug {
@@ -56,6 +62,14 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         .into(),
         InstanceResume { instance: WEB1, hypervisor: HypervisorKind::Fake, epoch: RunEpoch(1) }
             .into(),
+        snapshot(bench, SnapshotAction::Take).into(),
+        InstanceCopyDisks {
+            instance: WEB1,
+            hypervisor: HypervisorKind::Fake,
+            disks: Vec::new(),
+            stage: CopyStage::Abandon,
+        }
+        .into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),

@@ -48,8 +48,11 @@ fn a_guest_that_still_runs_elsewhere_comes_only_to_shared_disks() {
         let bench = Bench::new();
         let (node, other) = with_replicas(&bench).await;
         other.set_role(&replica(), MirrorRole::Shared, false).await.expect("shared");
-        let accept =
-            InstanceAccept { spec: GuestSpec { disks: vec![replica()], ..spec(2) }, from: NODE };
+        let accept = InstanceAccept {
+            spec: GuestSpec { disks: vec![replica()], ..spec(2) },
+            from: NODE,
+            with_disks: false,
+        };
         // Its machine has started again since it was shared here too.
         let fault = node.failed(&message(2, accept.clone())).await;
         assert_eq!(fault.code, FaultCode::WrongState);

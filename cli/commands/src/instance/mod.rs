@@ -26,6 +26,7 @@ mod remove;
 mod rename;
 mod replace_disks;
 mod shutdown;
+mod snapshots;
 mod startup;
 mod tags;
 
@@ -60,6 +61,10 @@ pub(crate) enum InstanceCommand {
     ReplaceDisks(replace_disks::Args),
     ActivateDisks(activate_disks::Args),
     DeactivateDisks(deactivate_disks::Args),
+    Snapshot(snapshots::TakeArgs),
+    ListSnapshots(snapshots::ListArgs),
+    RevertSnapshot(snapshots::RevertArgs),
+    RemoveSnapshot(snapshots::RemoveArgs),
     Failover(failover::Args),
     Migrate(migrate::Args),
     ChangeGroup(change_group::Args),
@@ -91,6 +96,10 @@ impl InstanceCommand {
             Self::ReplaceDisks(args) => replace_disks::run(ctx, args).await,
             Self::ActivateDisks(args) => activate_disks::run(ctx, args).await,
             Self::DeactivateDisks(args) => deactivate_disks::run(ctx, args).await,
+            Self::Snapshot(args) => snapshots::take(ctx, args).await,
+            Self::ListSnapshots(args) => snapshots::list(ctx, args).await,
+            Self::RevertSnapshot(args) => snapshots::revert(ctx, args).await,
+            Self::RemoveSnapshot(args) => snapshots::remove(ctx, args).await,
             Self::Failover(args) => failover::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,

@@ -1,20 +1,23 @@
 //! `gantry instance move` (C65)
 
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::InstanceMove;
+use gantry_model::opcodes::{InstanceMove, InstanceRelocate};
 use gantry_model::units::Millis;
 
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::{run_one, run_with_follow_ups};
 use crate::options::JobArgs;
 use crate::parse::duration::parse_duration;
 
-/// Copy an instance with local disks to another node
+/// Copy an instance and its disks to other nodes
 ///
-/// A running guest is stopped for the time of the copy. Holes and zeros are not sent. The copy is
-/// verified, and continues after a short interruption. The disks get new UUIDs.
+/// Without --live, a running guest is stopped for the time of the copy, which is verified and
+/// continues after a short interruption. The disks get new UUIDs.
+///
+/// An instance with mirrored disks needs two nodes. Its replicas are replaced and its guest is
+/// migrated, so it always keeps running.
 ///
 /// Example: gantry instance move -n node2 web1
 #[derive(Clone, Debug, clap::Args)]
@@ -22,9 +25,12 @@ pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
-    /// Target node
-    #[arg(short, long, value_name = "NODE")]
-    node: NodeName,
+    /// Target node, and the secondary node for mirrored disks
+    #[arg(short, long, value_name = "PRIMARY[:SECONDARY]", value_delimiter = ':', required = true)]
+    node: Vec<NodeName>,
+    /// Keep the guest running (KVM only)
+    #[arg(long)]
+    live: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -39,16 +45,32 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, node: target_node, force, ignore_ipolicy, job, .. } = args;
+    let Args { instance_name, node, live, force, ignore_ipolicy, job, .. } = args;
+    let (target_node, snode) = match &node[..] {
+        [one] => (one.clone(), None),
+        [_, _] if ignore_ipolicy => {
+            return Err(CommandError::argument("--ignore-ipolicy only works with one node"));
+        }
+        [one, other] => (one.clone(), Some(other.clone())),
+        _ => {
+            return Err(CommandError::argument("--node takes one node, or two for mirrored disks"));
+        }
+    };
     if !force && job.takes_effect() {
-        let question = format!(
-            "Instance {instance_name} will be moved. This requires a shutdown of the instance. \
-             Continue?"
-        );
+        let how = match live || snode.is_some() {
+            true => "Its disks are copied while it runs",
+            false => "This requires a shutdown of the instance",
+        };
+        let question = format!("Instance {instance_name} will be moved. {how}. Continue?");
         ask(ctx, &question, &format!("Move instance {instance_name}")).await?;
     }
+    if let Some(snode) = snode {
+        let op = InstanceRelocate { instance_name, pnode: target_node, snode };
+        let request = ctx.request(op, &job.op());
+        return run_with_follow_ups(ctx, request, job.submit).await;
+    }
     let shutdown_timeout = args.shutdown_timeout.into();
-    let op = InstanceMove { instance_name, target_node, shutdown_timeout, ignore_ipolicy };
+    let op = InstanceMove { instance_name, target_node, live, shutdown_timeout, ignore_ipolicy };
     let request = ctx.request(op, &job.op());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -87,6 +87,8 @@ fn every_opcode_has_a_command() {
     for (op_id, stem) in OpCode::ALL {
         let path = match *stem {
             "instance/create" => "instance/add".to_owned(),
+            "instance/relocate" => "instance/move".to_owned(),
+            "instance/take_snapshot" => "instance/snapshot".to_owned(),
             "tags/set" => "instance/add-tags".to_owned(),
             "tags/del" => "instance/remove-tags".to_owned(),
             "test/allocator" => "debug/iallocator".to_owned(),

@@ -20,6 +20,7 @@ mod guest_start;
 mod guide;
 mod joining;
 mod leader_death;
+mod live_disks;
 mod local_access;
 mod many_questions;
 mod master_ip;

@@ -67,4 +67,14 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
             list(all.map(|(disk, trouble)| json!(trouble.map(|it| it.advice(&i.name, disk)))))
         }
     ),
+    column!("snapshots", "Snapshots", Other, "Names of the snapshots, oldest first", |_, _, i| {
+        list(i.snapshots.iter().map(|snapshot| json!(snapshot.name)))
+    }),
+    column!(
+        "snapshot.details",
+        "Snapshot_details",
+        Other,
+        "For each snapshot its name, UUID, time, disks, state, and what the guest was doing",
+        |_, _, i| list(i.snapshots.iter().map(|snapshot| json!(snapshot)))
+    ),
 ];

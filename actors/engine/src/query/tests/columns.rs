@@ -131,6 +131,7 @@ fn columns_of_an_instance() {
     let more = json!({
         "admin_state_source": "admin", "forthcoming": false,
         "disks_active": false, "disk.problems": [null], "disk_health": "ok",
+        "snapshots": [], "snapshot.details": [],
     });
     check(&with_instance(), Resource::Instance, "web1", &both(expected, more));
 }

@@ -113,6 +113,7 @@ pub(crate) fn instance(number: u8) -> Instance {
         run_epoch: RunEpoch(0),
         open_migration: None,
         unstopped: BTreeSet::new(),
+        snapshots: Vec::new(),
         ctime: Timestamp(1),
         mtime: Timestamp(1),
         serial: Serial(1),

@@ -479,6 +479,7 @@ fn new_instance(
         run_epoch: RunEpoch(0),
         open_migration: None,
         unstopped: std::collections::BTreeSet::new(),
+        snapshots: Vec::new(),
         ctime: facts.now,
         mtime: facts.now,
         serial: Serial(1),

@@ -20,7 +20,7 @@ use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use self::cleanup::CleanUp;
-use self::live::Migration;
+pub(super) use self::live::{Migration, with_disks};
 use super::choosing;
 use super::moving::{self, Failover, Ignored, Moves, Words};
 use crate::lu::allocator::check_iallocator;

@@ -9,6 +9,7 @@ mod deactivate_disks;
 mod failover;
 mod grow_disk;
 mod growth;
+mod live_copy;
 mod migrate;
 mod modify;
 mod r#move;
@@ -20,12 +21,18 @@ mod policy;
 mod reboot;
 mod recreate_disks;
 mod reinstall;
+mod relocate;
 mod remove;
+mod remove_snapshot;
 mod rename;
 mod replace_disks;
+mod revert_snapshot;
 mod shutdown;
+mod snapshots;
 mod startup;
+mod take_snapshot;
 
 pub(in crate::lu) use policy::{check_networks, newly_violating};
+pub(in crate::lu) use snapshots::check_not_reverting;
 
 pub(super) use self::create::check_disk;

@@ -17,7 +17,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::DiskRemove;
+use gantry_model::node_calls::{CopyStage, DiskRemove};
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
+use super::live_copy::Copies;
 use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
 use super::policy::check_change;
@@ -55,6 +56,8 @@ pub struct Plan {
     before: Vec<Step>,
     /// What fills the new disks.
     copies: Vec<Step>,
+    /// Whether the running guest switches to copies of its disks.
+    switches: bool,
     /// What happens to existing disks once the configuration has changed.
     after: Vec<Step>,
     /// For the job's log.
@@ -166,6 +169,7 @@ impl LogicalUnit for InstanceSetParams {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = changed(self, state, facts)?;
+        super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
         if !plan.changes_guest() {
             return Ok(plan);
         }
@@ -210,13 +214,19 @@ impl LogicalUnit for InstanceSetParams {
         let wipes = wipe_disks(dirty.iter().cloned(), node);
         steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
         steps.extend(plan.copies.iter().cloned());
+        let live = plan.switches.then_some(Copies { old, new });
+        steps.extend(live.iter().flat_map(|copies| copies.run(None, done)));
         if let Some(secondary) = new.secondary.filter(|_| self.wait_for_sync) {
             let replicas = plan.changed().map(|disk| new.volume(disk, secondary)).collect();
             steps.extend(Replicas::among(replicas, secondary).await_copy(new, done));
         }
         steps.extend(hotplug::steps_before(plan));
+        steps.extend(live.map(|it| Step::new("pause the guest", it.call(CopyStage::Hold))));
         let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
+        steps.extend(
+            live.map(|it| Step::new("switch to the new disks", it.call(CopyStage::Switch))),
+        );
         steps.extend(hotplug::steps_after(plan, done));
         steps.extend(plan.after.iter().cloned());
         for disk in plan.deleted() {
@@ -256,6 +266,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         attached: Vec::new(),
         before: Vec::new(),
         copies: Vec::new(),
+        switches: false,
         after: Vec::new(),
         lines: Vec::new(),
     };

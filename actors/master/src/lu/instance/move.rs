@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 use super::activate_disks::steps_on;
 use super::create::{create_disk, parts, reads_as_zeros};
 use super::growth::check_finished;
+use super::live_copy::Copies;
+use super::migrate::{Migration, with_disks};
 use super::policy::check_new_group;
 use crate::lu::links::Space;
 use crate::lu::mirror::check_usable;
@@ -45,6 +47,8 @@ pub struct Plan {
     target: Node,
     spec: GuestSpec,
     lines: Vec<String>,
+    /// If the guest keeps running.
+    migration: Option<Box<Migration>>,
 }
 
 fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance, &'a Node), Fault> {
@@ -53,12 +57,12 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
     let (name, template) = (&instance.name, instance.disk_template);
     let better = match template.rules().reach {
         Reach::Node => None,
-        Reach::Pair => Some("`gnt-instance replace-disks -n` and `migrate`"),
+        Reach::Pair => Some("`gnt-instance move -n PRIMARY:SECONDARY`, or `migrate`"),
         Reach::Everywhere => Some("`gnt-instance migrate -n` or `failover -n`"),
     };
     if let Some(better) = better {
         return Err(wrong_state(format!(
-            "disks of template {template} need no move; use {better}"
+            "disks of template {template} are not on one node; use {better}"
         )));
     }
     if target.uuid == instance.primary {
@@ -70,7 +74,7 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
 
 /// The guest on the new node, which has no disks of it yet.
 fn outline(state: &ClusterState, instance: &Instance, target: &Node) -> Result<GuestSpec, Fault> {
-    Ok(GuestSpec { disks: Vec::new(), ..guest::spec_on(state, instance, target)? })
+    Ok(with_disks::as_asked(instance, &guest::spec_on(state, instance, target)?))
 }
 
 impl LogicalUnit for InstanceMove {
@@ -89,7 +93,7 @@ impl LogicalUnit for InstanceMove {
     }
 
     fn stops_guest(&self) -> Option<(&InstanceName, Millis)> {
-        Some((&self.instance_name, self.shutdown_timeout.0))
+        (!self.live).then_some((&self.instance_name, self.shutdown_timeout.0))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -99,7 +103,10 @@ impl LogicalUnit for InstanceMove {
         let sizes = instance.volumes(source).into_iter().map(Question::disk_room);
         queries.extend(sizes.map(|question| (source, question.into())));
         queries.extend(Space::of(&instance.disks).queries(target.uuid));
-        if instance.admin_state == AdminState::Up {
+        if self.live {
+            queries.extend(with_disks::queries(state, instance, target)?);
+        }
+        if self.live || instance.admin_state == AdminState::Up {
             queries.push((target.uuid, FactQuery::Node));
             queries
                 .push((target.uuid, Question::can_run(outline(state, instance, target)?).into()));
@@ -110,7 +117,7 @@ impl LogicalUnit for InstanceMove {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (old, target) = find(self, state)?;
         let source = guest::primary(state, old)?.as_ref();
-        check_finished(old)?;
+        check_finished(old).and(super::snapshots::check_none(old, &old.disks))?;
         guest::not_elsewhere(state, facts, old, None)?;
         let lines =
             Vec::from_iter(check_new_group(state, (source, target), old, self.ignore_ipolicy)?);
@@ -129,7 +136,16 @@ impl LogicalUnit for InstanceMove {
             disk.location = disk.location.named_after(disk.uuid, disk.index);
         }
         let spec = guest::spec_on(state, &new, target)?;
+        let live = || {
+            with_disks::check(
+                (state, facts),
+                Copies { old, new: &new },
+                target,
+                self.ignore_ipolicy,
+            )
+        };
         Ok(Plan {
+            migration: self.live.then(live).transpose()?.map(Box::new),
             old: old.clone(),
             new,
             source: source.clone(),
@@ -152,41 +168,46 @@ impl LogicalUnit for InstanceMove {
 
     /// If it fails while the guest is down, the watcher starts it again on the old node.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let Plan { old, new, source, target, spec, lines } = plan;
+        let Plan { old, new, source, target, spec, lines, migration } = plan;
         let mut steps: Vec<Step> =
             new.disks.iter().map(|it| create_disk(new, target, it)).collect();
-        let stopping = format!("* shutting down the instance on node {}", source.name);
-        let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
-        steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
-        if old.disk_template.rules().kind != DiskKind::Record {
-            // This fails while somebody has a disk mounted.
-            steps.extend(steps_on(old, source.uuid, false));
-            steps.extend(old.disks.iter().zip(&new.disks).flat_map(|pair| copy(plan, pair, done)));
+        if let Some(migration) = migration {
+            steps.extend(with_disks::steps(migration, new, give(plan), done));
+        } else {
+            let stopping = format!("* shutting down the instance on node {}", source.name);
+            let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
+            steps.push(guest::stop_step(old, self.shutdown_timeout.0, false).says(says));
+            if old.disk_template.rules().kind != DiskKind::Record {
+                // This fails while somebody has a disk mounted.
+                steps.extend(steps_on(old, source.uuid, false));
+                let pairs = old.disks.iter().zip(&new.disks);
+                steps.extend(pairs.flat_map(|pair| copy(plan, pair, done)));
+            }
+            steps.push(give(plan));
         }
-        let (primary, epoch) = (target.uuid, spec.epoch);
-        let changes = [
-            (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
-            (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
-        ];
-        let delta = |(expected, change)| ConfigDelta::InstanceChange {
-            instance: old.uuid,
-            expected,
-            change,
-        };
-        let give = Act::Config(changes.map(delta).to_vec());
-        steps.push(
-            Step::new(format!("assign the instance to node {}", target.name), give).settles(),
-        );
         steps.extend(old.volumes(source.uuid).into_iter().map(|disk| {
             let name = format!("remove the original of disk {}", disk.index);
             Step::new(name, Act::call(source.uuid, DiskRemove { disk })).may_fail()
         }));
-        if old.admin_state == AdminState::Up {
+        if old.admin_state == AdminState::Up && migration.is_none() {
             let says = format!("* starting the instance on node {}", target.name);
             steps.push(guest::start_step(spec, target, false).says(says));
         }
         steps
     }
+}
+
+/// The instance gets its new node and its new disks at once.
+fn give(Plan { old, new, target, spec, .. }: &Plan) -> Step {
+    let (primary, epoch) = (target.uuid, spec.epoch);
+    let changes = [
+        (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
+        (None, InstanceChange::Move { primary, secondary: None, epoch, stopped: true }),
+    ];
+    let delta =
+        |(expected, change)| ConfigDelta::InstanceChange { instance: old.uuid, expected, change };
+    let give = Act::Config(changes.map(delta).to_vec());
+    Step::new(format!("assign the instance to node {}", target.name), give).settles()
 }
 
 /// The steps for one disk. A part that fails is copied again; those before it stay.

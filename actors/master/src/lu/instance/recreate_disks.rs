@@ -121,6 +121,7 @@ impl LogicalUnit for InstanceRecreateDisks {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (old, mut new) = outline(self, state)?;
+        super::snapshots::check_none(old, chosen(self, old))?;
         let is_gone = guest::primary_even_if_offline(state, old)?.offline;
         if !is_gone || old.admin_state == AdminState::Up {
             guest::check_stopped(state, facts, old, "create its disks again")?;

@@ -129,6 +129,7 @@ impl Nodes {
             }
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
             NodeCall::StorageModify(_) | NodeCall::InstanceHotplug(_) => {}
+            NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
             NodeCall::NodeRunRestricted(_) | NodeCall::NodePowerCycle(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);

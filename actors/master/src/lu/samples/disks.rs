@@ -2,6 +2,7 @@
 
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};
 
 use super::model::{modify, op};
@@ -48,6 +49,34 @@ pub(in crate::lu) fn convert(template: DiskTemplate) -> OpCode {
     modify(json!({ "disk_template": template, "remote_node": node }))
 }
 
+/// `web1` runs under KVM on node 2, and has one disk.
+pub(in crate::lu) fn with_kvm(template: DiskTemplate) -> Rig {
+    let mut rig = with_lvm();
+    rig.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
+    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    rig.run(one_disk(
+        template,
+        InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() },
+    ));
+    Rig { seed: 8, ..rig }
+}
+
+pub(in crate::lu) fn on_snapshot(verb: &str, name: &str) -> OpCode {
+    let fields = json!({ "instance_name": "web1", "snapshot_name": name });
+    op(&format!("INSTANCE_{verb}_SNAPSHOT"), fields)
+}
+
+/// `web1` is stopped, and has the snapshot `old`.
+pub(in crate::lu) fn with_snapshot() -> Rig {
+    let mut rig = with_stopped(DiskTemplate::File);
+    rig.run(on_snapshot("TAKE", "old"));
+    Rig { seed: 9, ..rig }
+}
+
+pub(in crate::lu) fn move_live() -> OpCode {
+    op("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node3", "live": true }))
+}
+
 pub(super) fn all() -> Vec<Sample> {
     use DiskTemplate::{Drbd, File, Plain};
     let named = |name, op, rig| Sample { name, op, rig };
@@ -58,7 +87,14 @@ pub(super) fn all() -> Vec<Sample> {
     lost.nodes.sizes.clear();
     lost.nodes.images.clear();
     let new_node = json!({ "mode": "replace_new_secondary" });
+    let elsewhere = json!({ "instance_name": "web1", "pnode": "node1", "snode": "node3" });
     vec![
+        named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
+        named("move live", move_live(), with_kvm(Plain)),
+        named("convert live", convert(File), with_kvm(Plain)),
+        named("take a snapshot", on_snapshot("TAKE", "new"), with_snapshot()),
+        named("revert to a snapshot", on_snapshot("REVERT", "old"), with_snapshot()),
+        named("remove a snapshot", on_snapshot("REMOVE", "old"), with_snapshot()),
         named("create on DRBD", one_disk(Drbd, create_mirrored()).into(), with_lvm()),
         named("renew replicas", replace(json!({ "mode": "replace_on_secondary" })), with_drbd()),
         named("move replicas", replace(new_node), with_drbd()),

@@ -1,5 +1,7 @@
 //! A guest that moves while it runs.
 
+pub(in crate::lu::instance) mod with_disks;
+
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
@@ -15,6 +17,7 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+use super::super::live_copy::report_after;
 use super::super::moving::{Script, give, left_over, stop_old};
 use super::super::policy::check_new_group;
 use crate::lu::mirror::Replicas;
@@ -70,7 +73,7 @@ pub(super) fn check(
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
-    guest::can_run(state, facts, target, &spec)?;
+    guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec))?;
     let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);
@@ -152,24 +155,8 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.say(format!("Migrating instance {}", instance.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     open_both(plan, &mut script);
-    script.say(format!("* preparing {} to accept the instance", target.name));
-    let stays = Act::call(source.uuid, resume(instance, instance.run_epoch));
-    script.add(reserve_epoch(plan).undone_by(stays));
-    let accept = InstanceAccept { spec: spec.clone(), from: source.uuid };
-    let name = format!("accept instance {} on node {}", instance.name, target.name);
-    let accept = Step::new(name, Act::call(target.uuid, accept));
-    script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
-    script.say(format!("* migrating instance to {}", target.name));
-    script.say("* starting memory transfer");
-    let first = script.steps.len();
-    for n_reports in 0.. {
-        script.add(transfer(plan, n_reports));
-        let unfinished = StepRecord::answer::<node_calls::InstanceMigrate>;
-        let Some(part) = done.get(first + n_reports).and_then(unfinished) else { break };
-        let (percent, rest) = (part / 100, part % 100);
-        script.say(format!("* memory transfer progress: {percent}.{rest:02} %"));
-    }
-    script.say("* memory transfer complete");
+    prepare(plan, &mut script);
+    send_memory(plan, &mut script, done);
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
     script.add(Step::new(name, arrives).settles());
@@ -183,25 +170,44 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.steps_of(instance, target, plan.chosen)
 }
 
-/// Sends the memory, or waits for the rest of it. Each step takes a line in the job's log and one
-/// of [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so those of a long migration are longer:
-/// together they last for more than two days.
+/// The new node gets a guest that waits for the memory.
+fn prepare(plan: &Migration, script: &mut Script) {
+    let Migration { instance, source, target, spec, .. } = plan;
+    script.say(format!("* preparing {} to accept the instance", target.name));
+    let stays = Act::call(source.uuid, resume(instance, instance.run_epoch));
+    script.add(reserve_epoch(plan).undone_by(stays));
+    let with_disks = with_disks::is_needed(instance);
+    let accept = InstanceAccept { spec: spec.clone(), from: source.uuid, with_disks };
+    let name = format!("accept instance {} on node {}", instance.name, target.name);
+    let accept = Step::new(name, Act::call(target.uuid, accept));
+    script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
+}
+
+fn send_memory(plan: &Migration, script: &mut Script, done: &[StepRecord]) {
+    script.say(format!("* migrating instance to {}", plan.target.name));
+    script.say("* starting memory transfer");
+    script.add(transfer(plan, 0));
+    let reports = done.iter().filter_map(StepRecord::answer::<node_calls::InstanceMigrate>);
+    for (n_reports, part) in (1..).zip(reports) {
+        script.say(format!("* memory transfer progress: {}.{:02} %", part / 100, part % 100));
+        script.add(transfer(plan, n_reports));
+    }
+    script.say("* memory transfer complete");
+}
+
+/// Sends the memory, or waits for the rest of it.
 fn transfer(plan: &Migration, n_reports: usize) -> Step {
     let Migration { instance, source, target, spec, .. } = plan;
-    let report_after = match n_reports {
-        0..60 => Millis(10_000),
-        60..180 => Millis(60_000),
-        _ => Millis(300_000),
-    };
     let migrate = node_calls::InstanceMigrate {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
         epoch: spec.epoch,
         live: plan.live,
+        with_disks: with_disks::is_needed(instance),
         target: target.uuid,
         target_address: target.address.clone(),
         limits: MigrationLimits::of(&spec.hvparams),
-        report_after,
+        report_after: report_after(n_reports),
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
     Step::new(name, Act::call(source.uuid, migrate))
@@ -242,12 +248,12 @@ fn reserve_epoch(plan: &Migration) -> Step {
 
 /// Ends the guest that waits for its memory. Replicas of disks are given up by their own undo.
 fn take_back(plan: &Migration) -> InstanceStop {
-    let whole = |disk: &Volume| disk.replica.is_none();
+    let whole = |disk: &&Volume| disk.replica.is_none();
     InstanceStop {
         instance: plan.instance.uuid,
         hypervisor: plan.instance.hypervisor(),
         timeout: Millis(0),
         epoch: Some(plan.spec.epoch),
-        disks: plan.instance.volumes(plan.target.uuid).into_iter().filter(whole).collect(),
+        disks: plan.spec.disks.iter().filter(whole).cloned().collect(),
     }
 }

@@ -1,7 +1,7 @@
-//! Another disk template for a stopped instance (rows I14, D93, D120, S110 to S112).
+//! Another disk template for an instance (rows I14, D93, D120, S110 to S112).
 //!
-//! Between `plain` and `drbd` the volume stays where it is, and only gains or loses its replica.
-//! Any other conversion copies to new disks, and removes the old ones last.
+//! Between `plain` and `drbd` the volume of a stopped instance stays where it is, and only gains or
+//! loses its replica. Any other conversion copies to new disks, and removes the old ones last.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::{DiskKind, NewDisk};
@@ -9,8 +9,9 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::node_calls::{DiskCopy, DiskRemove, ReplicaChange};
-use gantry_model::objects::{Disk, DiskLocation, DiskTemplate, Instance};
+use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
+use gantry_model::params::HypervisorKind;
 use gantry_model::steps::{Act, Step};
 
 use super::Plan;
@@ -40,7 +41,16 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
 
 fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
     let pair = [old.disk_template, new];
-    pair.contains(&DiskTemplate::Plain) && pair.contains(&DiskTemplate::Drbd)
+    let is_stopped = old.admin_state != AdminState::Up;
+    is_stopped && pair.contains(&DiskTemplate::Plain) && pair.contains(&DiskTemplate::Drbd)
+}
+
+/// Whether the guest runs, and its hypervisor can copy the disks meanwhile.
+fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
+    // A guest's device for Gluster has fewer features than the others, and cannot change.
+    let keeps_device = ![plan.old.disk_template, new].contains(&DiskTemplate::Gluster);
+    let can_copy = plan.old.hypervisor() == HypervisorKind::Kvm && keeps_device;
+    plan.runs && plan.old.admin_state == AdminState::Up && can_copy
 }
 
 /// The instance with disks of the new template, whose ids and sizes are still the old ones.
@@ -126,7 +136,11 @@ pub(super) fn change(
     plan: &mut Plan,
 ) -> Result<(), Fault> {
     let Some(mut new) = outline(op, state)? else { return Ok(()) };
-    guest::check_stopped(state, facts, &plan.old, "change its disk template")?;
+    plan.switches = is_live(plan, new.disk_template);
+    match plan.switches {
+        true => guest::not_elsewhere(state, facts, &plan.old, None)?,
+        false => guest::check_stopped(state, facts, &plan.old, "change its disk template")?,
+    }
     check_finished(&plan.old)?;
     // LVM rounds up, and the guest may have used all that it was given.
     for (disk, volume) in new.disks.iter_mut().zip(plan.old.volumes(plan.old.primary)) {
@@ -186,10 +200,13 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
 
 fn by_copy(new: &Instance, plan: &mut Plan) {
     let (old, node) = (&plan.old, plan.old.primary);
-    plan.before.extend(check_source(old, old.secondary));
-    plan.before.extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
     // The copy overwrites everything.
     plan.wipes = false;
+    if plan.switches {
+        return;
+    }
+    plan.before.extend(check_source(old, old.secondary));
+    plan.before.extend(steps_on(old, node, false).into_iter().filter(|_| old.secondary.is_none()));
     if new.disk_template.rules().kind == DiskKind::Record {
         return;
     }

@@ -34,13 +34,13 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
         plugs.push(Plug { device: format!("{kind}/{index}"), change });
     };
     let node = plan.node.uuid;
-    for disk in only_in(&plan.old, &plan.new) {
+    for disk in only_in(&plan.old, &plan.new).filter(|_| !plan.switches) {
         add("disk", disk.index as usize, Hotplug::RemoveDisk(plan.old.volume(disk, node)));
     }
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
-    for disk in only_in(&plan.new, &plan.old) {
+    for disk in only_in(&plan.new, &plan.old).filter(|_| !plan.switches) {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {

@@ -1,0 +1,51 @@
+//! The steps that copy the disks of a running guest, for a conversion or a move.
+
+use gantry_model::node_calls::{CopyStage, InstanceCopyDisks, Receiver};
+use gantry_model::objects::Instance;
+use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::Millis;
+
+/// An instance with the disks that its guest uses, and with their copies.
+#[derive(Clone, Copy)]
+pub(super) struct Copies<'a> {
+    pub(super) old: &'a Instance,
+    pub(super) new: &'a Instance,
+}
+
+/// How long the step after this many reports waits for long work. Each takes a line in the job's
+/// log and one of [`STEPS_MAX`](gantry_model::steps::STEPS_MAX), so later ones are longer: together
+/// they last for more than two days.
+pub(super) fn report_after(n_reports: usize) -> Millis {
+    match n_reports {
+        0..60 => Millis(10_000),
+        60..180 => Millis(60_000),
+        _ => Millis(300_000),
+    }
+}
+
+impl Copies<'_> {
+    pub(super) fn call(self, stage: CopyStage) -> Act {
+        let Self { old, new } = self;
+        let node = if stage == CopyStage::Arrive { new.primary } else { old.primary };
+        let disks = old.disks.iter().map(|disk| disk.uuid).zip(new.volumes(new.primary)).collect();
+        Act::call(
+            node,
+            InstanceCopyDisks { instance: old.uuid, hypervisor: old.hypervisor(), disks, stage },
+        )
+    }
+
+    /// The steps until the copies are current.
+    pub(super) fn run(self, to: Option<&Receiver>, done: &[StepRecord]) -> Vec<Step> {
+        let step = |n_reports| {
+            let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
+            Step::new("copy the disks of the running guest", self.call(stage))
+        };
+        let first = step(0).says("* copying the disks while the guest runs");
+        let reports = done.iter().filter_map(StepRecord::answer::<InstanceCopyDisks>);
+        let next = |(n, part): (usize, &u64)| {
+            step(n + 1).says(format!("* disk copy progress: {}.{:02} %", part / 100, part % 100))
+        };
+        let first = first.undone_by(self.call(CopyStage::Abandon));
+        std::iter::once(first).chain(reports.enumerate().map(next)).collect()
+    }
+}

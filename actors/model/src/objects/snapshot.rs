@@ -1,0 +1,69 @@
+//! Snapshots of the disks of an instance. They contain neither its memory nor its configuration.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{DiskUuid, SnapshotUuid};
+use crate::units::Timestamp;
+
+/// Most snapshots of one instance. Each is part of the instance's record, and slows down LVM's
+/// commands on its node.
+pub const SNAPSHOTS_MAX: usize = 64;
+
+/// Longer names would break the lists.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The content that all disks of an instance had at one moment.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Snapshot {
+    /// Also in the names of everything made for it.
+    pub uuid: SnapshotUuid,
+    /// Unique within the instance.
+    pub name: String,
+    pub ctime: Timestamp,
+    /// The disks that the instance had then.
+    pub disks: Vec<DiskUuid>,
+    pub state: SnapshotState,
+    /// `None` until it has been taken.
+    pub capture: Option<Capture>,
+}
+
+/// What can be done with a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum SnapshotState {
+    /// It is being taken or removed, or that was interrupted. It can only be removed.
+    Incomplete,
+    Ready,
+    /// Some disks may have its content already and others not, so the instance must not start.
+    Reverting,
+}
+
+/// What the guest was doing when a snapshot was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Capture {
+    /// It did not run.
+    Stopped,
+    /// Its agent had flushed and frozen the file systems.
+    Frozen,
+    /// It ran, so the disks look as after a power failure.
+    Running,
+}
+
+/// Checks a name that a user has chosen.
+///
+/// # Errors
+/// Says what is allowed.
+pub fn check_snapshot_name(name: &str) -> Result<(), String> {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    if is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the name of a snapshot has up to {NAME_BYTES_MAX} letters, digits, dots, hyphens and \
+         underscores, and starts with a letter or digit"
+    ))
+}

@@ -1,0 +1,217 @@
+//! The call that copies the disks of a running guest, and the tunnel that takes them to another
+//! node. The hypervisors talk to each other through it; the daemons do not look inside.
+
+use std::error::Error;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{
+    CopyTarget, DiskCopy, Endpoint, HeldFor, HvError, Hypervisor, Left, Passage, Patience, Progress,
+};
+use gantry_link::BulkStream;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::node_calls::{
+    Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
+};
+use gantry_wire::ErrorChain;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+use super::instance::{attach, fault, hypervisor};
+use super::migration::part_of;
+use super::{CallHandler, disk};
+use crate::arrivals::{Coming, GuestDisk};
+use crate::departures::connect;
+use crate::env::NodeEnv;
+
+/// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long current copies may take to write what was under way when their guest was paused.
+const CATCH_UP_TIME: Duration = Duration::from_secs(60);
+
+/// Bytes taken from a hypervisor at once. Lower costs more system calls.
+const PIECE_BYTES: usize = 128 * 1024;
+
+const ATTEMPTED: &str = "copy the disks of the running guest";
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Carries bytes in both directions until one side ends. The hypervisors then see their sockets
+/// close, and their copy fails unless it was complete.
+async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
+    let (BulkStream { mut writer, mut reader }, (mut from, mut to)) = (stream, socket.split());
+    let outward = async {
+        loop {
+            let mut piece = Vec::with_capacity(PIECE_BYTES);
+            if from.read_buf(&mut piece).await? == 0 {
+                return Ok(writer.finish().await?);
+            }
+            writer.write(piece.into()).await?;
+        }
+    };
+    let inward = async {
+        while let Some(bytes) = reader.read().await? {
+            to.write_all(&bytes).await?;
+        }
+        Ok(())
+    };
+    tokio::select! { biased; ended = inward => ended, ended = outward => ended }
+}
+
+/// A tunnel outlasts the call that opens it. If it cannot be started, its socket closes.
+fn keep_open(env: &NodeEnv, work: impl Future<Output = Result<(), Failure>> + Send + 'static) {
+    let work = work.map(|ended| {
+        if let Err(error) = ended {
+            tracing::info!(error = %ErrorChain(&*error), "the connection of a disk copy has ended");
+        }
+    });
+    if let Some(actor) = env.node_actor.get() {
+        let _refused = actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}));
+    }
+}
+
+/// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
+pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
+    keep_open(env, async move { tunnel(endpoint.open().await?, stream).await });
+}
+
+/// The way to the disks on the other node.
+struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
+
+impl Passage for Tunnel<'_> {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        let Self(env, instance, to) = *self;
+        let open = async move {
+            let coming = Coming { instance, epoch: to.epoch };
+            let stream =
+                connect::<GuestDisk>(env.link.get(), (to.node, &to.address), coming).await?;
+            let (ours, theirs) = UnixStream::pair()?;
+            // A socket belongs to the thread that has registered it.
+            let ours = ours.into_std()?;
+            keep_open(env, async move { tunnel(UnixStream::from_std(ours)?, stream).await });
+            Ok(theirs)
+        };
+        let failed = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
+        open.map(move |opened| opened.map_err(failed)).boxed()
+    }
+}
+
+/// Waits until the copies are current, or returns their progress when the time is over.
+pub(super) async fn await_copies(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    mut patience: Patience,
+) -> Result<Option<Progress>, Fault> {
+    let (refused, mut last) = (|error| fault(&error, ATTEMPTED), Progress::default());
+    let copies = hypervisor.copies().map_err(refused)?;
+    while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
+        if std::mem::replace(&mut last, progress) != progress {
+            gantry_host::progress::made();
+        }
+        match patience.left() {
+            Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            Left::Nothing => return Ok(Some(progress)),
+            Left::GivenUp => {
+                let text = "the copy was canceled; the guest keeps its disks";
+                return Err(Fault::new(FaultCode::Canceled, text));
+            }
+        }
+    }
+    Ok(None)
+}
+
+async fn begin(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    call: &InstanceCopyDisks,
+    to: Option<&Receiver>,
+) -> Result<(), Fault> {
+    let refused = |error| fault(&error, ATTEMPTED);
+    let (copies, mut all) = (hypervisor.copies().map_err(refused)?, Vec::new());
+    let tunnel = to.map(|to| Tunnel(env, call.instance, to));
+    for (from, copy) in &call.disks {
+        let target = match &tunnel {
+            Some(tunnel) => CopyTarget::Remote(tunnel),
+            None => {
+                let device = attach(env, copy).await.map_err(|it| disk::fault(&it, ATTEMPTED))?;
+                CopyTarget::Disk(copy, device)
+            }
+        };
+        all.push(DiskCopy { from: *from, id: copy.uuid.0, target });
+    }
+    copies.begin(call.instance, &all).await.map_err(refused)
+}
+
+/// Ends whatever copies there are, and lets a guest continue that is held.
+pub(super) async fn let_go(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    unwanted: &[uuid::Uuid],
+) -> Result<(), HvError> {
+    let (Ok(copies), Ok(holds)) = (hypervisor.copies(), hypervisor.holds()) else { return Ok(()) };
+    let abandoned = copies.abandon(instance, unwanted).await;
+    holds.release(instance).await.and(abandoned)
+}
+
+/// The configuration names the copies already, so the guest must not write to its old disks again.
+async fn switch(
+    hypervisor: &dyn Hypervisor,
+    call: &InstanceCopyDisks,
+) -> Result<CallOutcome, HvError> {
+    let error = match hypervisor.copies()?.switch(call.instance, &call.disks).await {
+        Ok(()) => {
+            return let_go(hypervisor, call.instance, &[]).await.map(|()| CallOutcome::default());
+        }
+        Err(error) => error,
+    };
+    hypervisor.kill(call.instance).await?;
+    let warning = format!(
+        "The guest is down, because it could not continue on the new disks ({}). They have all its \
+         data; the watcher or `gnt-instance startup` starts it from them",
+        ErrorChain(&error)
+    );
+    Ok(CallOutcome { warnings: vec![warning], ..CallOutcome::default() })
+}
+
+impl CallHandler for InstanceCopyDisks {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (instance, refused) = (self.instance, |error| fault(&error, ATTEMPTED));
+            let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
+            match &self.stage {
+                CopyStage::Run { to, report_after } => {
+                    begin((env, hypervisor), self, to.as_ref()).await?;
+                    let patience = env.stops.patience(instance, (*report_after).into());
+                    if let Some(progress) = await_copies(hypervisor, instance, patience).await? {
+                        return Ok(Self::outcome(part_of(progress)));
+                    }
+                }
+                CopyStage::Hold => {
+                    let holds = hypervisor.holds().map_err(refused)?;
+                    holds.hold(instance, HeldFor::Switch).await.map_err(refused)?;
+                    if await_copies(hypervisor, instance, CATCH_UP_TIME.into()).await?.is_some() {
+                        let why = "the copies did not catch up with the paused guest".to_owned();
+                        return Err(refused(HvError::NotCopied { why }));
+                    }
+                }
+                CopyStage::Switch => return switch(hypervisor, self).await.map_err(refused),
+                CopyStage::Abandon => {
+                    let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
+                    let_go(hypervisor, instance, &unwanted).await.map_err(refused)?;
+                }
+                CopyStage::Arrive => {
+                    let arrived = async { hypervisor.copies()?.end_export(instance).await };
+                    arrived.await.map_err(|error| fault(&error, "take the guest over"))?;
+                }
+            }
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        disk::again()
+    }
+}

@@ -1,0 +1,166 @@
+//! Snapshots, conversions and moves of a guest that keeps writing, also when a daemon dies on the
+//! way. The guest (`hv/guest/writer.S`) checks every block before it overwrites it.
+
+use crate::console;
+use crate::rig::{Cluster, Finished, Launch, eventually, has_qemu};
+
+const WRITER: &[u8] = include_bytes!("../../../../hv/guest/writer.img");
+
+/// After so many writes the guest has checked all its blocks.
+const BLOCKS: u64 = 256;
+
+const MOVE: &str = "instance move -f --live -n node3.t web1.t";
+const CONVERT: &str = "instance modify -f -t sharedfile web1.t";
+
+fn run(cluster: &Cluster, line: &str) -> Finished {
+    cluster.gantry(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// It runs on node 2, from the first of two disks.
+fn with_writer() -> Option<Cluster> {
+    let cluster = has_qemu().then(|| Cluster::of(3))?;
+    let image = std::path::Path::new(&cluster.image()).with_file_name("writer.img");
+    std::fs::write(&image, WRITER).expect("the image");
+    let add = "instance add -n node2.t --no-nics -t file --disk 0:size=4M --disk 1:size=8M";
+    let guest = format!("-H kvm -B memory=32 --image {}", image.display());
+    run(&cluster, &format!("{add} {guest} web1.t")).success();
+    assert_writes(&cluster);
+    Some(cluster)
+}
+
+/// The numbers in the complete lines with this word.
+fn numbers(text: &str, word: &str) -> Vec<u64> {
+    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    lines.filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
+}
+
+/// The last block on the first disk of the instance.
+fn last_block(cluster: &Cluster) -> u64 {
+    let ids = run(cluster, "instance list --no-headers -o disk.logical_ids web1.t");
+    let path = ids.success().split(['\'', ',']).find(|part| part.starts_with('/'));
+    let bytes = std::fs::read(path.expect("a path")).expect("the disk");
+    let sectors = bytes.chunks(512).skip(1);
+    sectors.map(|it| u32::from_le_bytes([it[0], it[1], it[2], it[3]]).into()).max().expect("some")
+}
+
+/// The guest goes through all its blocks, on the disk that the configuration names.
+fn assert_writes(cluster: &Cluster) -> u64 {
+    let (from, console) = (last_block(cluster), console::open(cluster, 1, "web1.t", ""));
+    let last = eventually("the guest has checked all blocks", || {
+        let said = console.stdout();
+        assert!(!said.contains("LOST"), "{said}");
+        numbers(&said, "ACK").pop().filter(|last| *last > from + BLOCKS)
+    });
+    assert!(last_block(cluster) >= last);
+    last
+}
+
+fn listed(cluster: &Cluster, field: &str) -> String {
+    run(cluster, &format!("instance list --no-headers -o {field}")).success().trim().to_owned()
+}
+
+/// Runs a command while the daemon of a node dies once, and returns how it has ended.
+fn crash(cluster: &mut Cluster, line: &str, (node, call, at): (usize, &str, &str)) -> Finished {
+    cluster.stop(node);
+    cluster.start_as(node, &Launch::crash_at(call, at));
+    cluster.wait_for_reports();
+    let client = cluster.spawn(1, &line.split(' ').collect::<Vec<_>>());
+    assert_eq!(cluster.wait_end(node).signal(), Some(9));
+    cluster.start(node);
+    client.finish()
+}
+
+#[test]
+fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
+    let Some(cluster) = with_writer() else { return };
+    let before = last_block(&cluster);
+    assert!(run(&cluster, "instance snapshot web1.t").success().contains("snap1"));
+    let after = last_block(&cluster);
+    assert_writes(&cluster);
+    let list = run(&cluster, "instance list-snapshots --no-headers --separator=|");
+    assert!(list.success().ends_with("|2|running|ready\n"), "{list}");
+    assert!(run(&cluster, "instance revert-snapshot -f web1.t snap1").failure(1).contains("shut"));
+    run(&cluster, "instance shutdown --timeout 0 web1.t").success();
+    run(&cluster, "instance revert-snapshot -f web1.t snap1").success();
+    let kept = last_block(&cluster);
+    assert!((before..=after).contains(&kept), "{before} {kept} {after}");
+    run(&cluster, "instance startup web1.t").success();
+    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), &format!("FOUND {kept}\n"));
+    run(&cluster, "instance remove -f --shutdown-timeout 0 web1.t").success();
+    cluster.assert_nothing_left();
+}
+
+#[test]
+fn a_snapshot_whose_result_is_lost_is_taken_again() {
+    let Some(mut cluster) = with_writer() else { return };
+    crash(&mut cluster, "instance snapshot web1.t a", (2, "instance.snapshot", "after-effect"))
+        .success();
+    assert_eq!(cluster.disk_files().len(), 4);
+    run(&cluster, "instance remove-snapshot -f web1.t a").success();
+    assert_eq!(cluster.disk_files().len(), 2);
+    assert_writes(&cluster);
+}
+
+// covers: I14
+#[test]
+fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_back() {
+    let Some(cluster) = with_writer() else { return };
+    let process = cluster.one_qemu(2);
+    run(&cluster, CONVERT).success();
+    assert_eq!((cluster.one_qemu(2), cluster.disk_files().len()), (process, 0));
+    assert_writes(&cluster);
+    run(&cluster, "instance grow-disk web1.t 1 4M").success();
+    run(&cluster, "instance modify -f -t file web1.t").success();
+    run(&cluster, CONVERT).success();
+    run(&cluster, "instance migrate -f -n node3.t web1.t").success();
+    assert_writes(&cluster);
+}
+
+#[test]
+fn a_conversion_continues_after_a_crash_of_the_daemon() {
+    let Some(mut cluster) = with_writer() else { return };
+    crash(&mut cluster, CONVERT, (2, "instance.copy-disks", "after-effect")).success();
+    assert_eq!(listed(&cluster, "disk_template"), "sharedfile");
+    assert_writes(&cluster);
+}
+
+// covers: S95
+#[test]
+fn a_running_guest_moves_with_its_disks_and_back() {
+    let Some(cluster) = with_writer() else { return };
+    for (node, line) in [(3, MOVE), (2, &MOVE.replace("node3", "node2"))] {
+        run(&cluster, line).success();
+        cluster.one_qemu(node);
+        assert_eq!((cluster.qemus(5 - node).len(), cluster.disk_files().len()), (0, 2));
+        assert_writes(&cluster);
+    }
+}
+
+/// The connection of the copy dies with either daemon.
+fn assert_move_is_taken_back(at: (usize, &str, &str)) {
+    let Some(mut cluster) = with_writer() else { return };
+    crash(&mut cluster, MOVE, at).failure(1);
+    assert_eq!(listed(&cluster, "pnode"), "node2.t");
+    assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
+    assert_writes(&cluster);
+    run(&cluster, MOVE).success();
+    assert_writes(&cluster);
+}
+
+#[test]
+fn a_guest_stays_if_its_copies_break_before_its_memory_is_sent() {
+    assert_move_is_taken_back((2, "instance.migrate", "before-intent"));
+}
+
+#[test]
+fn a_guest_stays_if_the_new_node_forgets_it() {
+    assert_move_is_taken_back((3, "instance.accept", "after-record"));
+}
+
+#[test]
+fn a_guest_that_belongs_to_the_new_node_continues_there_after_a_crash() {
+    let Some(mut cluster) = with_writer() else { return };
+    crash(&mut cluster, MOVE, (3, "instance.resume", "after-intent")).success();
+    assert_eq!(listed(&cluster, "pnode"), "node3.t");
+    assert_writes(&cluster);
+}

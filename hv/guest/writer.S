@@ -1,0 +1,161 @@
+# A guest that notices lost writes: one boot sector that keeps writing numbered blocks with
+# checksums. It needs a BIOS, COM1 and a disk of 4 MiB or more. With disk_cache=writethrough, a
+# write is synced when the BIOS returns.
+#
+# Block n is in sector 1 + n % 256 * 31: the number, 126 words that follow from it, and their sum.
+# Before a block is overwritten it is checked, and at a boot all of them are.
+#
+# It says on COM1:
+#   FOUND <n>   at a boot: the last block on the disk, and the 255 before it are intact
+#   ACK <n>     this block is written
+#   LOST <n>    this block is missing or damaged, or the disk failed; it then stops
+#
+# Rebuild writer.img with build.sh after every change.
+
+	.code16
+	.globl	_start
+
+	.set	BLOCKS, 256
+	.set	STRIDE, 31		# sectors; more than one, so that copies see scattered writes
+	.set	BUFFER, 0x8000
+	.set	WANTED, 0x8200
+	.set	COM1, 0x3f8
+
+_start:
+	cld
+	xorw	%ax, %ax
+	movw	%ax, %ds
+	movw	%ax, %es
+	movw	%ax, %ss
+	movw	$_start, %sp
+	movb	%dl, drive
+	sti
+
+	xorl	%ebp, %ebp		# ebp is the number of the block that is worked on
+1:	movb	$0x42, %ah
+	call	disk
+	movl	BUFFER, %eax
+	cmpl	last, %eax
+	jbe	2f
+	movl	%eax, last
+2:	incw	%bp
+	cmpw	$BLOCKS, %bp
+	jb	1b
+
+	movl	last, %ebp
+	subl	$BLOCKS, %ebp
+3:	incl	%ebp
+	call	check
+	cmpl	last, %ebp
+	jne	3b
+	movw	$text_found, %si
+	call	say
+
+write:
+	subl	$BLOCKS - 1, %ebp
+	call	check
+	addl	$BLOCKS, %ebp
+	movw	$BUFFER, %di
+	call	fill
+	movb	$0x43, %ah
+	call	disk
+	movw	$text_ack, %si
+	call	say
+	testw	$15, %bp
+	jnz	write
+	hlt				# leaves the processor to others until the next of 18 ticks a second
+	jmp	write
+
+# Makes block ebp at di. Those before the first one are zeros.
+fill:
+	xorl	%eax, %eax
+	xorl	%ebx, %ebx
+	testl	%ebp, %ebp
+	jle	1f
+	movl	%ebp, %eax
+1:	movw	$127, %cx
+2:	stosl
+	addl	%eax, %ebx
+	imull	$69069, %eax
+	loop	2b
+	movl	%ebx, (%di)
+	ret
+
+check:
+	movb	$0x42, %ah
+	call	disk
+	movw	$WANTED, %di
+	call	fill
+	movw	$BUFFER, %si
+	movw	$WANTED, %di
+	movw	$128, %cx
+	repe cmpsl
+	jne	lost
+	ret
+
+# Reads (ah = 0x42) or writes (0x43) the sector of block ebp.
+disk:
+	movw	%bp, %bx
+	movb	$0, %bh
+	imulw	$STRIDE, %bx
+	incw	%bx
+	movw	%bx, sector
+	movb	drive, %dl
+	movb	$0, %al
+	movw	$packet, %si
+	int	$0x13
+	jc	lost
+	ret
+
+lost:
+	movw	$text_lost, %si
+	call	say
+1:	hlt
+	jmp	1b
+
+# Says the text at si, then ebp in decimal, then a new line.
+say:
+	lodsb
+	testb	%al, %al
+	jz	1f
+	call	put
+	jmp	say
+1:	movl	%ebp, %eax
+	movl	$10, %ecx
+	xorw	%di, %di
+2:	xorl	%edx, %edx
+	divl	%ecx
+	pushw	%dx
+	incw	%di
+	testl	%eax, %eax
+	jnz	2b
+3:	popw	%ax
+	addb	$'0', %al
+	call	put
+	decw	%di
+	jnz	3b
+	movb	$'\n', %al
+	# falls through
+put:
+	pushw	%ax
+	movw	$COM1 + 5, %dx
+1:	inb	%dx, %al
+	testb	$0x20, %al
+	jz	1b
+	popw	%ax
+	movw	$COM1, %dx
+	outb	%al, %dx
+	ret
+
+text_found:	.asciz	"FOUND "
+text_ack:	.asciz	"ACK "
+text_lost:	.asciz	"LOST "
+
+packet:		.byte	16, 0		# for int 0x13: one sector, to or from BUFFER
+		.word	1, BUFFER, 0
+sector:		.quad	0
+last:		.long	0
+drive:		.byte	0
+
+	.org	510
+	.word	0xaa55

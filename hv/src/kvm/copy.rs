@@ -1,0 +1,327 @@
+//! Copies of disks that are in use: one of QEMU's mirror jobs for each disk.
+//!
+//! The jobs block the guest's writes until the copy has them, so they always catch up, and a copy
+//! that is current stays so. They are never dismissed automatically: one that has failed must not
+//! look like one that has not begun. Another node is reached over NBD, through a socket that the
+//! daemon passes in.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::objects::Volume;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::command_line::kvm_params;
+use super::devices::{blockdev, disk_node, placed_disks};
+use super::hotplug::{close_image, with_fixed_places};
+use super::hypervisor::KvmHypervisor;
+use super::migration::until_loaded;
+use super::resize::virtual_size;
+use super::run_dir::{GuestRecord, io_error};
+use super::start::disk_path;
+use super::watch::Attached;
+use crate::error::HvError;
+use crate::live_copy::{CopyTarget, DiskCopy, LiveCopy};
+use crate::migration::{Endpoint, Progress};
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+
+/// How long a job may take to end, which includes a flush of its copy. The guest may be paused
+/// meanwhile, so higher keeps it down for a storage that hangs.
+const END_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// How often QEMU is asked whether it has. This adds to the pause of the guest.
+const LOOK_PAUSE: Duration = Duration::from_millis(3);
+
+/// The name of the socket that is passed to QEMU next.
+const SOCKET: &str = "nbd";
+
+/// What QEMU calls a copy, and its job. Such a name has at most 31 characters.
+fn copy_node(id: Uuid) -> String {
+    format!("copy-{:.26}", id.simple().to_string())
+}
+
+/// What QEMU calls the image of a disk of the guest.
+pub(super) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
+    if record.work.replaced.contains_key(&disk) {
+        return Ok(copy_node(disk.0));
+    }
+    let known = placed_disks(&record.spec).find(|(_, known)| known.uuid == disk);
+    let missing = HvError::NoSuchDisk { instance: record.spec.instance, disk };
+    Ok(disk_node(known.ok_or(missing)?.0))
+}
+
+fn failure(why: impl Into<String>) -> HvError {
+    HvError::NotCopied { why: why.into() }
+}
+
+/// What QEMU says of the job of a copy, if it has one.
+async fn job(guest: &Attached, id: Uuid) -> Result<Option<Value>, HvError> {
+    let (all, name) = (guest.tell_slow("query-jobs", None).await?, copy_node(id));
+    Ok(all.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
+}
+
+/// Sends a job the command that ends it, waits, and dismisses it. Returns its error.
+async fn end_job(
+    guest: &Attached,
+    id: Uuid,
+    (command, arguments): (&'static str, Value),
+) -> Result<Option<String>, HvError> {
+    // A job that has ended refuses. Its state says what became of it.
+    let refusal = guest.tell_slow(command, Some(arguments)).await.err();
+    let begun = Instant::now();
+    while let Some(job) = job(guest, id).await? {
+        if job["status"] == "concluded" {
+            guest.tell("job-dismiss", Some(json!({ "id": job["id"] }))).await?;
+            return Ok(job["error"].as_str().map(str::to_owned));
+        }
+        if begun.elapsed() > END_TIME_MAX {
+            let late = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
+            return Err(refusal.unwrap_or(failure(late)));
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+    Ok(Some("QEMU has no such copy".to_owned()))
+}
+
+/// Whether a device of the guest uses this image.
+async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
+    let devices = guest.tell_slow("query-block", None).await?;
+    Ok(devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node))
+}
+
+async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
+    let gone = || failure("the guest's disks are not being copied any more");
+    let (record, mut sum, mut are_current) = (guest.record(), Progress::default(), true);
+    for id in record.work.copies.values() {
+        let job = job(guest, *id).await?.ok_or_else(gone)?;
+        if job["status"] == "concluded" {
+            let said = job["error"].as_str().ok_or_else(gone)?;
+            return Err(failure(format!("QEMU could not copy a disk: {said}")));
+        }
+        let [done, all] = ["current-progress", "total-progress"].map(|it| job[it].as_u64());
+        sum.sent_bytes += done.unwrap_or_default();
+        sum.total_bytes += all.unwrap_or_default();
+        // Writes under way count as missing until the guest is paused.
+        are_current &= job["status"] == "ready" && (!record.work.is_held || done == all);
+    }
+    if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
+}
+
+/// Ends the copies of a guest that does not execute. They stay in its record, so that nothing takes
+/// them for current once it has continued.
+pub(super) async fn finish(guest: &Attached) -> Result<(), HvError> {
+    progress(guest).await?;
+    for id in guest.record().work.copies.values() {
+        // QEMU would cancel a job that is not ready without an error.
+        if job(guest, *id).await?.is_none_or(|job| job["status"] != "ready") {
+            return Err(failure("a copy is not current"));
+        }
+        let end = ("block-job-cancel", json!({ "device": copy_node(*id) }));
+        if let Some(said) = end_job(guest, *id, end).await? {
+            return Err(failure(format!("QEMU could not finish a copy: {said}")));
+        }
+        close_image(guest, &copy_node(*id)).await?;
+    }
+    Ok(())
+}
+
+/// The image of a copy, as `blockdev-add` takes it.
+async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> {
+    let record = guest.record();
+    let params = kvm_params(&record.spec)?;
+    Ok(match &copy.target {
+        CopyTarget::Remote(passage) => {
+            let socket = passage.open().await?.into_std();
+            let socket = socket.map_err(io_error("pass on", SOCKET.as_ref()))?;
+            guest.give_file(SOCKET, socket.into()).await?;
+            let server = json!({ "type": "fd", "str": SOCKET });
+            json!({ "driver": "nbd", "server": server, "export": copy.id, "discard": "unmap" })
+        }
+        _ if params.security_model != "none" => {
+            return Err(failure(
+                "QEMU runs as another user and cannot open a copy; shut the instance down first",
+            ));
+        }
+        CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
+        CopyTarget::File(path) => {
+            json!({
+                "driver": "file", "filename": path, "discard": "unmap", "detect-zeroes": "unmap",
+            })
+        }
+    })
+}
+
+async fn begin_one(guest: &Attached, copy: &DiskCopy<'_>) -> Result<(), HvError> {
+    let (from, to) = (node_of(&guest.record(), copy.from)?, copy_node(copy.id));
+    // An earlier attempt may have got this far.
+    close_image(guest, &to).await?;
+    let mut image = image(guest, copy).await?;
+    image["node-name"] = json!(to);
+    guest.tell_slow("blockdev-add", Some(image)).await?;
+    let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
+    if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
+        && old != new
+    {
+        return Err(failure(format!(
+            "the guest sees a disk of {} MiB, but its copy has {} MiB; run `gnt-instance grow-disk \
+             --absolute` with the larger size, or shut the instance down first",
+            old >> 20,
+            new >> 20
+        )));
+    }
+    let mirror = json!({
+        "job-id": to, "device": from, "target": to, "sync": "full",
+        "copy-mode": "write-blocking", "auto-dismiss": false,
+    });
+    guest.tell_slow("blockdev-mirror", Some(mirror)).await.map(drop)
+}
+
+impl KvmHypervisor {
+    pub(super) async fn abandon_copies(
+        &self,
+        guest: &Attached,
+        unwanted: &[Uuid],
+    ) -> Result<(), HvError> {
+        let record = guest.record();
+        if record.work.copies.is_empty() {
+            return Ok(());
+        }
+        if record.work.is_switching && record.work.copies.values().any(|id| !unwanted.contains(id))
+        {
+            return Err(failure(
+                "a conversion of the disks was interrupted; shut the instance down and start it \
+                 again",
+            ));
+        }
+        for id in record.work.copies.values() {
+            let end = ("block-job-cancel", json!({ "device": copy_node(*id), "force": true }));
+            end_job(guest, *id, end).await?;
+            close_image(guest, &copy_node(*id)).await?;
+        }
+        self.remember(guest, |it| (it.work.copies, it.work.is_switching) = Default::default()).await
+    }
+
+    async fn begin_copies(&self, guest: &Attached, all: &[DiskCopy<'_>]) -> Result<(), HvError> {
+        let wanted = all.iter().map(|copy| (copy.from, copy.id)).collect();
+        if guest.record().work.copies != wanted {
+            self.abandon_copies(guest, &[]).await?;
+            self.remember(guest, |record| record.work.copies = wanted).await?;
+        }
+        for copy in all {
+            if job(guest, copy.id).await?.is_none() {
+                begin_one(guest, copy).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn switch_one(
+        &self,
+        guest: &Attached,
+        from: DiskUuid,
+        to: &Volume,
+    ) -> Result<(), HvError> {
+        let (old, new) = (node_of(&guest.record(), from)?, copy_node(to.uuid.0));
+        let said = end_job(guest, to.uuid.0, ("job-complete", json!({ "id": new }))).await?;
+        // An earlier attempt may have completed the job, so only the device tells.
+        if !is_in_use(guest, &new).await? {
+            let said = said.unwrap_or_default();
+            return Err(failure(format!("QEMU did not switch to disk {}: {said}", to.index)));
+        }
+        close_image(guest, &old).await?;
+        self.remember(guest, |record| {
+            let mut spec = with_fixed_places(&record.spec);
+            let place = spec.places.remove(&from.0);
+            spec.places.extend(place.map(|place| (to.uuid.0, place)));
+            spec.disks.iter_mut().filter(|it| it.uuid == from).for_each(|it| it.clone_from(to));
+            record.spec = spec;
+            record.work.copies.remove(&from);
+            record.work.is_switching = !record.work.copies.is_empty();
+            let first = record.work.replaced.remove(&from).unwrap_or(from);
+            record.work.replaced.insert(to.uuid, first);
+        })
+        .await
+    }
+
+    async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
+        let path = self.dir(guest.instance()).exports();
+        // There is none, unless an earlier attempt has started one.
+        let _not_running = guest.execute("nbd-server-stop").await;
+        // QEMU may run as a user that cannot make a socket there.
+        let listen = |dir: &super::RunDir| {
+            let path = dir.exports();
+            let bound = gantry_host::durable::remove(&path)
+                .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
+            bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
+        };
+        guest.give_file(SOCKET, self.on_disk(&self.dir(guest.instance()), listen).await?).await?;
+        let address = json!({ "addr": { "type": "fd", "data": { "str": SOCKET } } });
+        guest.tell("nbd-server-start", Some(address)).await?;
+        for (place, disk) in placed_disks(&guest.record().spec) {
+            let export = json!({
+                "type": "nbd", "id": copy_node(disk.uuid.0), "node-name": disk_node(place),
+                "name": disk.uuid, "writable": true,
+            });
+            guest.tell_slow("block-export-add", Some(export)).await?;
+        }
+        Ok(Endpoint::Socket(path))
+    }
+}
+
+/// Waits until the exports are gone: the guest's devices cannot take their disks before.
+async fn end_export(guest: &Attached) -> Result<(), HvError> {
+    until_loaded(guest).await?;
+    let stopped = guest.execute_slow("nbd-server-stop").await;
+    let left = guest.ask("query-block-exports").await?;
+    if left.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { stopped }
+}
+
+impl LiveCopy for KvmHypervisor {
+    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a> {
+        Box::pin(self.on_guest(instance, async |guest| self.begin_copies(guest, copies).await))
+    }
+
+    fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>> {
+        Box::pin(self.on_guest(instance, progress))
+    }
+
+    fn finish(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, finish))
+    }
+
+    fn switch<'a>(&'a self, instance: InstanceUuid, disks: &'a [(DiskUuid, Volume)]) -> Done<'a> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            for (from, to) in disks {
+                if !guest.record().work.replaced.contains_key(&to.uuid) {
+                    self.switch_one(guest, *from, to).await?;
+                }
+            }
+            Ok(())
+        }))
+    }
+
+    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a> {
+        Box::pin(async move {
+            match self
+                .on_guest(instance, async |guest| self.abandon_copies(guest, unwanted).await)
+                .await
+            {
+                Err(HvError::NotRunning { .. }) => Ok(()),
+                abandoned => abandoned,
+            }
+        })
+    }
+
+    fn export(&self, instance: InstanceUuid) -> Done<'_, Endpoint> {
+        Box::pin(self.on_guest(instance, async |guest| self.export_disks(guest).await))
+    }
+
+    fn end_export(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, end_export))
+    }
+}

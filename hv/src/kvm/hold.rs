@@ -1,0 +1,113 @@
+//! Keeping a guest from writing for a moment. Its record says what has to be taken back.
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
+
+use super::agent::Agent;
+use super::command_line::kvm_params;
+use super::hypervisor::KvmHypervisor;
+use super::watch::Attached;
+use crate::error::HvError;
+use crate::live_copy::{Freeze, HeldFor, Hold};
+
+/// How often an agent is asked to thaw. It does not answer while a late freeze is still at work.
+const THAW_TRIES: usize = 24;
+
+impl KvmHypervisor {
+    /// Works on a guest, which nobody else touches meanwhile.
+    pub(super) async fn on_guest<T>(
+        &self,
+        instance: InstanceUuid,
+        work: impl AsyncFnOnce(&Attached) -> Result<T, HvError>,
+    ) -> Result<T, HvError> {
+        let slot = self.slot(instance);
+        let mut slot = slot.lock().await;
+        let guest = self.current(&self.dir(instance), &mut slot).await?;
+        work(guest.ok_or(HvError::NotRunning { instance })?).await
+    }
+
+    async fn freeze(&self, instance: InstanceUuid) -> Result<Freeze, HvError> {
+        let has_agent =
+            async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
+        if !self.on_guest(instance, has_agent).await? {
+            return Ok(Freeze::NotTried);
+        }
+        let mut agent = match Agent::connect(&self.dir(instance).guest_agent()).await {
+            Ok(agent) => agent,
+            Err(why) => return Ok(Freeze::Failed(why)),
+        };
+        let note =
+            async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = true).await;
+        self.on_guest(instance, note).await?;
+        Ok(agent
+            .execute("guest-fsfreeze-freeze")
+            .await
+            .map_or_else(Freeze::Failed, |()| Freeze::Frozen))
+    }
+
+    async fn thaw(&self, instance: InstanceUuid) -> Result<(), HvError> {
+        let mut why = String::new();
+        for _ in 0..THAW_TRIES {
+            match Agent::connect(&self.dir(instance).guest_agent()).await {
+                Ok(mut agent) => {
+                    let thawed = agent.execute("guest-fsfreeze-thaw").await;
+                    return thawed.map_err(|why| HvError::NotThawed { why });
+                }
+                Err(reason) => why = reason,
+            }
+        }
+        Err(HvError::NotThawed { why })
+    }
+
+    async fn pause(&self, guest: &Attached, reason: HeldFor) -> Result<(), HvError> {
+        let runs = guest.ask("query-status").await?["status"] == "running";
+        self.remember(guest, |it| {
+            it.work.is_held |= runs;
+            it.work.is_switching = reason == HeldFor::Switch && !it.work.copies.is_empty();
+        })
+        .await?;
+        // It also flushes the disks.
+        guest.execute_slow("stop").await
+    }
+
+    /// Returns whether the file systems have to be thawed.
+    async fn unpause(&self, guest: &Attached) -> Result<bool, HvError> {
+        if guest.record().work.is_held {
+            guest.execute_slow("cont").await?;
+            self.remember(guest, |it| it.work.is_held = false).await?;
+        }
+        Ok(guest.record().work.is_frozen)
+    }
+}
+
+impl Hold for KvmHypervisor {
+    fn hold(
+        &self,
+        instance: InstanceUuid,
+        reason: HeldFor,
+    ) -> BoxFuture<'_, Result<Freeze, HvError>> {
+        Box::pin(async move {
+            let frozen = match reason {
+                HeldFor::Snapshot => self.freeze(instance).await?,
+                HeldFor::Switch => Freeze::NotTried,
+            };
+            self.on_guest(instance, async |guest| self.pause(guest, reason).await).await?;
+            Ok(frozen)
+        })
+    }
+
+    fn release(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(async move {
+            match self.on_guest(instance, async |guest| self.unpause(guest).await).await {
+                Ok(true) => {}
+                Ok(false) | Err(HvError::NotRunning { .. }) => return Ok(()),
+                Err(error) => return Err(error),
+            }
+            let thawed = self.thaw(instance).await;
+            // Also after a failure: the operator is told, and later snapshots must not wait again.
+            let note =
+                async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = false).await;
+            thawed.and(self.on_guest(instance, note).await)
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! The tests that every storage with lasting snapshots passes.
+
+use gantry_model::errors::FaultCode;
+use gantry_model::ids::SnapshotUuid;
+use gantry_model::objects::Volume;
+
+use super::{Bench, LARGER, SIZE, content, exists, fill, made, new_disk};
+use crate::contract::Storage;
+use crate::kept::KeptSnapshots;
+
+/// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
+#[macro_export]
+macro_rules! kept_snapshot_tests {
+    ($bench:expr) => {
+        $crate::conformance_cases! { $bench; conformance::kept:
+            a_disk_goes_back_and_forth_between_its_snapshots
+            a_reverted_disk_keeps_its_size
+            a_discarded_snapshot_is_missing_and_its_disk_stays
+            snapshots_are_removed_with_their_disk
+        }
+    };
+}
+
+fn kept(storage: &dyn Storage) -> &dyn KeptSnapshots {
+    storage.capabilities().kept.expect("has lasting snapshots")
+}
+
+async fn take(bench: &mut dyn Bench, disk: &Volume) -> SnapshotUuid {
+    let (id, storage) = (SnapshotUuid(bench.disk(SIZE).uuid.0), bench.storage());
+    kept(&*storage).prepare(disk, id).await.expect("has room");
+    kept(&*storage).take(disk, id).await.expect("taken");
+    id
+}
+
+async fn revert(bench: &dyn Bench, disk: &Volume, id: SnapshotUuid) {
+    kept(&*bench.storage()).revert(&new_disk(disk), id).await.expect("reverted");
+}
+
+/// A revert uses up neither its own snapshot nor later ones.
+pub async fn a_disk_goes_back_and_forth_between_its_snapshots(bench: &mut dyn Bench) {
+    let disk = made(bench).await;
+    let first = (fill(bench, &disk, b'1').await, take(bench, &disk).await);
+    let second = (fill(bench, &disk, b'2').await, take(bench, &disk).await);
+    for (bytes, id) in [&first, &second, &first] {
+        revert(bench, &disk, *id).await;
+        assert!(content(bench, &disk).await.as_ref() == Some(bytes));
+        fill(bench, &disk, b'x').await;
+    }
+}
+
+/// The configuration knows only one size.
+pub async fn a_reverted_disk_keeps_its_size(bench: &mut dyn Bench) {
+    let disk = made(bench).await;
+    let (mut old, id) = (fill(bench, &disk, b'o').await, take(bench, &disk).await);
+    let grown = Volume { size: LARGER, ..disk };
+    bench.storage().capabilities().grow.expect("can grow").grow(&grown).await.expect("has room");
+    fill(bench, &grown, b'n').await;
+    revert(bench, &grown, id).await;
+    old.resize(usize::try_from(LARGER.bytes()).expect("is small"), 0);
+    assert!(content(bench, &grown).await == Some(old));
+}
+
+/// Discarding it again changes nothing.
+pub async fn a_discarded_snapshot_is_missing_and_its_disk_stays(bench: &mut dyn Bench) {
+    let (disk, storage) = (made(bench).await, bench.storage());
+    let (id, new) = (take(bench, &disk).await, fill(bench, &disk, b'n').await);
+    kept(&*storage).check(&disk, id).await.expect("exists");
+    for _ in 0..2 {
+        kept(&*storage).discard(&disk, id).await.expect("removed");
+    }
+    let error = kept(&*storage).check(&disk, id).await.expect_err("is gone");
+    assert_eq!(error.code(), FaultCode::WrongState, "{error}");
+    assert!(content(bench, &disk).await == Some(new));
+}
+
+/// Nothing stays that the configuration does not know.
+pub async fn snapshots_are_removed_with_their_disk(bench: &mut dyn Bench) {
+    let (disk, storage) = (made(bench).await, bench.storage());
+    let id = take(bench, &disk).await;
+    storage.remove(&disk).await.expect("removed");
+    assert!(!exists(bench, &disk).await);
+    kept(&*storage).check(&disk, id).await.expect_err("is gone");
+}

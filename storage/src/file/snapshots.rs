@@ -1,0 +1,168 @@
+//! Snapshots of files: clones where the file system has them, otherwise sparse copies.
+//!
+//! They are in `.snapshots/<disk>/<snapshot>` below the storage directory, so they stay where they
+//! are when their instance gets another name.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use futures_util::future::BoxFuture;
+use gantry_host::{BulkWriter, durable, sparse};
+use gantry_model::ids::SnapshotUuid;
+use gantry_model::node_calls::DiskCreate;
+use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
+
+use super::{FileStorage, MIB_BYTES, Place, io_error, room_at};
+use crate::error::StorageError;
+use crate::kept::KeptSnapshots;
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
+
+fn create(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// The parts of a file that are not holes.
+fn data_of(file: &File) -> impl Iterator<Item = io::Result<std::ops::Range<u64>>> {
+    let mut from = Some(0);
+    std::iter::from_fn(move || {
+        let next = sparse::next_data(file, from.take()?).transpose()?;
+        from = next.as_ref().ok().map(|part| part.end);
+        Some(next)
+    })
+}
+
+/// A copy that cannot succeed would fill the file system, and the guests on it would stop.
+fn check_room(path: &Path, bytes: u64) -> Result<(), StorageError> {
+    let size = MiB(bytes.div_ceil(MIB_BYTES));
+    match size > room_at(path)?.free {
+        true => Err(StorageError::NoSpace { path: path.to_owned(), size, source: None }),
+        false => Ok(()),
+    }
+}
+
+impl Place {
+    fn snapshots(&self) -> PathBuf {
+        self.base.join(".snapshots").join(self.disk.uuid.to_string())
+    }
+
+    fn snapshot(&self, id: SnapshotUuid) -> PathBuf {
+        self.snapshots().join(id.to_string())
+    }
+
+    /// The disk, and the file of its snapshot unless that is a clone of it already.
+    fn begin_snapshot(&self, id: SnapshotUuid) -> Result<Option<(File, File)>, StorageError> {
+        let (bytes, disk, path) = (self.actual_bytes()?, self.open_disk(false)?, self.snapshot(id));
+        let failed = || self.no_space_or("create", &path);
+        let file = durable::create_dir(&self.snapshots()).and_then(|()| create(&path));
+        let file = file.map_err(failed())?;
+        durable::sync_parent(&path).map_err(failed())?;
+        if sparse::clone(&disk, &file).map_err(failed())? {
+            return file.sync_all().map(|()| None).map_err(failed());
+        }
+        let sizes = data_of(&disk).map(|part| part.map(|part| part.end - part.start));
+        check_room(&path, sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?)?;
+        file.set_len(bytes).map_err(failed())?;
+        Ok(Some((disk, file)))
+    }
+
+    fn take_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
+        let Some((disk, file)) = self.begin_snapshot(id)? else { return Ok(()) };
+        copy_data(&disk, &file).map_err(self.no_space_or("write", &self.snapshot(id)))
+    }
+
+    fn open_snapshot(&self, id: SnapshotUuid) -> Result<File, StorageError> {
+        let path = self.snapshot(id);
+        File::open(&path).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                let place = format!("file {}", path.display());
+                StorageError::SnapshotMissing { index: self.disk.index, place }
+            }
+            _ => io_error("open", &path)(error),
+        })
+    }
+
+    /// The new file is made beside the disk and replaces it as a whole. Without `replaces`, this
+    /// only finds out whether that is possible.
+    fn restore(&self, id: SnapshotUuid, replaces: bool) -> Result<(), StorageError> {
+        let (snapshot, temporary) = (self.open_snapshot(id)?, self.temporary()?);
+        let failed = || self.no_space_or("write", &temporary);
+        let write = || {
+            let directory = self.path.parent().unwrap_or(&self.base);
+            let file = durable::create_dir(directory).and_then(|()| create(&temporary));
+            let mut file = file.map_err(failed())?;
+            let is_clone = sparse::clone(&snapshot, &file).map_err(failed())?;
+            let cloned_bytes = file.metadata().map_err(failed())?.len();
+            check_room(&self.path, self.size_bytes.saturating_sub(cloned_bytes))?;
+            if !replaces {
+                return Ok(());
+            }
+            durable::extend(&mut file, self.size_bytes).map_err(failed())?;
+            if !is_clone {
+                copy_data(&snapshot, &file).map_err(failed())?;
+            }
+            file.sync_all().and_then(|()| durable::rename(&temporary, &self.path)).map_err(failed())
+        };
+        let written = write();
+        written.and(durable::remove(&temporary).map_err(io_error("remove", &temporary)))
+    }
+
+    fn remove_snapshot(&self, id: SnapshotUuid) -> Result<(), StorageError> {
+        let path = self.snapshot(id);
+        durable::remove(&path).map_err(io_error("remove", &path))?;
+        // It stays while it has other snapshots.
+        let _not_empty = std::fs::remove_dir(self.snapshots());
+        Ok(())
+    }
+
+    pub(super) fn remove_snapshots(&self) -> Result<(), StorageError> {
+        let path = self.snapshots();
+        match std::fs::remove_dir_all(&path).and_then(|()| durable::sync_parent(&path)) {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                Ok(())
+            }
+            removed => removed.map_err(io_error("remove", &path)),
+        }
+    }
+}
+
+/// Into a file that reads as zeros.
+fn copy_data(source: &File, target: &File) -> io::Result<()> {
+    let writer = BulkWriter::new(target);
+    data_of(source).try_for_each(|part| writer.copy_part(source, part?))?;
+    target.sync_all()
+}
+
+impl KeptSnapshots for FileStorage {
+    fn prepare<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a, Option<PathBuf>> {
+        Box::pin(self.on_file("prepare a snapshot", disk, move |place| {
+            Ok(place.begin_snapshot(id)?.map(|_| place.snapshot(id)))
+        }))
+    }
+
+    fn take<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(self.on_file("take a snapshot", disk, move |place| place.take_snapshot(id)))
+    }
+
+    fn check<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(self.on_file("check a snapshot", disk, move |place| place.restore(id, false)))
+    }
+
+    fn revert<'a>(&'a self, disk: &'a DiskCreate, id: SnapshotUuid) -> Done<'a> {
+        Box::pin(self.on_file("revert a disk", &disk.disk, move |place| place.restore(id, true)))
+    }
+
+    fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
+        let mark = self.mark.clone();
+        Box::pin(self.on_file("remove a snapshot", disk, move |place| {
+            // Where the directory is not mounted, the snapshot only seems to be gone.
+            mark.map_or(Ok(()), |mark| mark.check(&place.base))?;
+            place.remove_snapshot(id)
+        }))
+    }
+}
