@@ -13,7 +13,7 @@ use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{
     InstanceCreate, InstanceShutdown, InstanceStartup, OpRequest, TestDelay,
 };
-use gantry_model::params::{BackendOverrides, GivenParams, PrivateParams, SecretParams};
+use gantry_model::params::BackendOverrides;
 use gantry_model::units::Millis;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -192,31 +192,12 @@ pub(crate) fn instance_name(number: usize) -> anyhow::Result<InstanceName> {
 fn create(number: usize) -> anyhow::Result<OpRequest> {
     let small = Some(1);
     Ok(OpRequest::from(InstanceCreate {
-        instance_name: instance_name(number)?,
         pnode: Some(NodeName::new(NODE)?),
-        snode: None,
-        iallocator: None,
-        disk_template: DiskTemplate::Diskless,
-        disks: Vec::new(),
-        hypervisor: None,
-        hvparams: GivenParams::default(),
         beparams: BackendOverrides { maxmem: small, minmem: small, ..BackendOverrides::default() },
         os_type: Some("noop".to_owned()),
-        osparams: std::collections::BTreeMap::new(),
-        osparams_private: PrivateParams::default(),
-        osparams_secret: SecretParams::default(),
-        no_install: false,
-        start: true,
-        tags: Vec::new(),
-        nics: Vec::new(),
-        conflicts_check: true,
-        name_check: false,
-        ip_check: false,
-        wait_for_sync: true,
-        group_name: None,
-        file_storage_dir: None,
         // A mebibyte each, so that 20,000 fit; the least that a policy can ask for is four.
         ignore_ipolicy: true,
+        ..InstanceCreate::new(instance_name(number)?, DiskTemplate::Diskless)
     }))
 }
 

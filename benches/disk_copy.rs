@@ -45,7 +45,10 @@ fn disk_of(rig: &Voters, name: &str) -> anyhow::Result<PathBuf> {
 /// An instance with random data in every `nth` MiB of its disk.
 fn add(rig: &Voters, name: &str, size: u64, nth: usize) -> anyhow::Result<()> {
     let words = format!("instance add -t file -s {size} -o noop --no-install --no-start --no-nics");
-    rig.gantry(0, &words.split(' ').chain(["-n", rig.name(0), name]).collect::<Vec<_>>())?;
+    rig.gantry(
+        0,
+        &words.split(' ').chain(["--ignore-ipolicy", "-n", rig.name(0), name]).collect::<Vec<_>>(),
+    )?;
     let file = std::fs::File::options().write(true).open(disk_of(rig, name)?)?;
     let (mut random, mut piece) = (std::fs::File::open("/dev/urandom")?, vec![0; 1 << 20]);
     for mib in (0..size).step_by(nth) {

@@ -6,7 +6,8 @@
 # Before a block is overwritten it is checked, and at a boot all of them are.
 #
 # It says on COM1:
-#   FOUND <n>   at a boot: the last block on the disk, and the 255 before it are intact
+#   BOOT <n>    a number that differs from boot to boot
+#   FOUND <n>   then: the last block on the disk, and the 255 before it are intact
 #   ACK <n>     this block is written
 #   LOST <n>    this block is missing or damaged, or the disk failed; it then stops
 #
@@ -30,6 +31,11 @@ _start:
 	movw	$_start, %sp
 	movb	%dl, drive
 	sti
+
+	rdtsc
+	movl	%eax, %ebp
+	movw	$text_boot, %si
+	call	say
 
 	xorl	%ebp, %ebp		# ebp is the number of the block that is worked on
 1:	movb	$0x42, %ah
@@ -147,6 +153,7 @@ put:
 	outb	%al, %dx
 	ret
 
+text_boot:	.asciz	"BOOT "
 text_found:	.asciz	"FOUND "
 text_ack:	.asciz	"ACK "
 text_lost:	.asciz	"LOST "

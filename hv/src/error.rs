@@ -250,6 +250,9 @@ pub enum HvError {
     /// The disks of a running guest were not copied. It keeps the ones that it has.
     #[error("{why}")]
     NotCopied { why: String },
+    /// The guest is paused, and the configuration may name the copies of its disks.
+    #[error("a conversion of the disks was interrupted; shut the instance down and start it again")]
+    Switching,
     /// The agent in a guest has not thawed its file systems.
     #[error(
         "the file systems of the guest may still be frozen ({why}); run `fsfreeze --unfreeze` in \
@@ -304,6 +307,7 @@ impl HvError {
             Self::Invalid { .. } | Self::Unsupported { .. } => FaultCode::WrongInput,
             Self::StillRuns { .. } | Self::Stays { .. } => FaultCode::Canceled,
             Self::NotRunning { .. }
+            | Self::Switching
             | Self::NoHotplug { .. }
             | Self::NotReleased { .. }
             | Self::EndsOnReset { .. }

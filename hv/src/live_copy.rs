@@ -1,8 +1,7 @@
 //! What a hypervisor promises that copies the disks of running guests.
 //!
-//! 1. The copies begin, and become current. From then on a write of the guest returns only when
-//!    both the disk and its copy have it.
-//! 2. The guest is held, so that neither changes. Only now may the configuration name the copies:
+//! 1. The copies begin, and become current. From then on they follow the guest's writes closely.
+//! 2. The guest is held, and the copies get the rest. Only now may the configuration name them:
 //!    whatever dies then, it does not matter which of the two the guest starts from.
 //! 3. The guest switches to the copies, or they are finished and stay as they are.
 //!
@@ -57,8 +56,8 @@ pub trait LiveCopy: Send + Sync {
 
     /// Ends all copies, and closes them. Succeeds if the guest does not run.
     ///
-    /// If the guest was held for a switch, the configuration may name its copies, and they must
-    /// stay current. They only end if they are among the `unwanted` ones.
+    /// If the guest was held for a switch, the configuration may name its copies, and it must
+    /// not write to its old disks. They only end if they are among the `unwanted` ones.
     fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a>;
 
     /// Lets another node write to the disks of a guest that was accepted.
@@ -84,7 +83,7 @@ pub enum Freeze {
 pub enum HeldFor {
     /// Its agent freezes the file systems first, if it has one.
     Snapshot,
-    /// It is about to switch to the copies of its disks.
+    /// It is about to switch to the copies of its disks. The hold fails unless they are complete.
     Switch,
 }
 

@@ -114,6 +114,19 @@ impl Content {
         copied.and(from.detach(source).await)
     }
 
+    /// Reserves the space of the holes in a disk that is a file. A guest may be using it.
+    ///
+    /// # Errors
+    /// When the disk does not exist, or there is no room.
+    pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
+        let (path, all) = (attach(storage, disk).await?, 0..disk.size.bytes());
+        let reserve = move || {
+            gantry_host::sparse::reserve(&open(&path)?, all)
+                .map_err(failed("reserve space for", &path))
+        };
+        self.work("reserve space", reserve).await
+    }
+
     /// Attaches a disk, works on its device, and detaches it again. A disk that was in use
     /// before stays so: a guest has it while the space of a growth is wiped.
     async fn on_device(

@@ -20,6 +20,7 @@ use gantry_model::node_calls::{
     Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
 use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
 
 use crate::error::StorageError;
@@ -38,11 +39,19 @@ pub struct Room {
     pub total: MiB,
     /// What new disks can have.
     pub free: MiB,
+    /// None unless it is a volume group.
+    pub spindles: Spindles,
 }
 
 impl Room {
     /// Of a storage that allocates on demand or does not tell: only a creation can fail.
-    pub const UNLIMITED: Self = Self { total: MiB(1 << 40), free: MiB(1 << 40) };
+    pub const UNLIMITED: Self = Self::of(MiB(1 << 40), MiB(1 << 40));
+
+    /// Of a pool without spindles.
+    #[must_use]
+    pub const fn of(total: MiB, free: MiB) -> Self {
+        Self { total, free, spindles: Spindles { total: 0, free: 0 } }
+    }
 }
 
 /// What a disk has got: all of a new one, or what an existing one was extended by.
@@ -87,8 +96,16 @@ pub struct Capabilities<'a> {
     pub mirror: Option<&'a dyn Mirror>,
     /// Disks are in volume groups, which can be managed.
     pub groups: Option<&'a dyn VolumeGroups>,
+    /// Disks are managed by providers, which can be listed.
+    pub providers: Option<&'a dyn Providers>,
     /// Disks hold no data, only a record of what was written to them.
     pub records: Option<&'a dyn Records>,
+}
+
+/// A storage whose work is done by the scripts of others.
+pub trait Providers: Send + Sync {
+    /// All of them in the order of the search path, also those that are broken or hidden.
+    fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>>;
 }
 
 /// What is done instead of writing where disks hold no data.

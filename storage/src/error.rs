@@ -220,6 +220,12 @@ pub enum StorageError {
     /// A storage without lasting snapshots.
     #[error("{0} disks have no snapshots")]
     NoSnapshots(DiskTemplate),
+    /// A disk cannot have as many devices to itself as it wants.
+    #[error(
+        "the disk needs {wanted} empty device(s) with {each} in volume group {group}, which has \
+         {found}"
+    )]
+    NoSpindles { group: String, wanted: u32, each: MiB, found: usize },
     /// A snapshot that the configuration has is not in the storage.
     #[error("the snapshot of disk {index} is missing: there is no {place}")]
     SnapshotMissing { index: u32, place: String },
@@ -348,7 +354,7 @@ impl StorageError {
             | Self::UnfitImage { .. }
             | Self::BadImage { .. } => FaultCode::WrongInput,
             Self::NotMounted { .. } | Self::OfAnotherCluster { .. } => FaultCode::EnvironmentError,
-            Self::NoSpace { .. } => FaultCode::InsufficientResources,
+            Self::NoSpace { .. } | Self::NoSpindles { .. } => FaultCode::InsufficientResources,
             Self::Conflict { .. } | Self::GroupExists { .. } => FaultCode::AlreadyExists,
             Self::NotFound { .. }
             | Self::SnapshotMissing { .. }

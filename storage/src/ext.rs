@@ -6,7 +6,7 @@
 //! volume that is attached here remembers that, also for the next daemon.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +16,14 @@ use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::search_paths::is_program_name;
+use gantry_model::storage_units::ProviderReport;
 use gantry_wire::ErrorChain;
 use tokio::sync::Mutex;
 
 use crate::blockdev::find_device;
 use crate::contract::{
-    Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
+    Allocated, Capabilities, DiskIntent, Found, Providers, Room, Storage, check_holds,
+    recover_by_finding,
 };
 use crate::error::StorageError;
 use crate::grow::Grow;
@@ -64,13 +66,55 @@ fn find_provider(search_path: &[PathBuf], name: &str) -> Result<(PathBuf, Vec<St
         let places: Vec<_> = search_path.iter().map(|place| place.display().to_string()).collect();
         return Err(format!("there is no storage provider {name} in {}", places.join(" or ")));
     };
+    let names = parameters_of(&directory, name)?.into_iter().map(|(name, _)| name.to_lowercase());
+    Ok((directory, names.collect()))
+}
+
+/// The names and descriptions in `parameters.list`, if the provider is complete.
+fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, String> {
     if let Some(file) = REQUIRED.iter().find(|file| !directory.join(file).is_file()) {
         return Err(format!("storage provider {name} lacks {}", directory.join(file).display()));
     }
+    let scripts = REQUIRED.iter().filter(|file| !file.contains('.')).map(|it| directory.join(it));
+    if let Some(script) = scripts.into_iter().find(|script| !gantry_host::may_execute(script)) {
+        return Err(format!("{} of storage provider {name} is not executable", script.display()));
+    }
     let list = std::fs::read_to_string(directory.join("parameters.list"));
     let list = list.map_err(|error| format!("parameters.list of provider {name}: {error}"))?;
-    let names = list.lines().filter_map(|line| line.split_whitespace().next());
-    Ok((directory, names.map(str::to_lowercase).collect()))
+    let split = |line: &str| {
+        let (name, text) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+        (name.to_owned(), text.trim().to_owned())
+    };
+    Ok(list.lines().map(str::trim).filter(|line| !line.is_empty()).map(split).collect())
+}
+
+fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, StorageError> {
+    let mut all = Vec::new();
+    for place in search_path.iter().filter(|place| place.is_dir()) {
+        let failed = |source| StorageError::Io { attempt: "list", path: place.clone(), source };
+        for entry in std::fs::read_dir(place).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            let (directory, name) = (entry.path(), entry.file_name().display().to_string());
+            if directory.is_dir() && is_program_name(&name) {
+                let found = parameters_of(&directory, &name);
+                let (problem, path) = (found.clone().err(), directory.display().to_string());
+                all.push(ProviderReport {
+                    name,
+                    path,
+                    problem,
+                    parameters: found.unwrap_or_default(),
+                });
+            }
+        }
+    }
+    Ok(all)
+}
+
+impl Providers for ExtStorage {
+    fn providers(&self) -> BoxFuture<'_, Result<Vec<ProviderReport>, StorageError>> {
+        let search_path = self.search_path.clone();
+        Box::pin(async { self.work(move || all_providers(&search_path)).await? })
+    }
 }
 
 impl ExtStorage {
@@ -217,7 +261,12 @@ impl Storage for ExtStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), rename: Some(self), ..Capabilities::default() }
+        Capabilities {
+            grow: Some(self),
+            rename: Some(self),
+            providers: Some(self),
+            ..Capabilities::default()
+        }
     }
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {

@@ -283,7 +283,7 @@ fn room_at(path: &Path) -> Result<Room, StorageError> {
         path: existing.to_owned(),
         source: io::Error::other(error),
     })?;
-    Ok(Room { total: MiB::whole(space.total_bytes), free: MiB::whole(space.free_bytes) })
+    Ok(Room::of(MiB::whole(space.total_bytes), MiB::whole(space.free_bytes)))
 }
 
 fn io_error(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StorageError {

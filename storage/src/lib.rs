@@ -44,7 +44,7 @@ mod transfer;
 pub use allowed_paths::AllowedPaths;
 pub use blockdev::BlockdevStorage;
 pub use content::Content;
-pub use contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
+pub use contract::{Allocated, Capabilities, DiskIntent, Found, Providers, Records, Room, Storage};
 pub use diskless::DisklessStorage;
 pub use drbd::DrbdStorage;
 pub use error::StorageError;

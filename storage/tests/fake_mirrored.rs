@@ -1,9 +1,10 @@
 //! Disks with a replica on each of two nodes: what their world does and what it notices.
 
+use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::objects::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
-use gantry_storage::conformance::mirror::{self as suite, OnNode};
+use gantry_storage::conformance::mirror::{self as suite, Reply, Request};
 use gantry_storage::conformance::{bootable, new_disk};
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{Mirror, Records, Storage, StorageError};
@@ -19,6 +20,13 @@ struct Pair {
 
 impl Pair {
     async fn new() -> Self {
+        let pair = Self::without_disk();
+        pair.one.create(&new_disk(&pair.disk)).await.expect("made");
+        pair.two.create(&new_disk(&secondary(&pair.disk))).await.expect("made");
+        pair
+    }
+
+    fn without_disk() -> Self {
         let world = FakeStore::in_memory();
         let (one, two) =
             (FakeStorage::mirrored(&world, "node1"), FakeStorage::mirrored(&world, "node2"));
@@ -31,8 +39,6 @@ impl Pair {
             replica: Some(Replica::Primary),
             location: DiskLocation::FakeMirrored,
         };
-        one.create(&new_disk(&disk)).await.expect("made");
-        two.create(&new_disk(&secondary(&disk))).await.expect("made");
         Self { world, one, two, disk }
     }
 
@@ -43,10 +49,6 @@ impl Pair {
     async fn state(&self, replica: &FakeStorage) -> (Option<MirrorRole>, bool) {
         let MirrorState { role, in_sync, .. } = replica.state(&self.disk).await.expect("is there");
         (role, in_sync)
-    }
-
-    fn replicas(&self) -> [OnNode<'_>; 2] {
-        [&self.one, &self.two].map(|storage| OnNode { storage, disk: &self.disk })
     }
 
     async fn violations(&self) -> Vec<String> {
@@ -165,11 +167,20 @@ async fn a_new_secondary_replica_is_outdated_even_if_there_is_no_other() {
     assert_eq!(pair.state(&pair.two).await, (Some(MirrorRole::Secondary), false));
 }
 
-#[tokio::test]
-async fn it_passes_the_conformance_suite() {
-    suite::a_replica_is_primary_while_it_is_attached(Pair::new().await.replicas()).await;
-    suite::a_shared_replica_stays_shared_when_it_is_attached(Pair::new().await.replicas()).await;
-    let pair = Pair::new().await;
-    suite::a_shared_replica_becomes_primary_only_after_the_other_is_secondary(pair.replicas())
-        .await;
+impl suite::Pair for Pair {
+    fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
+        let storage = if replica == Replica::Primary { &self.one } else { &self.two };
+        let disk = Volume { replica: Some(replica), ..self.disk.clone() };
+        Box::pin(async move {
+            let reply = suite::serve(storage, &disk, request).await;
+            assert_eq!(self.violations().await, [""; 0]);
+            reply
+        })
+    }
+
+    fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.world.set_link(self.disk.uuid, is_up).await.expect("changed") })
+    }
 }
+
+gantry_storage::mirror_tests!(|| Some(Pair::without_disk()));

@@ -1,8 +1,7 @@
 //! The conformance suites for thin volumes, DRBD, Ceph, Gluster and external providers.
 //!
 //! They need the real software, set up as the scripts in `tests/lab` do it. These name the volume
-//! group in `GANTRY_TEST_VG`. DRBD's replicas have no peer here: `tests/lab/drbd` tests what needs
-//! one.
+//! group in `GANTRY_TEST_VG`. Only in `pair` do DRBD's replicas have a peer.
 //!
 //! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
 
@@ -148,4 +147,75 @@ suites! {
     rbd: Rbd growth_tests kept_snapshot_tests;
     gluster: Gluster growth_tests;
     ext: Ext growth_tests;
+}
+
+/// DRBD between the machines lab2, which runs the tests, and lab3, which runs `serves_the_peer`.
+mod pair {
+    use gantry_storage::conformance::mirror::{Pair, Reply, Request, serve};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    const PEER: &str = "192.0.2.3:1899";
+    const ENDS: [&str; 2] = ["198.51.100.2", "198.51.100.3"];
+
+    struct Machines(LabBench, Volume);
+
+    fn machines() -> Option<Machines> {
+        let mut bench = LabBench::new(DiskTemplate::Drbd)?;
+        let mut disk = bench.disk(MiB(8));
+        let link = disk.location.link_mut().expect("is DRBD");
+        link.addresses = ENDS.map(Into::into);
+        // By default it takes ten seconds to notice a cut link, and as long to try again.
+        link.parameters.insert("net-custom".into(), "--ping-int=2 --connect-int=2".into());
+        Some(Machines(bench, disk))
+    }
+
+    async fn read<T: serde::de::DeserializeOwned>(stream: &mut TcpStream) -> T {
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes).await.expect("received");
+        serde_json::from_slice(&bytes).expect("is JSON")
+    }
+
+    async fn write(stream: &mut TcpStream, message: impl serde::Serialize) {
+        stream.write_all(&serde_json::to_vec(&message).expect("is JSON")).await.expect("sent");
+        stream.shutdown().await.expect("sent");
+    }
+
+    impl Pair for Machines {
+        fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply> {
+            let disk = Volume { replica: Some(replica), ..self.1.clone() };
+            Box::pin(async move {
+                if replica == Replica::Primary {
+                    return serve(&*self.0.storage(), &disk, request).await;
+                }
+                let mut stream = TcpStream::connect(PEER).await.expect("the peer listens");
+                write(&mut stream, (disk, request)).await;
+                read(&mut stream).await
+            })
+        }
+
+        fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()> {
+            let words = ["route", if is_up { "del" } else { "add" }, "blackhole", ENDS[1]];
+            Box::pin(async move {
+                RealRunner.run(Command::new("/bin/ip").args(words)).await.expect("changed");
+            })
+        }
+    }
+
+    /// It runs until it is killed.
+    #[tokio::test]
+    async fn serves_the_peer() {
+        let Some(bench) = LabBench::new(DiskTemplate::Drbd) else { return };
+        let storage = bench.storage();
+        let listener = TcpListener::bind(PEER).await.expect("listens");
+        loop {
+            let (mut stream, _) = listener.accept().await.expect("accepted");
+            let (disk, request): (Volume, Request) = read(&mut stream).await;
+            write(&mut stream, serve(&*storage, &disk, request).await).await;
+        }
+    }
+
+    gantry_storage::mirror_tests!(machines);
 }

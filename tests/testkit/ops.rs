@@ -10,7 +10,6 @@ use gantry_model::opcodes::{
     InstanceMigrate, InstanceReboot, InstanceRemove, InstanceShutdown, InstanceStartup, NodeRemove,
     NodeSetParams, RebootType, TestDelay,
 };
-use gantry_model::params::{BackendOverrides, GivenParams, PrivateParams, SecretParams};
 use gantry_model::units::{MiB, Millis};
 
 use crate::machine::MachineNumber;
@@ -37,30 +36,10 @@ pub fn instance_name(name: &str) -> InstanceName {
 #[must_use]
 pub fn create(name: &str, on: MachineNumber) -> InstanceCreate {
     InstanceCreate {
-        instance_name: instance_name(name),
         pnode: Some(node_name(on)),
-        snode: None,
-        iallocator: None,
-        disk_template: DiskTemplate::Fake,
         disks: vec![DiskRequest { size: MiB(64), ..DiskRequest::default() }],
-        hypervisor: None,
-        hvparams: GivenParams::default(),
-        beparams: BackendOverrides::default(),
         os_type: Some("noop".to_owned()),
-        osparams: BTreeMap::new(),
-        osparams_private: PrivateParams::default(),
-        osparams_secret: SecretParams::default(),
-        no_install: false,
-        start: true,
-        tags: Vec::new(),
-        nics: Vec::new(),
-        conflicts_check: true,
-        name_check: false,
-        ip_check: false,
-        wait_for_sync: true,
-        group_name: None,
-        file_storage_dir: None,
-        ignore_ipolicy: false,
+        ..InstanceCreate::new(instance_name(name), DiskTemplate::Fake)
     }
 }
 

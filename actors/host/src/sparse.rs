@@ -70,6 +70,18 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
+/// Reserves the space for a part of a file, if its file system can. The content stays.
+///
+/// # Errors
+/// When there is no room.
+pub fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
+    let keep = rustix::fs::FallocateFlags::KEEP_SIZE;
+    match rustix::fs::fallocate(file, keep, part.start, part.end - part.start) {
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Gives `target` the content of `source` by sharing its blocks, as XFS and Btrfs can. Returns
 /// false, and changes nothing, if the file system cannot do that or the files are on two.
 ///

@@ -186,6 +186,15 @@ impl Fact {
                     }
                 }
             }
+            Self::Providers(providers) => {
+                providers.truncate(POOLS_MAX);
+                for it in providers {
+                    it.parameters.truncate(POOLS_MAX);
+                    let parameters = it.parameters.iter_mut().flat_map(|(key, text)| [key, text]);
+                    let own = [&mut it.name, &mut it.path].into_iter().chain(&mut it.problem);
+                    own.chain(parameters).for_each(|text| room.text(text));
+                }
+            }
             Self::DelaySocket { path } => room.text(path),
             Self::Hooks(scripts) => {
                 room.texts(&mut scripts.pre);

@@ -10,7 +10,7 @@ use crate::ids::{InstanceUuid, NodeUuid};
 use crate::objects::{GuestSpec, MirrorState, Volume};
 use crate::params::HypervisorKind;
 use crate::report::{GuestReport, NodeInfo};
-use crate::storage_units::{StorageKind, StorageUnit, VolumeReport};
+use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
 use crate::trust::{AuthorityRecord, SealedSecret};
 use crate::units::{MiB, Timestamp};
 
@@ -55,6 +55,8 @@ pub enum FactQuery {
     StorageUnits(StorageKind),
     /// Its logical volumes, also those that are no disks of instances.
     Volumes,
+    /// Its external storage providers, also those that cannot be used.
+    Providers,
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -120,6 +122,8 @@ pub enum Fact {
     StorageUnits(Vec<StorageUnit>),
     /// The volumes, in parts.
     Volumes(Vec<VolumeReport>),
+    /// The providers, in the order of the search path.
+    Providers(Vec<ProviderReport>),
     /// The image is there.
     Image {
         /// Its size, rounded up.
@@ -219,6 +223,8 @@ questions! {
         = FactQuery::StorageUnits(kind), Fact::StorageUnits(units) => units;
     /// [`FactQuery::Volumes`].
     volumes() -> Vec<VolumeReport> = FactQuery::Volumes, Fact::Volumes(volumes) => volumes;
+    /// [`FactQuery::Providers`].
+    providers() -> Vec<ProviderReport> = FactQuery::Providers, Fact::Providers(all) => all;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;

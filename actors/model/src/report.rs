@@ -54,6 +54,8 @@ pub struct PoolReport {
     pub total: MiB,
     /// What new disks can have.
     pub free: MiB,
+    /// None unless it is a volume group.
+    pub spindles: crate::storage_units::Spindles,
 }
 
 impl NodeInfo {

@@ -69,6 +69,25 @@ impl std::fmt::Display for StorageKind {
     }
 }
 
+/// The devices of a volume group, as exclusive storage counts them (row D103).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Spindles {
+    pub total: u32,
+    /// Those that are empty and can take data.
+    pub free: u32,
+}
+
+/// A directory with the scripts of an external storage provider (rows X60, X85).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ProviderReport {
+    pub name: String,
+    pub path: String,
+    /// Why it cannot be used.
+    pub problem: Option<String>,
+    /// The names of its parameters, with their descriptions.
+    pub parameters: Vec<(String, String)>,
+}
+
 /// A storage unit of a node (rows D110, D111).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StorageUnit {

@@ -47,6 +47,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         FactQuery::DiskRoom(disk) => disk_room(&env, disk).await,
         FactQuery::StorageRoom { template, pool } => storage_room(&env, *template, pool).await,
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
+        FactQuery::Providers => crate::calls::providers(&env).await,
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {
@@ -202,8 +203,13 @@ async fn pools(env: &NodeEnv) -> Vec<PoolReport> {
         let template = storage.template();
         match storage.pools().await {
             Ok(found) => {
-                let report =
-                    |(name, Room { total, free })| PoolReport { template, name, total, free };
+                let report = |(name, Room { total, free, spindles })| PoolReport {
+                    template,
+                    name,
+                    total,
+                    free,
+                    spindles,
+                };
                 all.extend(found.into_iter().map(report));
             }
             Err(error) => {

@@ -25,18 +25,20 @@ use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
 use crate::state::StateCommand;
+use crate::storage::StorageCommand;
 use crate::top::{
     complete, completion, daemon, demo, doctor, history, install, join, monitor, uninstall,
 };
 use crate::usage_list::usage_list;
 
 /// The names of links that make this program behave as a Ganeti command.
-pub const LINKS: [Program; 17] = [
+pub const LINKS: [Program; 18] = [
     Program::Cluster,
     Program::Node,
     Program::Group,
     Program::Network,
     Program::Filter,
+    Program::Storage,
     Program::Instance,
     Program::Job,
     Program::Debug,
@@ -81,6 +83,9 @@ pub(crate) enum GantryCommand {
     /// Manage rules that pause, reject or limit jobs
     #[command(subcommand)]
     Filter(FilterCommand),
+    /// Inspect external storage providers
+    #[command(subcommand)]
+    Storage(StorageCommand),
     /// Debugging tools
     #[command(subcommand)]
     Debug(DebugCommand),
@@ -121,6 +126,7 @@ impl GantryCommand {
             Self::Group(command) => command.run(ctx).await,
             Self::Network(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
+            Self::Storage(command) => command.run(ctx).await,
             Self::Instance(command) => command.run(ctx).await,
             Self::Job(command) => command.run(ctx).await,
             Self::Debug(command) => command.run(ctx).await,
@@ -163,6 +169,7 @@ impl GantryCommand {
             Self::Group(_) => "group",
             Self::Network(_) => "network",
             Self::Filter(_) => "filter",
+            Self::Storage(_) => "storage",
             Self::Instance(_) => "instance",
             Self::Job(_) => "job",
             Self::Debug(_) => "debug",
@@ -257,6 +264,9 @@ pub fn command_of(program: Program) -> Command {
         Program::Group => (GroupCommand::augment_subcommands(base), "Manage node groups"),
         Program::Network => (NetworkCommand::augment_subcommands(base), "Manage networks"),
         Program::Filter => (FilterCommand::augment_subcommands(base), "Manage job filters"),
+        Program::Storage => {
+            (StorageCommand::augment_subcommands(base), "Inspect external storage providers")
+        }
         Program::Instance => (InstanceCommand::augment_subcommands(base), "Manage instances"),
         Program::Job => (JobCommand::augment_subcommands(base), "Manage jobs"),
         Program::Lvmstrap => (
@@ -380,6 +390,7 @@ fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand,
         Program::Group => GantryCommand::Group(GroupCommand::from_arg_matches(matches)?),
         Program::Network => GantryCommand::Network(NetworkCommand::from_arg_matches(matches)?),
         Program::Filter => GantryCommand::Filter(FilterCommand::from_arg_matches(matches)?),
+        Program::Storage => GantryCommand::Storage(StorageCommand::from_arg_matches(matches)?),
         Program::Instance => GantryCommand::Instance(InstanceCommand::from_arg_matches(matches)?),
         Program::Job => GantryCommand::Job(JobCommand::from_arg_matches(matches)?),
         Program::Lvmstrap => GantryCommand::Lvmstrap(LvmstrapCommand::from_arg_matches(matches)?),

@@ -46,6 +46,7 @@ mod records;
 mod rows;
 mod run;
 mod state;
+mod storage;
 mod suggest;
 mod tags;
 mod terminal;

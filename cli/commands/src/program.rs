@@ -21,6 +21,8 @@ pub enum Program {
     Network,
     /// `gnt-filter`.
     Filter,
+    /// `gnt-storage`.
+    Storage,
     /// `gnt-instance`.
     Instance,
     /// `gnt-job`.
@@ -49,13 +51,14 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
         Self::Group,
         Self::Network,
         Self::Filter,
+        Self::Storage,
         Self::Instance,
         Self::Job,
         Self::Debug,
@@ -80,6 +83,7 @@ impl Program {
             Self::Group => "gnt-group",
             Self::Network => "gnt-network",
             Self::Filter => "gnt-filter",
+            Self::Storage => "gnt-storage",
             Self::Instance => "gnt-instance",
             Self::Job => "gnt-job",
             Self::Debug => "gnt-debug",

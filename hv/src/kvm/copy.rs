@@ -1,9 +1,9 @@
 //! Copies of disks that are in use: one of QEMU's mirror jobs for each disk.
 //!
-//! The jobs block the guest's writes until the copy has them, so they always catch up, and a copy
-//! that is current stays so. They are never dismissed automatically: one that has failed must not
-//! look like one that has not begun. Another node is reached over NBD, through a socket that the
-//! daemon passes in.
+//! The jobs copy in the background. QEMU's other mode, in which the guest's writes wait for the
+//! copy, would always catch up, but with QEMU 7.2 guests did not survive it reliably. Jobs are
+//! never dismissed automatically: one that has failed must not look like one that has not begun.
+//! Another node is reached over NBD, through a socket that the daemon passes in.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -101,15 +101,44 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
         let job = job(guest, *id).await?.ok_or_else(gone)?;
         if job["status"] == "concluded" {
             let said = job["error"].as_str().ok_or_else(gone)?;
-            return Err(failure(format!("QEMU could not copy a disk: {said}")));
+            return Err(failure(format!("QEMU could not read a disk or write its copy: {said}")));
         }
         let [done, all] = ["current-progress", "total-progress"].map(|it| job[it].as_u64());
         sum.sent_bytes += done.unwrap_or_default();
         sum.total_bytes += all.unwrap_or_default();
-        // Writes under way count as missing until the guest is paused.
-        are_current &= job["status"] == "ready" && (!record.work.is_held || done == all);
+        are_current &= job["status"] == "ready";
     }
     if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
+}
+
+/// Whether the jobs know of blocks that they have not begun to copy.
+async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
+    let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
+    let of_nodes = nodes.as_array().into_iter().flatten().map(|node| &node["dirty-bitmaps"]);
+    let maps = of_nodes.filter_map(Value::as_array).flatten().filter(|map| map["name"].is_null());
+    let counts: Vec<_> = maps.map(|map| map["count"].as_u64()).collect();
+    if counts.len() < guest.record().work.copies.len() {
+        return Err(failure("QEMU does not say how much it still has to copy"));
+    }
+    Ok(counts.iter().any(|count| *count != Some(0)))
+}
+
+/// Waits until the copies of a paused guest have all its writes, and are flushed.
+pub(super) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
+    let (begun, mut is_flushed) = (Instant::now(), false);
+    while begun.elapsed() < END_TIME_MAX {
+        if progress(guest).await?.is_some() || are_behind(guest).await? {
+            is_flushed = false;
+            tokio::time::sleep(LOOK_PAUSE).await;
+        } else if is_flushed {
+            return Ok(());
+        } else {
+            // It waits for the writes under way. One that fails marks its blocks again.
+            guest.execute_slow("stop").await?;
+            is_flushed = true;
+        }
+    }
+    Err(failure("the copies did not catch up with the paused guest"))
 }
 
 /// Ends the copies of a guest that does not execute. They stay in its record, so that nothing takes
@@ -175,8 +204,7 @@ async fn begin_one(guest: &Attached, copy: &DiskCopy<'_>) -> Result<(), HvError>
         )));
     }
     let mirror = json!({
-        "job-id": to, "device": from, "target": to, "sync": "full",
-        "copy-mode": "write-blocking", "auto-dismiss": false,
+        "job-id": to, "device": from, "target": to, "sync": "full", "auto-dismiss": false,
     });
     guest.tell_slow("blockdev-mirror", Some(mirror)).await.map(drop)
 }
@@ -193,10 +221,7 @@ impl KvmHypervisor {
         }
         if record.work.is_switching && record.work.copies.values().any(|id| !unwanted.contains(id))
         {
-            return Err(failure(
-                "a conversion of the disks was interrupted; shut the instance down and start it \
-                 again",
-            ));
+            return Err(HvError::Switching);
         }
         for id in record.work.copies.values() {
             let end = ("block-job-cancel", json!({ "device": copy_node(*id), "force": true }));

@@ -67,11 +67,15 @@ impl KvmHypervisor {
         })
         .await?;
         // It also flushes the disks.
-        guest.execute_slow("stop").await
+        guest.execute_slow("stop").await?;
+        if reason == HeldFor::Switch { super::copy::catch_up(guest).await } else { Ok(()) }
     }
 
     /// Returns whether the file systems have to be thawed.
     async fn unpause(&self, guest: &Attached) -> Result<bool, HvError> {
+        if guest.record().work.is_switching {
+            return Err(HvError::Switching);
+        }
         if guest.record().work.is_held {
             guest.execute_slow("cont").await?;
             self.remember(guest, |it| it.work.is_held = false).await?;

@@ -127,6 +127,9 @@ impl KvmHypervisor {
         if self.is_arriving(running).await? {
             return Err(HvError::Incoming { instance });
         }
+        if running.record().work.is_switching {
+            return Err(HvError::Switching);
+        }
         // Also one that somebody has stopped, or QEMU because a disk was full.
         let is_stopped = |state: String| matches!(&*state, "prelaunch" | "paused" | "io-error");
         if !paused && running.run_state().await.is_ok_and(is_stopped) {

@@ -1,68 +1,187 @@
 //! The tests that every storage passes whose disks have a replica on each of two nodes.
 //!
-//! Outdated replicas are not covered: only the backend knows how to cut the connection.
+//! A real storage has its replicas on two machines, so the tests only send [`Request`]s, and the
+//! bench takes each to the [`serve`] of its node.
 
-use gantry_model::errors::FaultCode;
-use gantry_model::objects::{MirrorRole, Volume};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::node_calls::ReplicaChange;
+use gantry_model::objects::MirrorRole::{self, Primary, Secondary, Shared};
+use gantry_model::objects::Replica::{self, Primary as One, Secondary as Other};
+use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::units::MiB;
+use serde::{Deserialize, Serialize};
+
+use super::{new_disk, owner, writer};
 use crate::contract::Storage;
 use crate::error::StorageError;
-use crate::mirror::Mirror;
 
-/// One replica of a disk that was just created and synchronized.
-#[derive(Clone, Copy)]
-pub struct OnNode<'a> {
-    /// The storage of its node.
-    pub storage: &'a dyn Storage,
-    /// What that node is told about the disk.
-    pub disk: &'a Volume,
+/// How long replicas may take to notice each other or their loss, and how often they are asked.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+
+/// Makes one test per case: `mirror_tests!(pair)` where `pair()` gives `Some` [`Pair`].
+#[macro_export]
+macro_rules! mirror_tests {
+    ($pair:expr) => {
+        $crate::conformance_cases! { $pair; conformance::mirror:
+            a_replica_is_primary_while_it_is_attached
+            two_replicas_are_in_use_only_while_both_are_shared
+            an_outdated_replica_is_not_used_until_it_has_caught_up
+            a_split_brain_stays_until_one_replica_is_renewed
+        }
+    };
 }
 
-impl OnNode<'_> {
-    fn mirror(&self) -> &dyn Mirror {
-        self.storage.capabilities().mirror.expect("can do it")
-    }
+/// What a test wants of one replica.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "they are the methods of the same names")]
+pub enum Request {
+    Create,
+    Remove,
+    Attach,
+    Detach,
+    Wipe,
+    SetRole(MirrorRole),
+    Change(ReplicaChange),
+    State,
+}
 
-    async fn set(&self, role: MirrorRole) -> Result<(), StorageError> {
-        self.mirror().set_role(self.disk, role, false).await
-    }
+/// The state for [`Request::State`], nothing for the others.
+pub type Reply = Result<Option<MirrorState>, Fault>;
 
-    async fn role(&self) -> Option<MirrorRole> {
-        self.mirror().state(self.disk).await.expect("is there").role
+/// Two nodes, and a disk that does not exist yet.
+pub trait Pair: Send + Sync {
+    /// Has a request served on the node of this replica.
+    fn ask(&self, replica: Replica, request: Request) -> BoxFuture<'_, Reply>;
+
+    /// Cuts the link between the replicas, or repairs it. Requests still reach both.
+    fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()>;
+}
+
+/// Carries out a request on one node.
+///
+/// # Errors
+/// As the storage fails.
+pub async fn serve(storage: &dyn Storage, disk: &Volume, request: Request) -> Reply {
+    let mirror = storage.capabilities().mirror.expect("has replicas");
+    let fault = |error: StorageError| Fault::from_error(error.code(), "serve a test", &error);
+    let done = match &request {
+        Request::Create => storage.create(&new_disk(disk)).await.map(drop),
+        Request::Remove => storage.remove(disk).await,
+        Request::Attach => storage.attach(disk).await.map(drop),
+        Request::Detach => storage.detach(disk).await,
+        Request::Wipe => writer().wipe(storage, disk, MiB(0), MiB(1)).await,
+        Request::SetRole(role) => mirror.set_role(disk, *role, false).await,
+        Request::Change(change) => mirror.change(disk, change).await,
+        Request::State => return mirror.state(disk).await.map(Some).map_err(fault),
+    };
+    done.map(|()| None).map_err(fault)
+}
+
+async fn does(pair: &dyn Pair, replica: Replica, requests: &[Request]) {
+    for request in requests {
+        let reply = pair.ask(replica, request.clone()).await;
+        reply.unwrap_or_else(|fault| panic!("{request:?} of {replica:?}: {fault}"));
     }
+}
+
+async fn refuses(pair: &dyn Pair, replica: Replica, request: Request) {
+    let fault = pair.ask(replica, request).await.expect_err("is refused");
+    assert_eq!(fault.code, FaultCode::WrongState, "{fault}");
+}
+
+async fn states(pair: &dyn Pair) -> [MirrorState; 2] {
+    let ask = async |it| pair.ask(it, Request::State).await.expect("exists").expect("a state");
+    [ask(One).await, ask(Other).await]
+}
+
+async fn roles(pair: &dyn Pair) -> [MirrorRole; 2] {
+    states(pair).await.map(|state| state.role.expect("runs"))
+}
+
+async fn until(pair: &dyn Pair, is_reached: fn([MirrorState; 2]) -> bool) {
+    let begun = tokio::time::Instant::now();
+    while !is_reached(states(pair).await) {
+        assert!(begun.elapsed() < SETTLE_TIME_MAX, "still {:?}", states(pair).await);
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+fn are_equal(states: [MirrorState; 2]) -> bool {
+    states.iter().all(|state| state.in_sync && state.trouble.is_none())
+}
+
+async fn create(pair: &dyn Pair) {
+    does(pair, One, &[Request::Create]).await;
+    does(pair, Other, &[Request::Create]).await;
+    until(pair, are_equal).await;
+}
+
+async fn remove(pair: &dyn Pair) {
+    for replica in [One, Other] {
+        does(pair, replica, &[Request::Detach, Request::Remove]).await;
+    }
+}
+
+async fn cut(pair: &dyn Pair) {
+    pair.set_link(false).await;
+    until(pair, |states| states.iter().all(|state| state.trouble.is_some())).await;
 }
 
 /// Each call may be repeated.
-pub async fn a_replica_is_primary_while_it_is_attached([one, other]: [OnNode<'_>; 2]) {
-    for _ in 0..2 {
-        one.storage.attach(one.disk).await.expect("attached");
-        assert_eq!(one.role().await, Some(MirrorRole::Primary));
-        assert_eq!(other.role().await, Some(MirrorRole::Secondary));
-    }
-    for _ in 0..2 {
-        one.storage.detach(one.disk).await.expect("detached");
-        assert_eq!(one.role().await, Some(MirrorRole::Secondary));
-    }
+pub async fn a_replica_is_primary_while_it_is_attached(pair: &mut dyn Pair) {
+    create(pair).await;
+    does(pair, One, &[Request::Attach, Request::Attach]).await;
+    assert_eq!(roles(pair).await, [Primary, Secondary]);
+    does(pair, One, &[Request::Detach, Request::Detach]).await;
+    assert_eq!(roles(pair).await, [Secondary, Secondary]);
+    remove(pair).await;
 }
 
-/// As the target of a migration does it.
-pub async fn a_shared_replica_stays_shared_when_it_is_attached([one, other]: [OnNode<'_>; 2]) {
-    for replica in [one, other] {
-        replica.set(MirrorRole::Shared).await.expect("shared");
-    }
-    other.storage.attach(other.disk).await.expect("attached");
-    assert_eq!(other.role().await, Some(MirrorRole::Shared));
+/// As in a migration. Until one has let go, a guest may still write on either node.
+pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn Pair) {
+    create(pair).await;
+    does(pair, One, &[Request::SetRole(Shared)]).await;
+    does(pair, Other, &[Request::SetRole(Shared), Request::Attach]).await;
+    assert_eq!(roles(pair).await, [Shared, Shared]);
+    refuses(pair, Other, Request::SetRole(Primary)).await;
+    does(pair, One, &[Request::SetRole(Secondary)]).await;
+    does(pair, Other, &[Request::SetRole(Primary)]).await;
+    assert_eq!(roles(pair).await, [Secondary, Primary]);
+    remove(pair).await;
 }
 
-/// Until then a guest may still write on the other node.
-pub async fn a_shared_replica_becomes_primary_only_after_the_other_is_secondary(
-    [one, other]: [OnNode<'_>; 2],
-) {
-    for replica in [one, other] {
-        replica.set(MirrorRole::Shared).await.expect("shared");
+/// The replica in use goes on alone, and the other one can take over neither at once nor later.
+pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
+    create(pair).await;
+    does(pair, One, &[Request::Attach]).await;
+    cut(pair).await;
+    refuses(pair, Other, Request::SetRole(Shared)).await;
+    does(pair, One, &[Request::Wipe, Request::Detach]).await;
+    does(pair, Other, &[Request::Change(ReplicaChange::Outdate)]).await;
+    refuses(pair, Other, Request::Attach).await;
+    pair.set_link(true).await;
+    until(pair, are_equal).await;
+    does(pair, Other, &[Request::Attach]).await;
+    remove(pair).await;
+}
+
+/// Neither replica overwrites the other one, until somebody chooses.
+pub async fn a_split_brain_stays_until_one_replica_is_renewed(pair: &mut dyn Pair) {
+    create(pair).await;
+    cut(pair).await;
+    for replica in [One, Other] {
+        does(pair, replica, &[Request::Attach, Request::Wipe, Request::Detach]).await;
     }
-    let error = one.set(MirrorRole::Primary).await.expect_err("both are shared");
-    assert_eq!(error.code(), FaultCode::WrongState, "{error}");
-    other.set(MirrorRole::Secondary).await.expect("secondary");
-    one.set(MirrorRole::Primary).await.expect("primary");
+    pair.set_link(true).await;
+    until(pair, |all| all.iter().any(|it| it.trouble == Some(ReplicaTrouble::StandAlone))).await;
+    assert!(states(pair).await.iter().all(|state| state.in_sync && state.trouble.is_some()));
+    let renew = ReplicaChange::Renew { mark: uuid::Uuid::max(), owner: owner(), keeps_old: false };
+    does(pair, Other, &[Request::Change(renew)]).await;
+    does(pair, One, &[Request::Change(ReplicaChange::Connect)]).await;
+    until(pair, are_equal).await;
+    remove(pair).await;
 }

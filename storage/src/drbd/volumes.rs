@@ -228,7 +228,7 @@ impl DrbdStorage {
         let (size, Volumes { data, meta }) = (resource.disk.size, self.existing(resource).await?);
         check_describes(resource, &meta)?;
         if data.lv_size < size.bytes() {
-            let extended = self.lvm.tools.extend(resource.data, size).await;
+            let extended = self.lvm.tools.extend(resource.data, size, &[]).await;
             self.lvm.remember_pools(None);
             extended?;
         }

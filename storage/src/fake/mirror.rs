@@ -2,22 +2,27 @@
 //!
 //! What is written goes to every replica that follows. One that does not, lacks it from then on,
 //! and gets it when it follows again: at once, unless the world is told to take its time.
+//! While their link is cut, replicas know nothing of each other, as in DRBD.
 
 use std::io;
 
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::MirrorRole;
+use gantry_model::objects::{MirrorRole, ReplicaTrouble};
 use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};
 
 /// What a replica of a mirrored disk is, beside a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FakeReplica {
     /// Its role; `None` after its machine lost its power.
     pub role: Option<MirrorRole>,
     /// Whether it has all that was written.
     pub in_sync: bool,
+    /// Why it does not reach the other one.
+    pub trouble: Option<ReplicaTrouble>,
+    /// Whether it was written to meanwhile.
+    pub is_ahead: bool,
 }
 
 impl FakeReplica {
@@ -44,6 +49,39 @@ impl View<'_, '_> {
         Ok(all.filter_map(|other| Some((other.node.clone(), replica(&other)?))).collect())
     }
 
+    /// Those that this one can talk to.
+    fn reached(&self, node: &str, disk: DiskUuid) -> io::Result<Vec<(String, FakeReplica)>> {
+        let mut all = self.other_replicas(node, disk)?;
+        all.retain(|(_, replica)| replica.trouble.is_none());
+        Ok(all)
+    }
+
+    /// When the link returns, a replica gets what only the other one has. If both were written,
+    /// they refuse each other.
+    pub(super) fn set_link(&mut self, disk: DiskUuid, is_up: bool) -> io::Result<()> {
+        let all = self.other_replicas("", disk)?;
+        let n_ahead = all.iter().filter(|(_, replica)| replica.is_ahead).count();
+        for (node, _) in all {
+            self.change_replica(&node, disk, |replica| match (is_up, n_ahead) {
+                (false, _) => replica.trouble = Some(ReplicaTrouble::Disconnected),
+                (true, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
+                (true, _) => {
+                    replica.in_sync &= n_ahead == 0 || replica.is_ahead;
+                    (replica.trouble, replica.is_ahead) = (None, false);
+                }
+            })?;
+        }
+        self.sync_replicas(disk)
+    }
+
+    /// Where the link works, the world knows which replica is behind.
+    pub(super) fn outdate(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+        self.change_replica(node, disk, |replica| {
+            replica.in_sync &= replica.trouble.is_none() || replica.is_used();
+        })?;
+        self.connect(node, disk)
+    }
+
     fn change_replica(
         &mut self,
         node: &str,
@@ -66,7 +104,11 @@ impl View<'_, '_> {
         in_sync: bool,
     ) -> io::Result<()> {
         self.change_replica(node, disk, |replica| {
-            *replica = FakeReplica { role: Some(MirrorRole::Secondary), in_sync };
+            *replica = FakeReplica {
+                role: Some(MirrorRole::Secondary),
+                in_sync,
+                ..FakeReplica::default()
+            };
         })?;
         self.sync_replicas(disk)
     }
@@ -75,8 +117,8 @@ impl View<'_, '_> {
     pub(super) fn sync_replicas(&mut self, disk: DiskUuid) -> io::Result<()> {
         let replicas = self.disks_of(disk)?;
         let is = |record: &&FakeDisk, in_sync: bool| {
-            replica(record)
-                .is_some_and(|replica| replica.role.is_some() && replica.in_sync == in_sync)
+            let reached = replica(record).filter(|it| it.role.is_some() && it.trouble.is_none());
+            reached.is_some_and(|replica| replica.in_sync == in_sync)
         };
         let Some(source) = replicas.iter().find(|record| is(record, true)) else { return Ok(()) };
         if self.syncs_are_held() {
@@ -120,7 +162,7 @@ impl View<'_, '_> {
                 ))?;
             }
             // What is written here from now on is not written there.
-            if there.role.is_none() || forced {
+            if (there.role.is_none() || forced) && there.trouble.is_none() {
                 self.change_replica(&other, disk, |replica| replica.in_sync = false)?;
             }
         }
@@ -136,7 +178,7 @@ impl View<'_, '_> {
         if own.is_none_or(|replica| replica.in_sync) {
             return Ok(true);
         }
-        let others = self.other_replicas(node, disk)?;
+        let others = self.reached(node, disk)?;
         Ok(others.iter().any(|(_, replica)| replica.role.is_some() && replica.in_sync))
     }
 
@@ -153,6 +195,9 @@ impl View<'_, '_> {
             Some(replica) if !replica.is_used() => {
                 self.violate(&format!("disk {disk} was written on {node}, where it is not primary"))
             }
+            Some(FakeReplica { trouble: Some(_), .. }) => {
+                self.change_replica(node, disk, |replica| replica.is_ahead = true)
+            }
             _ => Ok(()),
         }
     }
@@ -162,7 +207,7 @@ impl View<'_, '_> {
         let Some(written) = self.disk(node, disk)?.filter(|record| record.replica.is_some()) else {
             return Ok(());
         };
-        for (other, there) in self.other_replicas(node, disk)? {
+        for (other, there) in self.reached(node, disk)? {
             if there.role.is_some() && there.in_sync {
                 self.copy_content(&written, &other)?;
             }
@@ -186,7 +231,12 @@ impl View<'_, '_> {
             ))?;
         }
         self.change(node, disk, |record| record.image = None)?;
-        self.change_replica(node, disk, |replica| replica.in_sync = false)?;
+        self.change_replica(node, disk, |it| (it.in_sync, it.is_ahead) = (false, false))?;
+        let is_refused =
+            |(_, it): &(_, FakeReplica)| it.trouble == Some(ReplicaTrouble::StandAlone);
+        if self.other_replicas(node, disk)?.iter().any(is_refused) {
+            self.set_link(disk, true)?;
+        }
         self.connect(node, disk)
     }
 

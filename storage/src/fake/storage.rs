@@ -224,7 +224,7 @@ impl FakeStorage {
         let in_sync = replica.is_some_and(|replica| replica.in_sync);
         let missing = if in_sync { MiB(0) } else { disk.size };
         let role = replica.and_then(|replica| replica.role);
-        Ok(MirrorState { role, in_sync, missing, trouble: None })
+        Ok(MirrorState { role, in_sync, missing, trouble: replica.and_then(|it| it.trouble) })
     }
 
     /// A record is not a volume that another template could take over, so a conversion makes new
@@ -236,10 +236,13 @@ impl FakeStorage {
     ) -> Result<(), StorageError> {
         let (uuid, effect) = (disk.uuid, FakeStoreEffect::SetRole);
         match change {
-            // The world knows which replica is behind.
-            ReplicaChange::Connect | ReplicaChange::Verify | ReplicaChange::Outdate => {
+            ReplicaChange::Connect | ReplicaChange::Verify => {
                 self.existing(disk).await?;
                 self.effect(effect, uuid, move |view, node| view.connect(node, uuid)).await
+            }
+            ReplicaChange::Outdate => {
+                self.existing(disk).await?;
+                self.effect(effect, uuid, move |view, node| view.outdate(node, uuid)).await
             }
             ReplicaChange::Renew { .. } => {
                 self.create_disk(&Volume { replica: Some(Replica::Secondary), ..disk.clone() })
@@ -260,8 +263,13 @@ impl FakeStorage {
         force: bool,
         effect: FakeStoreEffect,
     ) -> Result<(), StorageError> {
-        self.existing(disk).await?;
+        let own = self.existing(disk).await?.replica;
         let (node, uuid) = (self.node.clone(), disk.uuid);
+        if let Some(trouble) = own.filter(|it| !it.is_used()).and_then(|it| it.trouble)
+            && role == MirrorRole::Shared
+        {
+            return Err(StorageError::ReplicaInTrouble { disk: uuid, trouble });
+        }
         let look = move |view: &mut View<'_, '_>| {
             Ok((view.is_usable(&node, uuid)?, view.is_still_shared(&node, uuid)?))
         };
@@ -396,6 +404,7 @@ impl Storage for FakeStorage {
         Capabilities {
             snapshot: None,
             kept: None,
+            providers: None,
             grow: Some(self),
             mirror,
             records: Some(self),
@@ -411,7 +420,7 @@ impl Storage for FakeStorage {
     fn room<'a>(&'a self, _pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
         Box::pin(async {
             let free = self.free().await?;
-            Ok(Room { total: self.world.capacity(), free })
+            Ok(Room::of(self.world.capacity(), free))
         })
     }
 

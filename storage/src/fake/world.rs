@@ -120,6 +120,14 @@ impl FakeStore {
         self.inner.syncs_held.store(held, Ordering::Release);
     }
 
+    /// Cuts the link between the replicas of a disk, or repairs it.
+    ///
+    /// # Errors
+    /// When the world cannot be changed.
+    pub async fn set_link(&self, disk: DiskUuid, is_up: bool) -> Result<(), StorageError> {
+        self.work(move |view| view.set_link(disk, is_up)).await
+    }
+
     /// A node loses its power: nothing there is attached any more, and no replica has a role.
     ///
     /// # Errors
@@ -260,7 +268,7 @@ impl View<'_, '_> {
             attached: false,
             image: None,
             wiped: MiB(0),
-            replica: replica.map(|_| FakeReplica { role: None, in_sync: false }),
+            replica: replica.map(|_| FakeReplica::default()),
         };
         self.put(&disk_name(node, disk), &record)
     }

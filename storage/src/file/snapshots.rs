@@ -66,6 +66,8 @@ impl Place {
         let sizes = data_of(&disk).map(|part| part.map(|part| part.end - part.start));
         check_room(&path, sizes.sum::<io::Result<u64>>().map_err(io_error("read", &self.path))?)?;
         file.set_len(bytes).map_err(failed())?;
+        // So the check of the next disk sees what is left.
+        data_of(&disk).try_for_each(|part| sparse::reserve(&file, part?)).map_err(failed())?;
         Ok(Some((disk, file)))
     }
 

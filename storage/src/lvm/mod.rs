@@ -3,6 +3,7 @@
 //! Volumes stay active, as in Ganeti: a node that has just started activates them when they are
 //! attached. Each has a tag with the name of its instance, for the administrator.
 
+mod exclusive;
 mod groups;
 mod health;
 pub(crate) mod report;
@@ -47,6 +48,8 @@ pub struct LvmStorage {
     pub(crate) tools: Tools,
     pools: Mutex<Option<Measured>>,
     listed: Mutex<Option<health::Listing>>,
+    /// Held from the choice of vacant devices until they have their volume.
+    choosing: tokio::sync::Mutex<()>,
 }
 
 /// The space of all groups at some time.
@@ -59,7 +62,8 @@ impl LvmStorage {
     /// Through this runner.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        Self { tools: Tools::new(runner), pools: Mutex::default(), listed: Mutex::default() }
+        let (pools, listed, choosing) = Default::default();
+        Self { tools: Tools::new(runner), pools, listed, choosing }
     }
 
     fn known_pools(&self) -> Option<Vec<(String, Room)>> {
@@ -101,25 +105,33 @@ impl LvmStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        if let Some(there) = self.created(disk).await? {
-            return Ok(there);
+        // Each of LVM's commands scans all devices, so the usual case needs only two. If the volume
+        // is there, an earlier attempt has made it, and this one has failed.
+        let (name, made) = (name_of(disk)?, self.make_volume(new).await);
+        match self.created(disk).await? {
+            Some(there) => Ok(there),
+            None => made.and(Err(missing(disk, name))),
         }
-        let name = name_of(disk)?;
-        let group = self.tools.group(name.group).await?;
-        if group.room.free < disk.size {
-            let path = name.to_string().into();
-            return Err(StorageError::NoSpace { path, size: disk.size, source: None });
+    }
+
+    async fn make_volume(&self, new: &DiskCreate) -> Result<(), StorageError> {
+        let (disk, name, tag) =
+            (&new.disk, name_of(&new.disk)?, format!("{OWNER_TAG}{}", new.owner));
+        if let Some(spindles) = disk.location.spindles() {
+            return self.create_exclusive(disk, spindles, &tag).await;
         }
-        let stripes = stripes_of(disk).min(group.n_usable);
-        self.tools.create(name, disk.size, stripes, &[format!("{OWNER_TAG}{}", new.owner)]).await?;
-        self.created(disk).await?.ok_or_else(|| missing(disk, name))
+        let stripes = match stripes_of(disk) {
+            1 => 1,
+            more => more.min(self.tools.group(name.group).await?.n_usable),
+        };
+        self.tools.create(name, disk.size, stripes, &[tag]).await
     }
 
     async fn grow_volume(&self, disk: &Volume) -> Result<Allocated, StorageError> {
         let name = name_of(disk)?;
         let found = self.tools.find(name).await?.ok_or_else(|| missing(disk, name))?;
         if found.lv_size < disk.size.bytes() {
-            self.tools.extend(name, disk.size).await?;
+            self.tools.extend(name, disk.size, &self.own_devices(disk).await?).await?;
         }
         let size_bytes = self.existing(disk).await?.lv_size;
         Ok(Allocated { size_bytes, reads_as_zeros: false })
@@ -204,7 +216,7 @@ fn name_of(disk: &Volume) -> Result<Name<'_>, StorageError> {
 
 fn stripes_of(disk: &Volume) -> u32 {
     match disk.location {
-        DiskLocation::Plain { stripes, .. } => stripes.max(1),
+        DiskLocation::Plain { stripes, spindles, .. } => spindles.unwrap_or(stripes).max(1),
         _ => 1,
     }
 }

@@ -18,7 +18,7 @@ impl Snapshot for LvmStorage {
         Box::pin(async move {
             let origin = name_of(disk)?;
             let (group, name) = (origin.group.to_owned(), format!("{id}.snap"));
-            let location = DiskLocation::Plain { group, name, stripes: 1 };
+            let location = DiskLocation::volume(group, name);
             let snapshot = Volume { uuid: id, mode: DiskMode::Ro, location, ..disk.clone() };
             let name = name_of(&snapshot)?;
             match self.tools.find(name).await? {

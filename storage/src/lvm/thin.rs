@@ -35,7 +35,7 @@ fn room_of(pool: &LogicalVolume) -> Room {
     let total = MiB::whole(pool.lv_size);
     let left = FULL_MAX.saturating_sub(pool.data_percent.into());
     let has_metadata = u64::from(pool.metadata_percent) < FULL_MAX;
-    Room { total, free: MiB(if has_metadata { total.0 * left / 100 } else { 0 }) }
+    Room::of(total, MiB(if has_metadata { total.0 * left / 100 } else { 0 }))
 }
 
 impl ThinStorage {
@@ -157,7 +157,7 @@ impl Grow for ThinStorage {
             if let Some(old) = self.size(disk).await?.filter(|bytes| *bytes < disk.size.bytes()) {
                 reads_as_zeros =
                     self.check_room(name, MiB(disk.size.0 - MiB::whole(old).0)).await?;
-                self.0.tools.extend(name, disk.size).await?;
+                self.0.tools.extend(name, disk.size, &[]).await?;
             }
             Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })
         })
@@ -210,7 +210,7 @@ impl KeptSnapshots for ThinStorage {
             tools.remove(to).await?;
             tools.clone_thin(from, to.volume, Some(&format!("{OWNER_TAG}{}", new.owner))).await?;
             if tools.find(to).await?.is_some_and(|it| it.lv_size < disk.size.bytes()) {
-                tools.extend(to, disk.size).await?;
+                tools.extend(to, disk.size, &[]).await?;
             }
             tools.remove(own).await?;
             tools.rename(to, own.volume).await

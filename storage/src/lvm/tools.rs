@@ -256,12 +256,36 @@ impl Tools {
         Err(StorageError::NoSpace { path: name.to_string().into(), size, source: None })
     }
 
-    /// Makes a volume larger, near its other parts if possible.
-    pub(crate) async fn extend(&self, name: Name<'_>, size: MiB) -> Result<(), StorageError> {
+    /// Makes a volume that has a stripe on each of these devices.
+    pub(crate) async fn create_on(
+        &self,
+        name: Name<'_>,
+        size: MiB,
+        devices: &[String],
+        tag: &str,
+    ) -> Result<(), StorageError> {
+        let (bytes, stripes) = (format!("{}b", size.bytes()), devices.len().to_string());
+        let own = ["-y", "-Wy", "-Zy", "-i", &stripes, "-L", &bytes, "-n", name.volume];
+        let rest = ["--addtag", tag, name.group].into_iter().chain(devices.iter().map(|it| &**it));
+        self.run("lvcreate", own.into_iter().chain(rest))
+            .await
+            .map(drop)
+            .map_err(failed("create", &name))
+    }
+
+    /// Makes a volume larger, near its other parts if possible, and only on `devices` if there are
+    /// any.
+    pub(crate) async fn extend(
+        &self,
+        name: Name<'_>,
+        size: MiB,
+        devices: &[String],
+    ) -> Result<(), StorageError> {
         let (bytes, place) = (format!("{}b", size.bytes()), name.to_string());
         for policy in ["contiguous", "cling", "normal"] {
             let arguments = ["-y", "--alloc", policy, "-L", &bytes, &place];
-            match self.run("lvextend", arguments).await {
+            let devices = devices.iter().map(String::as_str);
+            match self.run("lvextend", arguments.into_iter().chain(devices)).await {
                 Ok(_) => return Ok(()),
                 Err(error) if says(&error, "nsufficient") => {}
                 Err(error) => return Err(failed("extend", &name)(error)),
@@ -334,8 +358,10 @@ impl Tools {
 fn sum(volumes: Vec<PhysicalVolume>) -> BTreeMap<String, Group> {
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
     for volume in volumes.into_iter().filter(|volume| !volume.vg_name.is_empty()) {
-        let group = groups.entry(volume.vg_name).or_default();
+        let group = groups.entry(volume.vg_name.clone()).or_default();
         group.room.total.0 += MiB::whole(volume.pv_size).0;
+        group.room.spindles.total += 1;
+        group.room.spindles.free += u32::from(volume.is_vacant());
         group.used.0 += MiB::whole(volume.pv_used).0;
         if volume.pv_allocatable && !volume.pv_missing {
             group.room.free.0 += MiB::whole(volume.pv_free).0;
@@ -363,7 +389,8 @@ mod tests {
         let volumes =
             [("vg0", true, false), ("vg0", false, false), ("vg0", true, true), ("", true, false)];
         let groups = sum(volumes.map(|(group, a, m)| volume(group, a, m)).to_vec());
-        let room = Room { total: MiB(300), free: MiB(60) };
+        let mut room = Room::of(MiB(300), MiB(60));
+        room.spindles.total = 3;
         let group = Group { room, used: MiB(120), n_usable: 1 };
         assert_eq!(groups, BTreeMap::from([("vg0".to_owned(), group)]));
     }

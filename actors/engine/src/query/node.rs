@@ -54,6 +54,19 @@ fn info(live: Live<'_>, node: &Node, value: fn(&NodeInfo) -> Cell) -> Cell {
 }
 
 /// The pool for disks of the cluster's default template.
+fn spindles(
+    state: &ClusterState,
+    live: Live<'_>,
+    node: &Node,
+    count: fn(&PoolReport) -> u32,
+) -> Cell {
+    of_picture(live, node, |picture| {
+        let cluster = state.cluster.as_ref().filter(|_| state.has_exclusive_storage(node));
+        let pool = cluster.and_then(|cluster| picture.info.disk_pool(cluster));
+        pool.map_or(Cell::NoData, |pool| number(count(pool)))
+    })
+}
+
 fn disk_pool(
     state: &ClusterState,
     live: Live<'_>,
@@ -255,20 +268,19 @@ const LIVE: &[Column<Node>] = &[
         "Number of physical CPU sockets (if exported by hypervisor)",
         |_, l, n| info(l, n, |info| said(info.cpu_sockets))
     ),
-    // Nobody counts spindles, because there is no exclusive storage.
     column!(
         "spfree",
         "SpFree",
         Number,
         "Available spindles in volume group (exclusive storage only)",
-        |_, l, n| info(l, n, |_| Cell::NoData)
+        |s, l, n| spindles(s, l, n, |pool| pool.spindles.free)
     ),
     column!(
         "sptotal",
         "SpTotal",
         Number,
         "Total spindles in volume group (exclusive storage only)",
-        |_, l, n| info(l, n, |_| Cell::NoData)
+        |s, l, n| spindles(s, l, n, |pool| pool.spindles.total)
     ),
     column!(
         "bootid",

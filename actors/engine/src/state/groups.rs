@@ -111,3 +111,13 @@ impl ClusterState {
 fn no_group(uuid: GroupUuid) -> Fault {
     unknown("node group", &uuid.to_string())
 }
+
+impl ClusterState {
+    /// Whether disks on LVM get whole devices on this node (row D100).
+    #[must_use]
+    pub fn has_exclusive_storage(&self, node: &gantry_model::objects::Node) -> bool {
+        let defaults = self.defaults_in(node.group);
+        defaults.and_then(|it| it.node_parameter(&node.ndparams, "exclusive_storage"))
+            == Some("True")
+    }
+}

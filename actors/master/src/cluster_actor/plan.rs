@@ -218,6 +218,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::DiskRoom(_)
         | FactQuery::StorageUnits(_)
         | FactQuery::Volumes
+        | FactQuery::Providers
         | FactQuery::Hooks { .. } => None,
         FactQuery::CanRun(spec) => {
             let none = HvOverrides::none(spec.hvparams.kind());

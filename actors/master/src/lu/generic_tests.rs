@@ -266,8 +266,9 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 NodeCall::InstanceCopyDisks(call) => {
                     matches!(call.stage, gantry_model::node_calls::CopyStage::Run { .. })
                 }
-                // Later steps clean up after it.
-                NodeCall::InstanceSnapshot(_) => false,
+                NodeCall::InstanceSnapshot(call) => {
+                    call.action == gantry_model::node_calls::SnapshotAction::Take
+                }
                 NodeCall::DiskChangeReplica(call) => {
                     matches!(call.change, gantry_model::node_calls::ReplicaChange::Adopt { .. })
                 }

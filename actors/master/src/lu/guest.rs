@@ -246,7 +246,9 @@ pub(super) fn elsewhere_queries(
     let reaches = |node: &&Arc<Node>| node.vm_capable && !node.offline;
     let everywhere = instance.disk_template.is_everywhere();
     let reaching = state.nodes.values().filter(|_| everywhere).filter(reaches);
-    let nodes = former.copied().chain(secondary).chain(reaching.map(|node| node.uuid));
+    let target = migration_target(state, instance).map(|node| node.uuid);
+    let nodes =
+        former.copied().chain(secondary).chain(target).chain(reaching.map(|node| node.uuid));
     let nodes: BTreeSet<NodeUuid> = nodes.filter(|node| *node != instance.primary).collect();
     let query = guest_query(instance);
     nodes.into_iter().map(move |node| (node, query.clone()))
@@ -278,6 +280,14 @@ pub(super) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -
     elsewhere_queries(state, instance).filter_map(stray).collect()
 }
 
+/// The node of an unfinished migration, if the guest may run there. With local disks it never does
+/// before the configuration says so.
+fn migration_target<'a>(state: &'a ClusterState, instance: &Instance) -> Option<&'a Arc<Node>> {
+    let is_local = instance.disk_template.rules().reach == gantry_model::disks::Reach::Node;
+    let open = instance.open_migration.filter(|_| !is_local)?;
+    state.nodes.get(&open.target).filter(|node| node.vm_capable && !node.offline)
+}
+
 /// The target of an unfinished migration may run the guest, so its silence proves nothing. Only of
 /// a node that is marked offline has somebody said that it runs nothing.
 fn migration_target_answers(
@@ -285,10 +295,7 @@ fn migration_target_answers(
     facts: &Facts,
     instance: &Instance,
 ) -> Result<(), Fault> {
-    let target = instance.open_migration.and_then(|open| state.nodes.get(&open.target));
-    let Some(target) = target.filter(|node| node.vm_capable && !node.offline) else {
-        return Ok(());
-    };
+    let Some(target) = migration_target(state, instance) else { return Ok(()) };
     if facts.answer(target.uuid, &guest_question(instance)).is_some() {
         return Ok(());
     }

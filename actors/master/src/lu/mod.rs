@@ -9,6 +9,7 @@
 mod allocator;
 mod cluster;
 mod evacuation;
+mod exclusive;
 mod follow_ups;
 pub(crate) mod foresight;
 #[cfg(test)]
@@ -26,6 +27,7 @@ mod parameters;
 mod rig;
 #[cfg(test)]
 mod samples;
+mod storage;
 mod tags;
 mod test;
 

@@ -195,6 +195,7 @@ impl Rig {
                 name: "/srv/disks".into(),
                 total: MiB(200_000),
                 free: MiB(100_000),
+                spindles: Default::default(),
             }],
             cpus: 4,
             hypervisors: vec![(HypervisorKind::Fake, "fake".into())],
@@ -376,6 +377,7 @@ impl Rig {
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
+            FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {

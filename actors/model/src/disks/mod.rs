@@ -177,6 +177,9 @@ templates! {
         name: String,
         /// Over how many physical volumes it should be spread.
         stripes: u32,
+        /// How many physical volumes it has to itself instead, with exclusive storage.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        spindles: Option<u32>,
     }
     /// DRBD on logical volumes of two nodes.
     Drbd "drbd" = drbd {
@@ -286,6 +289,29 @@ impl std::fmt::Display for DiskTemplate {
 }
 
 impl DiskLocation {
+    /// A logical volume that exists.
+    #[must_use]
+    pub fn volume(group: String, name: String) -> Self {
+        Self::Plain { group, name, stripes: 1, spindles: None }
+    }
+
+    /// How many physical volumes it has to itself, if any.
+    #[must_use]
+    pub fn spindles(&self) -> Option<u32> {
+        if let Self::Plain { spindles, .. } = self { *spindles } else { None }
+    }
+
+    /// With what a user has chosen for this one disk, as far as its template has that.
+    #[must_use]
+    pub fn with(mut self, metavg: Option<&String>, wanted: Option<u32>) -> Self {
+        match (&mut self, metavg) {
+            (Self::Drbd { meta_group, .. }, Some(metavg)) => meta_group.clone_from(metavg),
+            (Self::Plain { spindles, .. }, _) => *spindles = wanted.or(*spindles),
+            _ => {}
+        }
+        self
+    }
+
     /// Where the disk belongs once its instance is called `name`; `None` if its storage does not
     /// record that name.
     #[must_use]

@@ -21,6 +21,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}", new.uuid, new.index),
         stripes: stripes.and_then(|stripes| u32::try_from(stripes).ok()).unwrap_or(1).max(1),
+        spindles: None,
     }
 }
 

@@ -51,8 +51,8 @@ pub struct InstanceCopyDisks {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum CopyStage {
-    /// The copies are written until they are current. From then on, each write of the guest goes to
-    /// both. After `report_after` the call answers with the progress.
+    /// The copies are written until they are current, and follow the guest's writes from then on.
+    /// After `report_after` the call answers with the progress.
     Run {
         /// `None` if the copies are on the same node.
         to: Option<Receiver>,

@@ -36,6 +36,12 @@ pub struct DiskRequest {
     /// The volume group, if not the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vg: Option<String>,
+    /// The volume group for DRBD's metadata, if not the one of the disk parameters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metavg: Option<String>,
+    /// How many devices it gets to itself. Exclusive storage needs it, and nothing else takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spindles: Option<u32>,
     /// The volume in it that becomes the disk, with its content and its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopt: Option<String>,
@@ -60,6 +66,12 @@ pub struct DiskValues {
     /// Only for a new disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vg: Option<String>,
+    /// Only for a new disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metavg: Option<String>,
+    /// Only for a new disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spindles: Option<u32>,
     /// The template of the first disk of a diskless instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dev_type: Option<DiskTemplate>,

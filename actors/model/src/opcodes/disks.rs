@@ -129,6 +129,8 @@ pub struct RecreatedValues {
     pub size: Option<MiB>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<DiskMode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spindles: Option<u32>,
 }
 
 impl RecreatedDisk {
@@ -150,9 +152,10 @@ opcode! {
         disks: Vec<RecreatedDisk>,
         /// Other nodes for all disks, the primary one first.
         nodes: Vec<NodeName> as Existing,
+        /// Who chooses other nodes instead; `.` is the cluster's default.
+        iallocator: Option<String>,
     }
     only {
-        iallocator: (),
         node_uuids: (),
     }
 }
@@ -192,5 +195,15 @@ opcode! {
         snapshot_name: String,
         /// Forget it even if its storage cannot be reached.
         ignore_failures: bool,
+    }
+}
+
+opcode! {
+    /// Lists the external storage providers of all nodes (O58).
+    ExtStorageDiagnose {
+        /// Columns of the answer: name, node_status, nodegroup_status, parameters.
+        output_fields: Vec<String>,
+        /// Which providers; none are all.
+        names: Vec<String>,
     }
 }

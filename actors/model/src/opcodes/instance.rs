@@ -223,6 +223,39 @@ opcode! {
     }
 }
 
+impl InstanceCreate {
+    /// Without disks, interfaces or an OS, and with all defaults.
+    #[must_use]
+    pub fn new(instance_name: InstanceName, disk_template: DiskTemplate) -> Self {
+        Self {
+            instance_name,
+            pnode: None,
+            snode: None,
+            iallocator: None,
+            group_name: None,
+            disk_template,
+            disks: Vec::new(),
+            hypervisor: None,
+            hvparams: GivenParams::default(),
+            beparams: BackendOverrides::default(),
+            os_type: None,
+            osparams: BTreeMap::new(),
+            osparams_private: PrivateParams::default(),
+            osparams_secret: SecretParams::default(),
+            no_install: false,
+            start: true,
+            tags: Vec::new(),
+            nics: Vec::new(),
+            conflicts_check: true,
+            file_storage_dir: None,
+            ignore_ipolicy: false,
+            name_check: false,
+            ip_check: false,
+            wait_for_sync: true,
+        }
+    }
+}
+
 impl InstanceMigrate {
     /// How it was asked for, in either of the two ways.
     #[must_use]

@@ -27,9 +27,9 @@ pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
 pub use disks::{
-    InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove, InstanceRecreateDisks,
-    InstanceRelocate, InstanceRemoveSnapshot, InstanceReplaceDisks, InstanceRevertSnapshot,
-    InstanceTakeSnapshot, RecreatedDisk, RecreatedValues, ReplaceMode,
+    ExtStorageDiagnose, InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove,
+    InstanceRecreateDisks, InstanceRelocate, InstanceRemoveSnapshot, InstanceReplaceDisks,
+    InstanceRevertSnapshot, InstanceTakeSnapshot, RecreatedDisk, RecreatedValues, ReplaceMode,
 };
 pub use ganeti_json::OpJsonError;
 pub use group::{
@@ -278,6 +278,8 @@ opcodes! {
     InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
     /// Copies the disks of an instance to another node.
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
+    /// Lists the external storage providers.
+    ExtStorageDiagnose = "OP_EXT_STORAGE_DIAGNOSE", "storage/diagnose";
     /// Gives a mirrored instance two other nodes.
     InstanceRelocate = "OP_INSTANCE_RELOCATE", "instance/relocate";
     /// Takes a snapshot of the disks of an instance.

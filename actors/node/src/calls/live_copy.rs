@@ -29,9 +29,6 @@ use crate::env::NodeEnv;
 /// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long current copies may take to write what was under way when their guest was paused.
-const CATCH_UP_TIME: Duration = Duration::from_secs(60);
-
 /// Bytes taken from a hypervisor at once. Lower costs more system calls.
 const PIECE_BYTES: usize = 128 * 1024;
 
@@ -175,6 +172,17 @@ async fn switch(
     Ok(CallOutcome { warnings: vec![warning], ..CallOutcome::default() })
 }
 
+/// A hypervisor may have made holes in files whose space was reserved. Returns warnings.
+async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_files()) {
+        let reserve =
+            async { env.content.reserve(&*env.storage.get(copy.template())?, copy).await };
+        warnings.extend(reserve.await.err().map(|error| ErrorChain(&error).to_string()));
+    }
+    warnings
+}
+
 impl CallHandler for InstanceCopyDisks {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
@@ -191,12 +199,12 @@ impl CallHandler for InstanceCopyDisks {
                 CopyStage::Hold => {
                     let holds = hypervisor.holds().map_err(refused)?;
                     holds.hold(instance, HeldFor::Switch).await.map_err(refused)?;
-                    if await_copies(hypervisor, instance, CATCH_UP_TIME.into()).await?.is_some() {
-                        let why = "the copies did not catch up with the paused guest".to_owned();
-                        return Err(refused(HvError::NotCopied { why }));
-                    }
                 }
-                CopyStage::Switch => return switch(hypervisor, self).await.map_err(refused),
+                CopyStage::Switch => {
+                    let mut outcome = switch(hypervisor, self).await.map_err(refused)?;
+                    outcome.warnings.extend(reserve(env, self).await);
+                    return Ok(outcome);
+                }
                 CopyStage::Abandon => {
                     let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
                     let_go(hypervisor, instance, &unwanted).await.map_err(refused)?;
@@ -204,6 +212,8 @@ impl CallHandler for InstanceCopyDisks {
                 CopyStage::Arrive => {
                     let arrived = async { hypervisor.copies()?.end_export(instance).await };
                     arrived.await.map_err(|error| fault(&error, "take the guest over"))?;
+                    let warnings = reserve(env, self).await;
+                    return Ok(CallOutcome { warnings, ..CallOutcome::default() });
                 }
             }
             Ok(CallOutcome::default())

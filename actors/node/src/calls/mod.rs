@@ -36,7 +36,7 @@ pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open};
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
 };
-pub(crate) use storage::{units as storage_units, volumes};
+pub(crate) use storage::{providers, units as storage_units, volumes};
 pub(crate) use transfer::{DiskPart, Offers, send_part};
 
 use futures_util::future::BoxFuture;

@@ -24,7 +24,7 @@ async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, 
         StorageKind::LvmPv => groups(&*storage)?.devices().await,
         StorageKind::LvmVg => groups(&*storage)?.groups().await,
         StorageKind::File | StorageKind::SharedFile => {
-            let unit = |(name, Room { total, free }): (String, Room)| {
+            let unit = |(name, Room { total, free, .. }): (String, Room)| {
                 let used = MiB(total.0.saturating_sub(free.0));
                 StorageUnit { name, size: total, used, free, allocatable: true }
             };
@@ -37,6 +37,15 @@ async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, 
 pub(crate) async fn units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
     let units = units_of(env, kind).await;
     units.map(Fact::StorageUnits).map_err(|error| fault(&error, "list storage units"))
+}
+
+/// All external storage providers.
+pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
+    let refused = |error| fault(&error, "list storage providers");
+    let storage = env.storage.get(DiskTemplate::Ext).map_err(refused)?;
+    let able =
+        storage.capabilities().providers.ok_or(StorageError::NotRegistered(DiskTemplate::Ext));
+    able.map_err(refused)?.providers().await.map(Fact::Providers).map_err(refused)
 }
 
 /// All logical volumes.

@@ -199,7 +199,10 @@ async fn executing(bench: &Bench) -> Vec<(&'static str, bool)> {
 async fn assert_replica(bench: &Bench, role: MirrorRole) {
     let disks = bench.store.disks().await.expect("readable");
     let found = disks.iter().find(|disk| disk.node == "node1").and_then(|disk| disk.replica);
-    assert_eq!(found, Some(FakeReplica { role: Some(role), in_sync: true }));
+    assert_eq!(
+        found,
+        Some(FakeReplica { role: Some(role), in_sync: true, ..FakeReplica::default() })
+    );
 }
 
 async fn assert_disk(bench: &Bench, call: &NodeCall) {

@@ -30,11 +30,12 @@ pub(super) struct Definition {
     pub(super) tags: Vec<String>,
 }
 
-const FIELDS: [&str; 15] = [
+const FIELDS: [&str; 16] = [
     "disk_template",
     "disk.sizes",
     "disk.modes",
     "disk.names",
+    "disk.spindles",
     "disk.logical_ids",
     "custom_nicparams",
     "nic.networks.names",
@@ -66,7 +67,12 @@ fn read(row: &Record<'_>) -> Option<Definition> {
     let is_plain = row.text("disk_template") == "plain";
     let disk = |index| {
         let group = item("disk.logical_ids", index).and_then(|id| id.get("VG").or(id.get(0)));
-        let fields = [("size", "disk.sizes"), ("mode", "disk.modes"), ("name", "disk.names")];
+        let fields = [
+            ("size", "disk.sizes"),
+            ("mode", "disk.modes"),
+            ("name", "disk.names"),
+            ("spindles", "disk.spindles"),
+        ];
         let pairs = fields.map(|(key, field)| pair(key, item(field, index)));
         let pairs = pairs.into_iter().chain([pair("vg", group.filter(|_| is_plain))]).flatten();
         parse_disk(&format!("{index}:{}", pairs.collect::<Vec<_>>().join(","))).ok()

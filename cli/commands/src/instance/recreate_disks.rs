@@ -6,7 +6,7 @@ use gantry_model::opcodes::{InstanceRecreateDisks, RecreatedDisk};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
-use crate::options::JobArgs;
+use crate::options::{Allocator, JobArgs, allocator_argument};
 use crate::parse::disk::parse_recreated_disk;
 
 /// Create empty disks for a stopped instance that has lost them
@@ -19,19 +19,24 @@ pub(crate) struct Args {
     /// Instance name
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
-    /// Only this disk, optionally with another size or mode; can be repeated
+    /// Only this disk, optionally with another size, mode or number of spindles; can be repeated
     #[arg(long = "disk", value_name = "N[:size=SIZE,mode=MODE]")]
     #[arg(value_parser = parse_recreated_disk)]
     disks: Vec<RecreatedDisk>,
     /// Create all disks on these nodes, for example because the old ones are gone
     #[arg(short = 'n', long = "node", value_name = "PRIMARY[:SECONDARY]", value_delimiter = ':')]
     nodes: Vec<NodeName>,
+    /// Let an allocator choose the nodes: hail (built in) or a program on the master
+    #[arg(short = 'I', long, value_name = "NAME", value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, disks, nodes, job } = args;
-    let request = ctx.request(InstanceRecreateDisks { instance_name, disks, nodes }, &job.op());
+    let Args { instance_name, disks, nodes, iallocator, job } = args;
+    let iallocator = iallocator.map(|it| it.named().unwrap_or_else(|| ".".to_owned()));
+    let op = InstanceRecreateDisks { instance_name, disks, nodes, iallocator };
+    let request = ctx.request(op, &job.op());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -62,6 +62,8 @@ fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
             "mode" => values.mode = Some(disk_mode(&value)?),
             "name" => values.name = Some(disk_name(&value)?.unwrap_or(value)),
             "vg" => values.vg = Some(value),
+            "metavg" => values.metavg = Some(value),
+            "spindles" => values.spindles = Some(super::disk::spindles(&value)?),
             "dev_type" => {
                 let unknown = || ParseError::new("dev_type", &value, "a disk template");
                 values.dev_type = Some(DiskTemplate::from_word(&value).ok_or_else(unknown)?);
@@ -71,7 +73,7 @@ fn disk_values(pairs: KeyValues) -> Result<DiskValues, ParseError> {
                 values.uuid = Some(DiskUuid(uuid));
             }
             _ => {
-                let known = "size, mode, name, vg, dev_type, uuid";
+                let known = "size, mode, name, vg, metavg, spindles, dev_type, uuid";
                 return Err(ParseError::unknown_key("disk".into(), &key, known));
             }
         }

@@ -14,7 +14,7 @@ use super::keyval::{KeyValue, parse_key_values, parse_named_key_values};
 use super::size::parse_size;
 
 /// What `--disk` accepts.
-pub(crate) const KEYS: &str = "size, mode, name, vg, adopt, provider";
+pub(crate) const KEYS: &str = "size, mode, name, vg, metavg, spindles, adopt, provider";
 
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,8 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "mode" => request.mode = disk_mode(&value)?,
             "name" => request.name = disk_name(&value)?,
             "vg" => request.vg = Some(value),
+            "metavg" => request.metavg = Some(value),
+            "spindles" => request.spindles = Some(spindles(&value)?),
             "adopt" => request.adopt = Some(value),
             _ if has_provider => drop(request.ext_params.insert(key, value)),
             _ => {
@@ -101,7 +103,14 @@ pub fn parse_recreated_disk(text: &str) -> Result<RecreatedDisk, ParseError> {
         match (key.as_str(), value) {
             ("size", KeyValue::Text(value)) => values.size = Some(disk_size(&value)?),
             ("mode", KeyValue::Text(value)) => values.mode = Some(disk_mode(&value)?),
-            _ => return Err(ParseError::unknown_key(format!("disk {index}"), &key, "size, mode")),
+            ("spindles", KeyValue::Text(value)) => values.spindles = Some(spindles(&value)?),
+            _ => {
+                return Err(ParseError::unknown_key(
+                    format!("disk {index}"),
+                    &key,
+                    "size, mode, spindles",
+                ));
+            }
         }
     }
     Ok(RecreatedDisk::Changed(index, values))
@@ -128,6 +137,11 @@ pub fn disk_size(text: &str) -> Result<MiB, ParseError> {
         MiB(0) => Err(ParseError::new("disk size", text, "more than 0").in_command()),
         size => Ok(size),
     }
+}
+
+pub(super) fn spindles(text: &str) -> Result<u32, ParseError> {
+    let number = text.parse().ok().filter(|number| *number > 0);
+    number.ok_or_else(|| ParseError::new("spindles", text, "a number from 1 on"))
 }
 
 pub(super) fn disk_mode(text: &str) -> Result<DiskMode, ParseError> {

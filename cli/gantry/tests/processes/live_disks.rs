@@ -111,6 +111,9 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
     assert_writes(&cluster);
     run(&cluster, "instance grow-disk web1.t 1 4M").success();
     run(&cluster, "instance modify -f -t file web1.t").success();
+    for file in cluster.disk_files().iter().map(|path| path.metadata().expect("exists")) {
+        assert!(std::os::unix::fs::MetadataExt::blocks(&file) * 512 >= file.len(), "is reserved");
+    }
     run(&cluster, CONVERT).success();
     run(&cluster, "instance migrate -f -n node3.t web1.t").success();
     assert_writes(&cluster);
@@ -143,6 +146,7 @@ fn assert_move_is_taken_back(at: (usize, &str, &str)) {
     assert_eq!(listed(&cluster, "pnode"), "node2.t");
     assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
     assert_writes(&cluster);
+    run(&cluster, "instance reboot --shutdown-timeout 0 web1.t").success();
     run(&cluster, MOVE).success();
     assert_writes(&cluster);
 }

@@ -98,9 +98,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
     column!("disk.uuids", "Disk_UUIDs", Other, "List of disk UUIDs", |_, _, i| {
         of_disks(i, |disk| json!(disk.uuid))
     }),
-    // No disk has spindles of its own.
     column!("disk.spindles", "Disk_spindles", Other, "List of disk spindles", |_, _, i| {
-        of_disks(i, |_| Value::Null)
+        of_disks(i, |disk| json!(disk.location.spindles()))
     }),
     column!("disk.modes", "Disk_modes", Other, "List of access modes of disks", |_, _, i| {
         of_disks(i, |disk| json!(mode(disk)))
@@ -212,7 +211,9 @@ macro_rules! by_index {
                     })),
                 column!(concat!("disk.spindles/", $d), concat!("DiskSpindles/", $d), Number,
                     concat!("Spindles of ", $dth, " disk"),
-                    |_, _, _| Cell::Unavailable),
+                    |_, _, i| disk(i, $d, |disk| {
+                        disk.location.spindles().map_or(Cell::Unavailable, number)
+                    })),
                 column!(concat!("disk.uuid/", $d), concat!("DiskUUID/", $d), Text,
                     concat!("UUID of ", $dth, " disk"),
                     |_, _, i| disk(i, $d, |disk| text(disk.uuid.to_string()))),

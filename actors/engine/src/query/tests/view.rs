@@ -33,6 +33,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         memory_guests: BTreeMap::new(),
         troubles: BTreeMap::new(),
         pools: vec![PoolReport {
+            spindles: Default::default(),
             template: DiskTemplate::Fake,
             name: String::new(),
             total: MiB(10_000),

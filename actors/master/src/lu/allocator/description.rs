@@ -43,10 +43,14 @@ pub(super) fn describe(
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);
             let speed = defaults.and_then(|it| it.node_parameter(&node.ndparams, "cpu_speed"));
+            let spindles = pool.filter(|_| state.has_exclusive_storage(node)).map(|it| it.spindles);
             let node = described_node(node, group_of(node), info, promises.free(node.uuid, info));
             described::Node {
                 total_disk_mib: pool.map_or(0.0, |pool| pool.total.0 as f64),
                 free_disk_mib: pool.map_or(0, |pool| whole(pool.free.0)),
+                exclusive_storage: spindles.is_some(),
+                n_spindles: spindles.map_or(node.n_spindles, |it| it.total.into()),
+                n_free_spindles: spindles.map_or(node.n_free_spindles, |it| it.free.into()),
                 cpu_speed: speed.and_then(|speed| speed.parse().ok()).unwrap_or(1.0),
                 ..node
             }
@@ -56,7 +60,7 @@ pub(super) fn describe(
     let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::of);
     let instance = |instance: &&Arc<Instance>| {
         let Instance { name, beparams, disks, disk_template, tags, .. } = instance.as_ref();
-        let sizes = disks.iter().map(|disk| disk.size.0);
+        let sizes = disks.iter().map(|disk| (disk.size, disk.location.spindles()));
         let status = match instance.admin_state {
             AdminState::Up => described::InstanceStatus::Running,
             _ => described::InstanceStatus::AdminDown,
@@ -132,13 +136,16 @@ pub(super) fn new_instance(
     cluster: &Cluster,
     name: &InstanceName,
     beparams: &BackendOverrides,
-    disk_sizes_mib: impl Iterator<Item = u64>,
+    sizes: impl Iterator<Item = (MiB, Option<u32>)>,
     disk_template: DiskTemplate,
     tags: &[String],
 ) -> described::Instance {
     let beparams = beparams.over(&cluster.beparams);
-    let disk = |size_mib| described::Disk { size_mib: whole(size_mib), n_spindles: None };
-    let disks: Vec<described::Disk> = disk_sizes_mib.map(disk).collect();
+    let disk = |(size, spindles): (MiB, Option<u32>)| described::Disk {
+        size_mib: whole(size.0),
+        n_spindles: spindles.map(i64::from),
+    };
+    let disks: Vec<described::Disk> = sizes.map(disk).collect();
     described::Instance {
         name: name.to_string(),
         memory_mib: i64::from(beparams.maxmem),

@@ -97,14 +97,15 @@ impl<'a> Promised<'a> {
         });
         if let (Some(info), Value::Object(described)) = (info, &mut described) {
             let pool = info.disk_pool(cluster);
+            let spindles = pool.filter(|_| state.has_exclusive_storage(node)).map(|it| it.spindles);
             let measured = [
                 ("total_memory", json!(info.memory_total.0)),
                 ("reserved_memory", json!(info.memory_node.0)),
                 ("free_memory", json!(self.up.free(node.uuid, info))),
                 ("total_disk", json!(pool.map_or(0, |pool| pool.total.0))),
                 ("free_disk", json!(pool.map_or(0, |pool| pool.free.0))),
-                ("total_spindles", json!(0)),
-                ("free_spindles", json!(0)),
+                ("total_spindles", json!(spindles.unwrap_or_default().total)),
+                ("free_spindles", json!(spindles.unwrap_or_default().free)),
                 ("total_cpus", json!(info.cpus)),
                 // Unlike Ganeti, whose allocators count all of them as used by the node itself.
                 ("reserved_cpus", json!(0)),
@@ -125,7 +126,7 @@ fn instance(choice: &Choice<'_>, instance: &Instance) -> Value {
         let ip = one.ip.map(|ip| ip.to_string());
         nic(Some(&one.mac), ip, one.network, &defaults.nic_parameters(one))
     });
-    let disks = instance.disks.iter().map(|one| (one.size, one.mode));
+    let disks = instance.disks.iter().map(|one| (one.size, one.mode, one.location.spindles()));
     json!({
         "tags": instance.tags,
         "admin_state": instance.admin_state.as_str(),
@@ -136,20 +137,23 @@ fn instance(choice: &Choice<'_>, instance: &Instance) -> Value {
         "nodes": instance.nodes().map(|node| state.name_of_node(node)).collect::<Vec<_>>(),
         "nics": nics.collect::<Vec<_>>(),
         "disks": sized(disks.clone(), instance.disk_template),
-        "disk_space_total": disks.map(|(size, _)| size.0).sum::<u64>(),
+        "disk_space_total": disks.map(|(size, ..)| size.0).sum::<u64>(),
         "disk_template": instance.disk_template.in_ganeti(),
         "disks_active": is_up(instance),
         "hypervisor": instance.hypervisor().as_str(),
     })
 }
 
-fn sized(disks: impl Iterator<Item = (MiB, DiskMode)>, template: DiskTemplate) -> Vec<Value> {
-    let disk = |(size, mode): (MiB, DiskMode)| {
+fn sized(
+    disks: impl Iterator<Item = (MiB, DiskMode, Option<u32>)>,
+    template: DiskTemplate,
+) -> Vec<Value> {
+    let disk = |(size, mode, spindles): (MiB, DiskMode, Option<u32>)| {
         json!({
             "dev_type": template.in_ganeti(),
             "size": size.0,
             "mode": mode.as_str(),
-            "spindles": null,
+            "spindles": spindles,
         })
     };
     disks.map(disk).collect()
@@ -220,7 +224,7 @@ fn new(choice: &Choice<'_>, op: &InstanceCreate, fit: &[String]) -> Value {
             &one.nicparams().over(&cluster.nicparams),
         )
     });
-    let disks = op.disks.iter().map(|one| (one.size, one.mode));
+    let disks = op.disks.iter().map(|one| (one.size, one.mode, one.spindles));
     let default = cluster.enabled_hypervisors.first().copied();
     let hypervisor = op.hypervisor.or(default);
     let mut request = json!({
@@ -234,7 +238,7 @@ fn new(choice: &Choice<'_>, op: &InstanceCreate, fit: &[String]) -> Value {
         "memory": beparams.maxmem,
         "spindle_use": beparams.spindle_use,
         "disks": sized(disks.clone(), op.disk_template),
-        "disk_space_total": disks.map(|(size, _)| size.0).sum::<u64>(),
+        "disk_space_total": disks.map(|(size, ..)| size.0).sum::<u64>(),
         "nics": nics.collect::<Vec<_>>(),
         "required_nodes": n_nodes(op),
         "hypervisor": hypervisor.map(HypervisorKind::as_str),

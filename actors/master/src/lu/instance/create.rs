@@ -303,6 +303,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         ..new_instance(op, defaults, node, hvparams, facts)
     };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
+    crate::lu::exclusive::check(state, instance.nodes(), &instance.disks)?;
     links::wire(state, facts, &mut instance)?;
     let spec = guest::spec(state, &instance, RunEpoch(1))?;
     guest::check_parameters(cluster, &instance)?;

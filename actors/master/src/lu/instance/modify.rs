@@ -170,6 +170,7 @@ impl LogicalUnit for InstanceSetParams {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let mut plan = changed(self, state, facts)?;
         super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
+        crate::lu::exclusive::check(state, plan.new.nodes(), plan.changed())?;
         if !plan.changes_guest() {
             return Ok(plan);
         }

@@ -131,6 +131,7 @@ impl LogicalUnit for InstanceMove {
             disk.size = need(facts, source, &Question::disk_room(volume))?.size.ok_or(missing)?;
         }
         Space::of(&new.disks).check(facts, target)?;
+        crate::lu::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
             disk.location = disk.location.named_after(disk.uuid, disk.index);

@@ -11,11 +11,12 @@ use gantry_model::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Node};
-use gantry_model::opcodes::{DiskRequest, InstanceRecreateDisks, RecreatedDisk};
+use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::create::{check_disk, create_disk, create_replica, reads_as_zeros, wipe_disks};
+use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable};
 use crate::lu::{
@@ -32,6 +33,8 @@ pub struct Plan {
     /// If the primary node changes: the next epoch, and whether the old node is known to be idle.
     leaves: Option<(RunEpoch, bool)>,
     wipes: bool,
+    /// For the job's log, if an allocator has chosen the nodes.
+    chosen: Option<String>,
 }
 
 fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<Item = &'a Disk> {
@@ -55,13 +58,19 @@ fn outline<'a>(
         };
         (disk.size, disk.mode) =
             (values.size.unwrap_or(disk.size), values.mode.unwrap_or(disk.mode));
-        // Only the size is new, and its limits are the same for every template.
-        let request = DiskRequest { size: disk.size, ..DiskRequest::default() };
-        check_disk(DiskTemplate::Fake, index as usize, &request)?;
+        disk.location = disk.location.clone().with(None, values.spindles);
+        // The limits of the size are the same for every template.
+        let like = if values.spindles.is_some() { template } else { DiskTemplate::Fake };
+        let request =
+            DiskRequest { size: disk.size, spindles: values.spindles, ..DiskRequest::default() };
+        check_disk(like, index as usize, &request)?;
     }
     let nodes =
         op.nodes.iter().map(|name| node::find(state, name)).collect::<Result<Vec<_>, _>>()?;
     let Some(primary) = nodes.first() else {
+        if op.iallocator.is_some() {
+            return Ok((old, new));
+        }
         return guest::primary(state, old).and(guest::secondary(state, old)).map(|_| (old, new));
     };
     nodes.iter().try_for_each(|node| check_usable(node))?;
@@ -80,14 +89,15 @@ fn outline<'a>(
 fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
     let mut volume = instance.volume(disk, node);
     if let DiskLocation::Drbd { group, name, .. } = disk.location.clone() {
-        (volume.location, volume.replica) = (DiskLocation::Plain { group, name, stripes: 1 }, None);
+        (volume.location, volume.replica) = (DiskLocation::volume(group, name), None);
     }
     Question::disk_room(volume)
 }
 
 /// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
-fn places<'a>(state: &'a ClusterState, old: &Instance, new: &Instance) -> Vec<&'a Node> {
-    let all: std::collections::BTreeSet<NodeUuid> = old.nodes().chain(new.nodes()).collect();
+fn places<'a>(state: &'a ClusterState, old: &Instance, new: &[NodeUuid]) -> Vec<&'a Node> {
+    let all: std::collections::BTreeSet<NodeUuid> =
+        old.nodes().chain(new.iter().copied()).collect();
     all.iter()
         .filter_map(|it| state.nodes.get(it))
         .map(AsRef::as_ref)
@@ -95,13 +105,73 @@ fn places<'a>(state: &'a ClusterState, old: &Instance, new: &Instance) -> Vec<&'
         .collect()
 }
 
+/// An allocator places the instance as if it were new, in its own group.
+fn with_choice<T>(
+    op: &InstanceRecreateDisks,
+    (state, facts): (&ClusterState, &Facts),
+    work: impl FnOnce(Choice<'_>) -> T,
+) -> Result<T, Fault> {
+    let ((old, new), cluster) = (outline(op, state)?, guest::cluster(state)?);
+    let request = |disk: &Disk| DiskRequest {
+        size: disk.size,
+        spindles: disk.location.spindles(),
+        ..DiskRequest::default()
+    };
+    let wanted = InstanceCreate {
+        disks: new.disks.iter().map(request).collect(),
+        beparams: old.beparams.clone(),
+        tags: old.tags.clone(),
+        ..InstanceCreate::new(old.name.clone(), old.disk_template)
+    };
+    let (space, group) = (Space::of(&new.disks), state.group_of(old.primary));
+    let fit = takers(state)
+        .into_iter()
+        .filter(|it| Some(it.group) == group && space.check(facts, it).is_ok());
+    let fit: Vec<_> = fit.map(|node| node.name.to_string()).collect();
+    if fit.is_empty() {
+        return Err(wrong_state(format!("no node in the group of {} has room for it", old.name)));
+    }
+    let mut without = state.clone();
+    without.instances.remove(&old.uuid);
+    let allocator = allocator::allocator(op.iallocator.as_ref(), cluster);
+    Ok(work(Choice {
+        allocator,
+        state: &without,
+        cluster,
+        facts,
+        wanted: Wanted::New(&wanted),
+        fit,
+    }))
+}
+
+/// The nodes that may get the disks.
+fn candidates(op: &InstanceRecreateDisks, state: &ClusterState, new: &Instance) -> Vec<NodeUuid> {
+    match op.iallocator {
+        Some(_) => takers(state).iter().map(|node| node.uuid).collect(),
+        None => new.nodes().collect(),
+    }
+}
+
 impl LogicalUnit for InstanceRecreateDisks {
     type Plan = Plan;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_iallocator(self.iallocator.as_ref(), &[&self.nodes.first().cloned()])
+    }
+
+    fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
+        let ask = |choice: Choice<'_>| {
+            allocator::question(self.iallocator.as_ref(), state, || Ok(choice))
+        };
+        let asked = self.iallocator.as_ref().map(|_| with_choice(self, (state, facts), ask));
+        asked.and_then(Result::ok).unwrap_or_default()
+    }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let (old, new) = outline(self, state)?;
         Ok(match stage {
             0 => first_stage([(LockName::instance(&old.name), LockMode::Exclusive)]),
+            _ if self.iallocator.is_some() => allocator::all_nodes(state),
             _ => last_stage(guest::node_locks(old.nodes().chain(new.nodes()))),
         })
     }
@@ -109,25 +179,39 @@ impl LogicalUnit for InstanceRecreateDisks {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let (old, new) = outline(self, state)?;
         let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
-        for node in places(state, old, &new).into_iter().map(|node| node.uuid) {
+        let candidates = candidates(self, state, &new);
+        if self.iallocator.is_some() {
+            queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
+        }
+        for node in places(state, old, &candidates).into_iter().map(|node| node.uuid) {
             let question = |disk| (node, size_of_data(old, disk, node).into());
             queries.extend(chosen(self, old).map(question));
             queries.extend((node == old.primary).then(|| (node, guest::guest_query(old))));
         }
         let space = Space::of(chosen(self, &new));
-        queries.extend(new.nodes().flat_map(|node| space.queries(node)));
+        queries.extend(candidates.into_iter().flat_map(|node| space.queries(node)));
         Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        if self.iallocator.is_some() {
+            let (nodes, says) = with_choice(self, (state, facts), |choice| {
+                choice
+                    .choose()
+                    .map(|nodes| (nodes.clone(), choice.says(&self.instance_name, &nodes)))
+            })??;
+            let plan = Self { nodes, iallocator: None, ..self.clone() }.check(state, facts)?;
+            return Ok(Plan { chosen: Some(says), ..plan });
+        }
         let (old, mut new) = outline(self, state)?;
+        crate::lu::exclusive::check(state, new.nodes(), chosen(self, &new))?;
         super::snapshots::check_none(old, chosen(self, old))?;
         let is_gone = guest::primary_even_if_offline(state, old)?.offline;
         if !is_gone || old.admin_state == AdminState::Up {
             guest::check_stopped(state, facts, old, "create its disks again")?;
         }
         guest::not_elsewhere(state, facts, old, None)?;
-        for node in places(state, old, &new) {
+        for node in places(state, old, &Vec::from_iter(new.nodes())) {
             for disk in chosen(self, old) {
                 let room = need(facts, node, &size_of_data(old, disk, node.uuid))?;
                 if room.size.is_some() {
@@ -157,7 +241,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         let primary = Node::clone(guest::primary(state, &new)?);
         let leaves = (new.primary != old.primary).then(|| (state.next_epoch(old), !is_gone));
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
-        Ok(Plan { old: old.clone(), new, primary, leaves, wipes })
+        Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -172,7 +256,8 @@ impl LogicalUnit for InstanceRecreateDisks {
         let Plan { old, new, primary, .. } = plan;
         let mut steps = Vec::from_iter(links::reserve(new, chosen(self, new), Some(old)));
         for disk in chosen(self, new) {
-            steps.push(create_disk(new, primary, disk));
+            let says = plan.chosen.clone().filter(|_| disk.index == 0);
+            steps.push(create_disk(new, primary, disk).says_if(says));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
         let dirty = chosen(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));

@@ -342,6 +342,7 @@ fn new_secondary(
     }
     check_usable(target)?;
     Space::of(&instance.disks).check(facts, target)?;
+    crate::lu::exclusive::check(state, [target.uuid], &instance.disks)?;
     lines.extend(check_new_group(state, (primary, target), instance, op.ignore_ipolicy)?);
     lines.push(format!("Moving the secondary replicas from node {} to node {name}", old.name));
     let mut new = Instance { secondary: Some(target.uuid), ..instance.clone() };

@@ -89,13 +89,16 @@ impl LogicalUnit for InstanceTakeSnapshot {
     }
 
     /// A failure is cleaned up by steps instead of undos, because the snapshot must stay listed if
-    /// that fails, too.
+    /// that fails, too. A canceled job takes no more steps.
     fn steps(&self, plan: &Subject, done: &[StepRecord]) -> Vec<Step> {
         let name = &plan.snapshot.name;
         let take = Step::new(format!("take snapshot {name}"), plan.call(SnapshotAction::Take));
-        let mut steps = vec![plan.mark(SnapshotState::Incomplete), take.may_fail()];
+        let remove = plan.call(SnapshotAction::Remove);
+        let mut steps = vec![
+            plan.mark(SnapshotState::Incomplete).undone_if_canceled(plan.record(None).act),
+            take.may_fail().undone_if_canceled(remove.clone()),
+        ];
         if taking(done).is_some_and(StepRecord::has_failed) {
-            let remove = plan.call(SnapshotAction::Remove);
             steps.extend([
                 Step::new(format!("clean up snapshot {name}"), remove),
                 plan.record(None),

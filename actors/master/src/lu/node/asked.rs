@@ -17,11 +17,11 @@ use gantry_model::units::Millis;
 use crate::lu::one_stage;
 
 /// The nodes that are asked, in the order of their names.
-pub(super) struct Asked<'a>(Vec<&'a Arc<Node>>);
+pub(in crate::lu) struct Asked<'a>(Vec<&'a Arc<Node>>);
 
 impl<'a> Asked<'a> {
     /// The named ones, or all. One that is offline is not asked.
-    pub(super) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
+    pub(in crate::lu) fn of(names: &[NodeName], state: &'a ClusterState) -> Result<Self, Fault> {
         let named = |name: &NodeName| {
             state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))
         };
@@ -35,16 +35,16 @@ impl<'a> Asked<'a> {
         Ok(Self(nodes))
     }
 
-    pub(super) fn locks(&self) -> LockStage {
+    pub(in crate::lu) fn locks(&self) -> LockStage {
         one_stage(self.0.iter().map(|node| (LockName::node(node.uuid), LockMode::Shared)))
     }
 
-    pub(super) fn queries(&self, query: &FactQuery) -> Vec<(NodeUuid, FactQuery)> {
+    pub(in crate::lu) fn queries(&self, query: &FactQuery) -> Vec<(NodeUuid, FactQuery)> {
         self.0.iter().map(|node| (node.uuid, query.clone())).collect()
     }
 
     /// What they have said, and a line for each that could not.
-    pub(super) fn answers<'f, T>(
+    pub(in crate::lu) fn answers<'f, T>(
         &self,
         facts: &'f Facts,
         question: &Question<T>,
@@ -69,7 +69,7 @@ impl<'a> Asked<'a> {
 }
 
 /// A step that only says these lines; none if there is nothing to say.
-pub(super) fn warnings(lines: &[String]) -> Vec<Step> {
+pub(in crate::lu) fn warnings(lines: &[String]) -> Vec<Step> {
     if lines.is_empty() {
         return Vec::new();
     }
@@ -78,7 +78,7 @@ pub(super) fn warnings(lines: &[String]) -> Vec<Step> {
 }
 
 /// Refuses columns that there are not.
-pub(super) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Fault> {
+pub(in crate::lu) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Fault> {
     let unknown: Vec<&str> =
         wanted.iter().map(String::as_str).filter(|field| !known.contains(field)).collect();
     if unknown.is_empty() {
@@ -89,7 +89,10 @@ pub(super) fn check_fields(wanted: &[String], known: &[&str]) -> Result<(), Faul
 }
 
 /// A node that can be told to do something.
-pub(super) fn usable<'a>(state: &'a ClusterState, name: &NodeName) -> Result<&'a Arc<Node>, Fault> {
+pub(in crate::lu) fn usable<'a>(
+    state: &'a ClusterState,
+    name: &NodeName,
+) -> Result<&'a Arc<Node>, Fault> {
     let node = state.node_by_name(name).ok_or_else(|| not_known("Node", name.as_str()))?;
     match node.offline {
         true => Err(Fault::new(FaultCode::WrongState, format!("node {name} is offline"))),

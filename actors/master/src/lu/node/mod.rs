@@ -1,7 +1,7 @@
 //! Units on nodes.
 
 mod add;
-mod asked;
+pub(super) mod asked;
 mod evacuate;
 mod list_storage;
 mod migrate;

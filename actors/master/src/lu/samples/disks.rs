@@ -87,8 +87,15 @@ pub(super) fn all() -> Vec<Sample> {
     lost.nodes.sizes.clear();
     lost.nodes.images.clear();
     let new_node = json!({ "mode": "replace_new_secondary" });
+    let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });
     let elsewhere = json!({ "instance_name": "web1", "pnode": "node1", "snode": "node3" });
     vec![
+        named(
+            "providers",
+            op("EXT_STORAGE_DIAGNOSE", json!({ "output_fields": ["name"] })),
+            with_lvm(),
+        ),
+        named("recreate elsewhere", op("INSTANCE_RECREATE_DISKS", anywhere), lost.clone()),
         named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
         named("move live", move_live(), with_kvm(Plain)),
         named("convert live", convert(File), with_kvm(Plain)),

@@ -59,6 +59,13 @@ pub(in crate::lu) fn check_disk(
     if disk.vg.is_some() && rules.pool_option != Some("vg") {
         return refuse(format!("template {template} has no volume groups"));
     }
+    if disk.metavg.is_some() && template != DiskTemplate::Drbd {
+        return refuse("metavg is only for template drbd".to_owned());
+    }
+    let is_own = template == DiskTemplate::Plain && disk.adopt.is_none();
+    if disk.spindles.is_some_and(|spindles| spindles == 0 || !is_own) {
+        return refuse("spindles must be at least 1, and is only for new plain disks".to_owned());
+    }
     if disk.adopt.is_some() && !rules.adopts {
         return refuse(format!("template {template} cannot adopt an existing disk"));
     }
@@ -79,7 +86,7 @@ pub(in crate::lu) fn check_disk(
         let name = name.as_deref().unwrap_or("usable");
         check(name).or_else(|why| refuse(format!("{name:?} {why}")))
     };
-    named(&disk.vg, check_group_name)?;
+    named(&disk.vg, check_group_name).and(named(&disk.metavg, check_group_name))?;
     named(&disk.adopt, check_volume_name)
 }
 
@@ -159,7 +166,7 @@ fn adopted(
         mode: disk.mode,
         replica: None,
         location: match op.disk_template.is_allocated() {
-            true => DiskLocation::Plain { group: pool(op, cluster, disk).into(), name, stripes: 1 },
+            true => DiskLocation::volume(pool(op, cluster, disk).into(), name),
             false => DiskLocation::Blockdev { path: name },
         },
     })
@@ -238,6 +245,7 @@ pub(super) fn new_disks(
             ext_params: &request.ext_params,
             defaults,
         });
+        let location = location.with(request.metavg.as_ref(), request.spindles);
         let (size, mode, name) = (request.size, request.mode, request.name.clone());
         Disk { uuid, instance, index, size, mode, name, location, growth: None }
     };

@@ -33,7 +33,8 @@ fn volumes_are_in_the_group_of_the_cluster_or_in_their_own() {
     let disks = &rig.instance().disks;
     for (disk, expected) in disks.iter().zip(["vg0", "vg1"]) {
         let name = format!("{}.disk{}", disk.uuid, disk.index);
-        let location = DiskLocation::Plain { group: expected.into(), name, stripes: 2 };
+        let location =
+            DiskLocation::Plain { group: expected.into(), name, stripes: 2, spindles: None };
         assert_eq!(disk.location, location);
     }
 }

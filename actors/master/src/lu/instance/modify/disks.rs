@@ -33,8 +33,9 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
         return Err(wrong_input("disks: attach them in one command, and remove them in another"));
     }
     for DeviceChange { action, values, .. } in &op.disks {
-        let DiskValues { size, mode, name, vg, dev_type, uuid } = values;
-        let is_for_new = size.is_some() || vg.is_some() || dev_type.is_some();
+        let DiskValues { size, mode, name, vg, metavg, spindles, dev_type, uuid } = values;
+        let is_for_lvm = vg.is_some() || metavg.is_some() || spindles.is_some();
+        let is_for_new = size.is_some() || is_for_lvm || dev_type.is_some();
         let problem = match action {
             DeviceAction::Add if size.is_none() => "a new disk needs a size".to_owned(),
             DeviceAction::Attach
@@ -233,6 +234,7 @@ fn new_disk(
     let (size, vg) = (values.size.unwrap_or_default(), values.vg.clone());
     let mut request =
         DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
+    (request.metavg, request.spindles) = (values.metavg.clone(), values.spindles);
     // Unless others are given, the provider and the parameters are those of the first disk.
     let first = instance.disks.first().filter(|_| op.ext_params.is_empty()).map(|it| &it.location);
     if let Some(DiskLocation::Ext { provider, parameters, .. }) = first {
@@ -258,7 +260,7 @@ fn new_disk(
         size,
         mode: values.mode.unwrap_or_default(),
         name: device_name(values.name.as_ref(), None),
-        location: (template.rules().locate)(&new),
+        location: (template.rules().locate)(&new).with(values.metavg.as_ref(), values.spindles),
     })
 }
 

@@ -94,6 +94,14 @@ pub(in crate::lu::instance) fn steps(
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
     if has_failed {
         // The job ends here with the failure, unless it has passed. So the originals stay.
+        let originals: Vec<_> = instance.disks.iter().map(|it| it.location.to_string()).collect();
+        script.say(format!(
+            " - WARNING: The instance is on node {} now, with all its data. If its guest does not \
+             continue, start it there, and remove the originals from node {}: {}",
+            target.name,
+            source.name,
+            originals.join(", ")
+        ));
         script.add(Step::new("resume the instance again", arrives));
     }
     script.steps

@@ -1,0 +1,3 @@
+//! Units on external storage providers.
+
+mod diagnose;

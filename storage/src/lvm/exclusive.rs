@@ -1,0 +1,86 @@
+//! Volumes that have whole devices to themselves (exclusive storage, rows D101 to D104).
+//!
+//! Such a volume has a stripe on each of its devices, so none of them looks vacant to the next one.
+
+use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
+
+use super::report::PhysicalVolume;
+use super::tools::Name;
+use super::{LvmStorage, name_of};
+use crate::error::StorageError;
+
+impl PhysicalVolume {
+    pub(super) fn is_vacant(&self) -> bool {
+        self.pv_used == 0 && self.pv_allocatable && !self.pv_missing
+    }
+}
+
+/// The smallest vacant devices that can hold the disk in equal parts.
+fn choose(
+    mut all: Vec<PhysicalVolume>,
+    name: Name<'_>,
+    size: MiB,
+    wanted: u32,
+) -> Result<Vec<String>, StorageError> {
+    let each = MiB(size.0.div_ceil(wanted.max(1).into()));
+    all.retain(|it| it.vg_name == name.group && it.is_vacant() && it.pv_free >= each.bytes());
+    all.sort_by_key(|it| it.pv_free);
+    if all.len() < wanted as usize {
+        let (group, found) = (name.group.to_owned(), all.len());
+        return Err(StorageError::NoSpindles { group, wanted, each, found });
+    }
+    Ok(all.into_iter().take(wanted as usize).map(|it| it.pv_name).collect())
+}
+
+impl LvmStorage {
+    pub(super) async fn create_exclusive(
+        &self,
+        disk: &Volume,
+        spindles: u32,
+        tag: &str,
+    ) -> Result<(), StorageError> {
+        let (name, _turn) = (name_of(disk)?, self.choosing.lock().await);
+        let devices = choose(self.tools.devices().await?, name, disk.size, spindles)?;
+        self.tools.create_on(name, disk.size, &devices, tag).await
+    }
+
+    /// The devices on which a disk may grow; none means all.
+    pub(super) async fn own_devices(&self, disk: &Volume) -> Result<Vec<String>, StorageError> {
+        let name = name_of(disk)?;
+        if disk.location.spindles().is_none() {
+            return Ok(Vec::new());
+        }
+        let mut segments = self.tools.volumes().await?;
+        segments.retain(|it| it.vg_name == name.group && it.lv_name == name.volume);
+        // LVM writes `/dev/sdb(0)`, with the first extent.
+        let device = |place: &String| place.rsplit_once('(').map_or(&**place, |it| it.0).to_owned();
+        let mut devices: Vec<_> = segments.iter().flat_map(|it| &it.devices).map(device).collect();
+        devices.sort();
+        devices.dedup();
+        Ok(devices)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: D101
+    #[test]
+    fn only_vacant_devices_that_are_large_enough_are_chosen() {
+        let device = |(name, size, used): (&str, u64, u64)| PhysicalVolume {
+            pv_name: name.into(),
+            vg_name: "vg0".into(),
+            pv_free: MiB(size - used).bytes(),
+            pv_used: MiB(used).bytes(),
+            pv_allocatable: true,
+            ..PhysicalVolume::default()
+        };
+        let all =
+            [("used", 900, 4), ("large", 500, 0), ("small", 40, 0), ("fit", 50, 0)].map(device);
+        let name = Name { group: "vg0", volume: "new" };
+        assert_eq!(choose(all.to_vec(), name, MiB(100), 2).expect("fits"), ["fit", "large"]);
+        choose(all.to_vec(), name, MiB(101), 2).expect_err("only one is large enough");
+    }
+}
