@@ -73,13 +73,47 @@ impl PartReader {
 
 static ZEROS: [u8; 4096] = [0; 4096];
 
+/// What direct I/O wants offsets, lengths and addresses to be multiples of, on all usual disks.
+const BLOCK_BYTES: usize = 4096;
+
+/// Room for one piece, at an address that suits direct I/O.
+struct Piece(Vec<u8>);
+
+impl Piece {
+    fn first(&mut self, length: u64) -> &mut [u8] {
+        let start = self.0.as_ptr().align_offset(BLOCK_BYTES);
+        &mut self.0[start..][..length as usize]
+    }
+}
+
+/// A disk that is written and read past the page cache where possible. That saves a quarter of the
+/// processor time of a copy, and leaves the cache to the guests.
+struct Target {
+    cached: File,
+    direct: Option<File>,
+}
+
+impl Target {
+    fn at(&self, part: &Range<u64>, mut io: impl FnMut(&File) -> io::Result<()>) -> io::Result<()> {
+        let is_aligned = (part.start | part.end).is_multiple_of(BLOCK_BYTES as u64);
+        match self.direct.as_ref().filter(|_| is_aligned).map(&mut io) {
+            // Its blocks are larger than usual.
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.cached),
+            Some(done) => done,
+            None => io(&self.cached),
+        }
+    }
+}
+
 /// Writes frames to the same part of another disk.
 pub struct PartWriter {
-    file: File,
+    target: Target,
     rest: Range<u64>,
     is_blank: bool,
-    /// The beginning of a frame.
-    pending: Vec<u8>,
+    /// What has come of the header of a frame, and of its data.
+    head: Vec<u8>,
+    piece: Piece,
+    n_filled: usize,
     written: Vec<Range<u64>>,
     /// From the last frame.
     sum: Option<u64>,
@@ -88,28 +122,40 @@ pub struct PartWriter {
 impl PartWriter {
     /// `is_blank` says that the part reads as zeros already.
     pub fn open(device: &Path, part: Range<u64>, is_blank: bool) -> io::Result<Self> {
-        let file = File::options().read(true).write(true).open(device)?;
-        Ok(Self { file, rest: part, is_blank, pending: Vec::new(), written: Vec::new(), sum: None })
+        let cached = File::options().read(true).write(true).open(device)?;
+        Ok(Self {
+            target: Target { cached, direct: sparse::open_direct(device)? },
+            rest: part,
+            is_blank,
+            head: Vec::new(),
+            piece: Piece(vec![0; PIECE_BYTES as usize + BLOCK_BYTES]),
+            n_filled: 0,
+            written: Vec::new(),
+            sum: None,
+        })
     }
 
     /// Takes the next bytes of the stream, wherever they end.
     pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let wanted = HEADER_BYTES + self.header()?.map_or(0, |(_, length)| length as usize);
-            let (now, later) = bytes.split_at(bytes.len().min(wanted - self.pending.len()));
-            self.pending.extend_from_slice(now);
-            bytes = later;
-            let Some((first, length)) = self.header()? else { continue };
-            if self.pending.len() == HEADER_BYTES + length as usize {
+            let (head, rest) = bytes.split_at(bytes.len().min(HEADER_BYTES - self.head.len()));
+            self.head.extend_from_slice(head);
+            let Some((first, length)) = self.header()? else { break };
+            let room = &mut self.piece.first(length)[self.n_filled..];
+            let (data, later) = rest.split_at(rest.len().min(room.len()));
+            room[..data.len()].copy_from_slice(data);
+            (self.n_filled, bytes) = (self.n_filled + data.len(), later);
+            if self.n_filled as u64 == length {
                 self.store(first, length)?;
-                self.pending.clear();
+                self.head.clear();
+                self.n_filled = 0;
             }
         }
         Ok(())
     }
 
     fn header(&self) -> io::Result<Option<(u64, u64)>> {
-        let [first, length, ..] = self.pending.as_chunks::<8>().0 else { return Ok(None) };
+        let [first, length, ..] = self.head.as_chunks::<8>().0 else { return Ok(None) };
         let (first, length) = (u64::from_be_bytes(*first), u64::from_be_bytes(*length));
         let is_inside = first >= self.rest.start && length <= self.rest.end.saturating_sub(first);
         if self.sum.is_some() || length > PIECE_BYTES || (length > 0 && !is_inside) {
@@ -120,9 +166,8 @@ impl PartWriter {
 
     fn store(&mut self, first: u64, length: u64) -> io::Result<()> {
         let start = if length == 0 { self.rest.end } else { first };
-        let writer = BulkWriter::new(&self.file);
         if !self.is_blank {
-            writer.zero(self.rest.start..start)?;
+            BulkWriter::new(&self.target.cached).zero(self.rest.start..start)?;
         }
         self.rest.start = start + length;
         if length == 0 {
@@ -130,19 +175,20 @@ impl PartWriter {
             return Ok(());
         }
         self.written.push(start..start + length);
-        writer.write(start, &self.pending[HEADER_BYTES..])
+        let piece = self.piece.first(length);
+        self.target.at(&(start..start + length), |file| BulkWriter::new(file).write(start, piece))
     }
 
     /// Flushes the part and verifies it. Returns how many bytes of it were sent.
-    pub fn finish(self) -> io::Result<u64> {
+    pub fn finish(mut self) -> io::Result<u64> {
         let expected = self.sum.ok_or_else(|| damaged("the other node did not send everything"))?;
-        self.file.sync_all()?;
-        sparse::drop_cache(&self.file)?;
-        let (mut sum, mut piece) = (Hasher::new(), Vec::new());
+        self.target.cached.sync_all()?;
+        sparse::drop_cache(&self.target.cached)?;
+        let mut sum = Hasher::new();
         for range in &self.written {
-            piece.resize((range.end - range.start) as usize, 0);
-            self.file.read_exact_at(&mut piece, range.start)?;
-            add(&mut sum, range.start, &piece);
+            let piece = self.piece.first(range.end - range.start);
+            self.target.at(range, |file| file.read_exact_at(piece, range.start))?;
+            add(&mut sum, range.start, piece);
             progress::made();
         }
         match u64::from(sum.finalize()) == expected {

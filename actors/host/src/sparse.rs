@@ -70,6 +70,19 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(nix::fcntl::posix_fadvise(file, 0, 0, advice)?)
 }
 
+/// Opens a file or device past the page cache; `None` if its file system cannot do that. Offsets,
+/// lengths and buffers must then be multiples of its block size.
+///
+/// # Errors
+/// When it cannot be opened at all.
+pub fn open_direct(path: &std::path::Path) -> io::Result<Option<File>> {
+    use std::os::unix::fs::OpenOptionsExt;
+    match File::options().read(true).write(true).custom_flags(nix::libc::O_DIRECT).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
 /// Reserves the space for a part of a file, if its file system can. The content stays.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Disks that DRBD 8.4 replicates between logical volumes of two nodes (template `drbd`, row D71).
+//! Disks that DRBD replicates between logical volumes of two nodes (template `drbd`, row D71).
 //!
 //! A replica keeps running and stays connected while its guest is stopped, so the next start does
 //! not wait for a connection. After a boot of the node it starts when it is first used.

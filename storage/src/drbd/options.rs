@@ -6,8 +6,8 @@ fn custom<'a>(link: &'a DrbdLink, name: &str) -> impl Iterator<Item = String> + 
     link.parameter(name).split_whitespace().map(str::to_owned)
 }
 
-/// For `attach` and `disk-options`.
-pub(super) fn of_disk(link: &DrbdLink) -> Vec<String> {
+/// For `attach` and `disk-options`. DRBD 8.4 also takes those of the resync there.
+pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
     let mut options = vec!["--on-io-error=detach".to_owned()];
     for (letter, name) in [('b', "barrier"), ('f', "flushes"), ('d', "drain")] {
         if link.parameter("disk-barriers").contains(letter) {
@@ -17,16 +17,22 @@ pub(super) fn of_disk(link: &DrbdLink) -> Vec<String> {
     if link.parameter("meta-barriers") == "True" {
         options.push("--md-flushes=no".to_owned());
     }
-    let option = |name| format!("--{name}={}", link.parameter(name));
-    if link.parameter("dynamic-resync") == "True" {
-        let names = ["c-plan-ahead", "c-fill-target", "c-delay-target", "c-max-rate", "c-min-rate"];
-        options.extend(names.map(option));
-    } else {
-        // DRBD's controller is on by default, and then ignores the rate.
-        options.extend([option("resync-rate"), "--c-plan-ahead=0".to_owned()]);
+    if with_resync {
+        options.extend(of_resync(link));
     }
     options.extend(custom(link, "disk-custom"));
     options
+}
+
+/// For `peer-device-options` of DRBD 9.
+pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
+    let option = |name| format!("--{name}={}", link.parameter(name));
+    if link.parameter("dynamic-resync") == "True" {
+        let names = ["c-plan-ahead", "c-fill-target", "c-delay-target", "c-max-rate", "c-min-rate"];
+        return names.map(option).into();
+    }
+    // DRBD's controller is on by default, and then ignores the rate.
+    vec![option("resync-rate"), "--c-plan-ahead=0".to_owned()]
 }
 
 /// For `connect` and `net-options`. Two primaries need protocol C.
@@ -59,7 +65,7 @@ mod tests {
     #[test]
     fn the_rate_is_fixed_unless_the_controller_is_wanted() {
         let fixed = "--on-io-error=detach --resync-rate=61440 --c-plan-ahead=0";
-        assert_eq!(of_disk(&link(&[])).join(" "), fixed);
+        assert_eq!(of_disk(&link(&[]), true).join(" "), fixed);
         let set = [
             ("dynamic-resync", "True"),
             ("c-max-rate", "9000"),
@@ -70,7 +76,7 @@ mod tests {
         let expected = "--on-io-error=detach --disk-barrier=no --disk-flushes=no --md-flushes=no \
             --c-plan-ahead=20 --c-fill-target=0 --c-delay-target=1 --c-max-rate=9000 \
             --c-min-rate=4096 --al-extents 3389";
-        assert_eq!(of_disk(&link(&set)).join(" "), expected);
+        assert_eq!(of_disk(&link(&set), true).join(" "), expected);
     }
 
     // covers: D27 D28

@@ -1,4 +1,4 @@
-//! One replica in the kernel: the commands of DRBD 8.4, and nothing about when to run them.
+//! One replica in the kernel: the commands of DRBD 8.4 and 9, and nothing about when to run them.
 //!
 //! The resource is named after the disk, so a minor or a port that something else uses is never
 //! mistaken for this disk.
@@ -25,6 +25,9 @@ const MODULE: &str = "/sys/module/drbd";
 /// `drbdadm`, fails for resources that are not in its own files.
 const HELPER: &str = "/bin/true";
 
+/// DRBD 9 wants a name for each connection.
+const PEER_NAME: &str = "--_name=peer";
+
 /// How long a command may take. Lower fails while the metadata of a large disk are written.
 const TIME: Duration = Duration::from_secs(4 * 60);
 
@@ -44,6 +47,8 @@ pub(super) struct Resource<'a> {
     pub(super) meta: Name<'a>,
     name: String,
     minor: String,
+    /// The ids of this replica and of its peer in DRBD 9.
+    ids: [&'static str; 2],
 }
 
 fn path_of(volume: Name<'_>) -> String {
@@ -59,6 +64,11 @@ fn of_module(file: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
+/// Whether the loaded module is DRBD 9. It names a peer by its id, where 8.4 takes the addresses.
+fn is_9() -> bool {
+    of_module("version").is_some_and(|version| version.starts_with("9."))
+}
+
 /// Loads the module if it is not loaded yet, and checks that it is one that we can drive.
 pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(), StorageError> {
     if !Path::new(DRBDSETUP).exists() {
@@ -70,9 +80,9 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
         runner.run(load.timeout(TIME)).await.map_err(|error| unusable(error.to_string()))?;
     }
     let version = of_module("version").unwrap_or_default();
-    if !version.starts_with("8.4.") {
+    if !version.starts_with("8.4.") && !is_9() {
         return Err(unusable(format!(
-            "its module has version {version}, and Gantry supports only 8.4, which is part of Linux"
+            "its module has version {version}, and Gantry supports only 8.4 and 9"
         )));
     }
     let (actual, wanted) = (of_module("parameters/usermode_helper").unwrap_or_default(), helper);
@@ -107,7 +117,10 @@ impl<'a> Resource<'a> {
             let (expected, actual) = (DiskTemplate::Drbd, disk.template());
             return Err(StorageError::WrongTemplate { disk: disk.uuid, expected, actual });
         };
+        let primary_is_first = link.first.is_none_or(|(_, is_primary)| is_primary);
+        let is_first = primary_is_first == (disk.replica == Some(Replica::Primary));
         Ok(Self {
+            ids: if is_first { ["0", "1"] } else { ["1", "0"] },
             runner,
             disk,
             link,
@@ -148,8 +161,40 @@ impl<'a> Resource<'a> {
     }
 
     async fn on_metadata(&self, attempt: &'static str, verb: &str) -> Result<(), StorageError> {
-        let words = ["--force", &self.minor, "v08", &path_of(self.meta), "flex-external", verb];
-        self.run(attempt, Command::new(DRBDMETA).args(words)).await.map(drop)
+        let format = if is_9() { "v09" } else { "v08" };
+        let words = ["--force", &self.minor, format, &path_of(self.meta), "flex-external", verb];
+        let n_peers = Some("1").filter(|_| is_9() && verb == "create-md");
+        self.run(attempt, Command::new(DRBDMETA).args(words).args(n_peers)).await.map(drop)
+    }
+
+    /// A command of DRBD 9 on the connection to the peer.
+    async fn on_peer(&self, verb: &str, rest: Vec<String>) -> Result<(), StorageError> {
+        self.setup("set up the connection of", &[verb, &self.name, self.ids[1]], rest).await
+    }
+
+    async fn set_resync(&self) -> Result<(), StorageError> {
+        let rest = [vec!["0".to_owned()], options::of_resync(self.link)].concat();
+        self.on_peer("peer-device-options", rest).await
+    }
+
+    /// Each part stays when the connection ends, and is only made if it is missing.
+    async fn connect_9(&self, ends: &[String; 2], two_primaries: bool) -> Result<(), StorageError> {
+        let known = self.network().await?;
+        if !known.has_peer {
+            self.on_peer("new-peer", vec![PEER_NAME.to_owned()]).await?;
+        }
+        self.set_network(ends, two_primaries).await?;
+        if known.ends != *ends {
+            if known.ends.iter().all(|end| !end.is_empty()) {
+                self.on_peer("del-path", known.ends.to_vec()).await?;
+            }
+            self.on_peer("new-path", ends.to_vec()).await?;
+        }
+        self.on_peer("connect", Vec::new()).await
+    }
+
+    fn disk_options(&self) -> Vec<String> {
+        options::of_disk(self.link, !is_9())
     }
 
     pub(super) async fn load_module(&self) -> Result<(), StorageError> {
@@ -176,7 +221,10 @@ impl<'a> Resource<'a> {
         self.load_module().await?;
         let found = self.status().await?;
         if found.is_none() {
-            self.setup("define", &["new-resource", &self.name], Vec::new()).await?;
+            // Otherwise DRBD 9 makes a replica primary for whatever opens it.
+            let of_9 = [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9());
+            self.setup("define", &["new-resource", &self.name], of_9.map(Into::into).collect())
+                .await?;
         }
         let status = found.unwrap_or_default();
         match status.minor {
@@ -203,12 +251,12 @@ impl<'a> Resource<'a> {
         self.on_metadata("apply the activity log of", "apply-al").await?;
         let (data, meta) = (path_of(self.data), path_of(self.meta));
         let words = ["attach", &self.minor, &data, &meta, "flexible"];
-        let mut sized = options::of_disk(self.link);
+        let mut sized = self.disk_options();
         sized.push(format!("--size={}m", self.disk.size.0));
         match self.setup("attach", &words, sized).await {
             // It has grown since the disk was described, and DRBD refuses to truncate it.
             Err(StorageError::Drbd { said, .. }) if said.contains("too small") => {
-                self.setup("attach", &words, options::of_disk(self.link)).await
+                self.setup("attach", &words, self.disk_options()).await
             }
             attached => attached,
         }
@@ -233,40 +281,54 @@ impl<'a> Resource<'a> {
 
     pub(super) async fn connect(
         &self,
-        [own, other]: &[String; 2],
+        ends @ [own, other]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
+        if is_9() {
+            return self.connect_9(ends, two_primaries).await;
+        }
         let options = options::of_network(self.link, two_primaries);
         self.setup("connect", &["connect", &self.name, own, other], options).await
     }
 
     pub(super) async fn disconnect(&self, [own, other]: &[String; 2]) -> Result<(), StorageError> {
-        self.setup("disconnect", &["disconnect", own, other, "--force"], Vec::new()).await
+        let [one, two] = if is_9() { [&self.name, self.ids[1]] } else { [own.as_str(), other] };
+        self.setup("disconnect", &["disconnect", one, two, "--force"], Vec::new()).await
     }
 
-    /// A connected peer takes over the protocol and whether there may be two primaries.
+    /// In DRBD 8.4, a connected peer takes over the protocol and whether there may be two primaries.
     pub(super) async fn set_network(
         &self,
         [own, other]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
         let options = options::of_network(self.link, two_primaries);
+        if is_9() {
+            let own = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
+            self.on_peer("net-options", [own, options].concat()).await?;
+            return self.set_resync().await;
+        }
         let words = ["net-options", own, other, "--set-defaults"];
         self.setup("set the network options of", &words, options).await
     }
 
     pub(super) async fn set_disk_options(&self) -> Result<(), StorageError> {
         let words = ["disk-options", &self.minor];
-        self.setup("set the options of", &words, options::of_disk(self.link)).await
+        self.setup("set the options of", &words, self.disk_options()).await
+    }
+
+    /// What has a role: in DRBD 9 the resource, before that its device.
+    fn with_role(&self) -> &str {
+        if is_9() { &self.name } else { &self.minor }
     }
 
     pub(super) async fn promote(&self, force: bool) -> Result<(), StorageError> {
         let force = Vec::from_iter(force.then(|| "--force".to_owned()));
-        self.setup("open", &["primary", &self.minor], force).await
+        self.setup("open", &["primary", self.with_role()], force).await
     }
 
     pub(super) async fn demote(&self) -> Result<(), StorageError> {
-        self.setup("close", &["secondary", &self.minor], Vec::new()).await
+        self.setup("close", &["secondary", self.with_role()], Vec::new()).await
     }
 
     pub(super) async fn outdate(&self) -> Result<(), StorageError> {

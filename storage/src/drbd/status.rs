@@ -137,6 +137,8 @@ pub(super) struct Network {
     /// Its own end and the other one, as `drbdsetup` takes them: `ipv4:192.0.2.1:11000`.
     pub(super) ends: [String; 2],
     pub(super) allows_two_primaries: bool,
+    /// Whether DRBD 9 knows a peer, which it keeps while it stands alone.
+    pub(super) has_peer: bool,
 }
 
 impl Network {
@@ -145,6 +147,11 @@ impl Network {
         for line in shown.lines() {
             let words: Vec<&str> = line.trim_end_matches(';').split_whitespace().collect();
             match words[..] {
+                ["_peer_node_id", _] => network.has_peer = true,
+                [host @ ("_this_host" | "_remote_host"), family, address] => {
+                    network.ends[usize::from(host == "_remote_host")] =
+                        format!("{family}:{address}");
+                }
                 ["_this_host", ..] => side = 0,
                 ["_remote_host", ..] => side = 1,
                 ["address", family, address] => network.ends[side] = format!("{family}:{address}"),
@@ -198,7 +205,12 @@ mod tests {
         let shown = "resource r {\n net {\n allow-two-primaries\tyes;\n }\n _remote_host {\n \
             address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
         let ends = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
-        assert_eq!(Network::read(shown), Network { ends, allows_two_primaries: true });
+        let expected = Network { ends, allows_two_primaries: true, has_peer: false };
+        assert_eq!(Network::read(shown), expected);
+        let of_9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
+            _this_host ipv6 [fd00::1]:11000;\n _remote_host ipv6 [fd00::2]:11000;\n }\n net {\n \
+            allow-two-primaries\tyes;\n";
+        assert_eq!(Network::read(of_9), Network { has_peer: true, ..expected });
     }
 
     #[test]

@@ -25,6 +25,12 @@ impl ClusterState {
         let Some(defaults) = self.defaults_on(instance.primary) else { return };
         for link in instance.disks.iter_mut().filter_map(|disk| disk.location.link_mut()) {
             link.addresses = [Some(instance.primary), instance.secondary].map(address);
+            link.first = match (link.first, instance.secondary) {
+                (Some((first, _)), Some(other)) if first != instance.primary => {
+                    Some((other, false))
+                }
+                _ => Some((instance.primary, true)),
+            };
             link.parameters = defaults.disk_parameters_set("drbd");
             let helper = defaults.cluster.settings.drbd_helper.clone();
             link.parameters.extend(helper.map(|path| (DRBD_HELPER.to_owned(), path)));

@@ -46,6 +46,10 @@ pub struct DrbdLink {
     pub secret: SharedSecret,
     /// Where the primary and the secondary node replicate. The state keeps this up to date.
     pub addresses: [String; 2],
+    /// The node whose replica has the id 0 in DRBD 9, and whether it is the primary one. The other
+    /// has the id 1; a new secondary node inherits the id of the old one. The state keeps this up
+    /// to date.
+    pub first: Option<(crate::ids::NodeUuid, bool)>,
     /// The parameters that the cluster or the group sets. The state keeps this up to date.
     pub parameters: BTreeMap<String, String>,
 }
