@@ -36,8 +36,8 @@ impl ClusterState {
     }
 
     /// Whether jobs stop waiting for this node if it does not answer: its machine was switched off,
-    /// or a job is to mark it offline or to add it again. That job may need the locks of the jobs
-    /// that wait.
+    /// it is marked offline, or a job is to mark it so or to add it again. That job may need the
+    /// locks of the jobs that wait.
     #[must_use]
     pub fn is_given_up(&self, node: NodeUuid) -> bool {
         let Some(node) = self.nodes.get(&node) else { return false };
@@ -46,7 +46,7 @@ impl ClusterState {
             OpCode::NodeAdd(op) => op.readd.is_some() && op.node_uuid == node.uuid,
             _ => false,
         };
-        !node.powered || self.is_to_be_done(gives_up)
+        !node.powered || node.offline || self.is_to_be_done(gives_up)
     }
 
     /// Whether jobs do not even wait for what this node is doing: somebody marks it offline by

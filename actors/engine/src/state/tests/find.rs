@@ -75,3 +75,13 @@ fn a_dry_run_gives_no_node_up() {
         assert_eq!(log.state.is_forced_off(node_id(1)), !dry_run);
     }
 }
+
+/// A job without the node's lock does not keep it from being marked, and may look only afterwards.
+#[test]
+fn a_node_stays_given_up_after_the_job_that_marked_it_offline() {
+    let mut state = Log::new().state;
+    assert!(!state.is_given_up(node_id(1)));
+    let node = state.nodes.get_mut(&node_id(1)).expect("exists");
+    std::sync::Arc::make_mut(node).offline = true;
+    assert!(state.is_given_up(node_id(1)));
+}
