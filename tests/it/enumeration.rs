@@ -28,6 +28,8 @@ fn text_below(dir: &Path) -> String {
 fn command_stem(stem: &str) -> &str {
     match stem {
         "instance/create" => "instance/add",
+        "instance/relocate" => "instance/move",
+        "instance/take_snapshot" => "instance/snapshot",
         "test/delay" => "debug/delay",
         "test/allocator" => "debug/iallocator",
         "tags/set" => "tags/add",

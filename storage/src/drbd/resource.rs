@@ -292,11 +292,12 @@ impl<'a> Resource<'a> {
     }
 
     pub(super) async fn disconnect(&self, [own, other]: &[String; 2]) -> Result<(), StorageError> {
-        let [one, two] = if is_9() { [&self.name, self.ids[1]] } else { [own.as_str(), other] };
+        let of_9 = [&self.name, self.ids[1]];
+        let [one, two] = if is_9() { of_9 } else { [own.as_str(), other] };
         self.setup("disconnect", &["disconnect", one, two, "--force"], Vec::new()).await
     }
 
-    /// In DRBD 8.4, a connected peer takes over the protocol and whether there may be two primaries.
+    /// In 8.4, a connected peer takes over the protocol and whether there may be two primaries.
     pub(super) async fn set_network(
         &self,
         [own, other]: &[String; 2],

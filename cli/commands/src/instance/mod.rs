@@ -15,6 +15,7 @@ mod info;
 mod like;
 mod list;
 mod list_fields;
+mod list_snapshots;
 mod many;
 mod migrate;
 mod modify;
@@ -23,10 +24,12 @@ mod reboot;
 mod recreate_disks;
 mod reinstall;
 mod remove;
+mod remove_snapshot;
 mod rename;
 mod replace_disks;
+mod revert_snapshot;
 mod shutdown;
-mod snapshots;
+mod snapshot;
 mod startup;
 mod tags;
 
@@ -61,10 +64,10 @@ pub(crate) enum InstanceCommand {
     ReplaceDisks(replace_disks::Args),
     ActivateDisks(activate_disks::Args),
     DeactivateDisks(deactivate_disks::Args),
-    Snapshot(snapshots::TakeArgs),
-    ListSnapshots(snapshots::ListArgs),
-    RevertSnapshot(snapshots::RevertArgs),
-    RemoveSnapshot(snapshots::RemoveArgs),
+    Snapshot(snapshot::Args),
+    ListSnapshots(list_snapshots::Args),
+    RevertSnapshot(revert_snapshot::Args),
+    RemoveSnapshot(remove_snapshot::Args),
     Failover(failover::Args),
     Migrate(migrate::Args),
     ChangeGroup(change_group::Args),
@@ -96,10 +99,10 @@ impl InstanceCommand {
             Self::ReplaceDisks(args) => replace_disks::run(ctx, args).await,
             Self::ActivateDisks(args) => activate_disks::run(ctx, args).await,
             Self::DeactivateDisks(args) => deactivate_disks::run(ctx, args).await,
-            Self::Snapshot(args) => snapshots::take(ctx, args).await,
-            Self::ListSnapshots(args) => snapshots::list(ctx, args).await,
-            Self::RevertSnapshot(args) => snapshots::revert(ctx, args).await,
-            Self::RemoveSnapshot(args) => snapshots::remove(ctx, args).await,
+            Self::Snapshot(args) => snapshot::run(ctx, args).await,
+            Self::ListSnapshots(args) => list_snapshots::run(ctx, args).await,
+            Self::RevertSnapshot(args) => revert_snapshot::run(ctx, args).await,
+            Self::RemoveSnapshot(args) => remove_snapshot::run(ctx, args).await,
             Self::Failover(args) => failover::run(ctx, args).await,
             Self::Migrate(args) => migrate::run(ctx, args).await,
             Self::Remove(args) => remove::run(ctx, args).await,

@@ -1,0 +1,57 @@
+//! `gantry instance list-snapshots`
+
+use gantry_model::names::InstanceName;
+use gantry_model::query::Resource;
+use gantry_model::units::Timestamp;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::HeaderArgs;
+use crate::output::table::{Column, format_table};
+use crate::output::time::format_time;
+use crate::records::records;
+
+/// List the snapshots of instances
+///
+/// The column Guest says whether it was stopped, frozen by its agent, or running.
+///
+/// Example: gantry instance list-snapshots web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance names; the default is all
+    #[arg(value_name = "INSTANCE")]
+    instance_names: Vec<InstanceName>,
+    #[command(flatten)]
+    headers: HeaderArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let names: Vec<_> = args.instance_names.iter().map(ToString::to_string).collect();
+    ctx.typed(Resource::Instance, &names);
+    let fields = ["name", "snapshot.details"];
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
+    let mut all = Vec::new();
+    for instance in records(&table) {
+        for mut snapshot in instance.items("snapshot.details").iter().cloned() {
+            snapshot["instance"] = json!(instance.text("name"));
+            all.push(snapshot);
+        }
+    }
+    if ctx.json() {
+        ctx.set_document(all.into());
+        return Ok(());
+    }
+    let zone = (ctx.io.time_zone)();
+    let row = |it: &Value| {
+        let text = |key: &str| it[key].as_str().unwrap_or("-").to_owned();
+        let time = format_time(Timestamp(it["ctime"].as_u64().unwrap_or_default()), &zone);
+        let n_disks = it["disks"].as_array().map_or(0, Vec::len).to_string();
+        vec![text("instance"), text("name"), time, n_disks, text("capture"), text("state")]
+    };
+    let mut columns = ["Instance", "Snapshot", "Time", "Disks", "Guest", "State"].map(Column::left);
+    columns[3].align_right = true;
+    let (headers, separator) = (!args.headers.no_headers, args.headers.separator.as_deref());
+    let rows: Vec<_> = all.iter().map(row).collect();
+    format_table(&columns, &rows, headers, separator).iter().try_for_each(|line| ctx.say(line))
+}

@@ -1,0 +1,45 @@
+//! `gantry instance remove-snapshot`
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceRemoveSnapshot;
+
+use super::snapshot::name_argument;
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Remove a snapshot of an instance
+///
+/// Example: gantry instance remove-snapshot --force web1 before-upgrade
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Name of the snapshot
+    #[arg(value_name = "SNAPSHOT", value_parser = name_argument)]
+    snapshot_name: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Forget the snapshot even if its storage cannot be reached, or a revert to it is unfinished
+    #[arg(long)]
+    ignore_failures: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, snapshot_name, force, ignore_failures, job } = args;
+    if !force && job.takes_effect() {
+        let question = format!(
+            "Snapshot {snapshot_name} of instance {instance_name} will be removed. Continue?"
+        );
+        ask(ctx, &question, &format!("Remove snapshot {snapshot_name}")).await?;
+    }
+    let op = InstanceRemoveSnapshot { instance_name, snapshot_name, ignore_failures };
+    let request = ctx.request(op, &job.op());
+    run_one(ctx, request, job.submit).await.map(drop)
+}

@@ -1,0 +1,44 @@
+//! `gantry instance revert-snapshot`
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::InstanceRevertSnapshot;
+
+use super::snapshot::name_argument;
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Give the disks of a stopped instance the content of a snapshot
+///
+/// What was written since is lost. The disks keep their size, and all snapshots stay.
+///
+/// Example: gantry instance revert-snapshot --force web1 before-upgrade
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Name of the snapshot
+    #[arg(value_name = "SNAPSHOT", value_parser = name_argument)]
+    snapshot_name: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, snapshot_name, force, job } = args;
+    if !force && job.takes_effect() {
+        let question = format!(
+            "Instance {instance_name} will lose all that it has written since snapshot \
+             {snapshot_name}. Continue?"
+        );
+        ask(ctx, &question, &format!("Revert instance {instance_name}")).await?;
+    }
+    let request = ctx.request(InstanceRevertSnapshot { instance_name, snapshot_name }, &job.op());
+    run_one(ctx, request, job.submit).await.map(drop)
+}

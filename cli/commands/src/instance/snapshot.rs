@@ -1,0 +1,42 @@
+//! `gantry instance snapshot`
+
+use gantry_model::names::InstanceName;
+use gantry_model::objects::check_snapshot_name;
+use gantry_model::opcodes::InstanceTakeSnapshot;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+pub(super) fn name_argument(text: &str) -> Result<String, String> {
+    check_snapshot_name(text).map(|()| text.to_owned())
+}
+
+/// Take a snapshot of all disks of an instance
+///
+/// The disks must be of template thin, rbd, file or sharedfile. A running guest pauses for a
+/// moment; with use_guest_agent, its agent freezes the file systems first.
+///
+/// Example: gantry instance snapshot web1 before-upgrade
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Name of the snapshot; the default is snap1, snap2 and so on
+    #[arg(value_name = "SNAPSHOT", value_parser = name_argument)]
+    snapshot_name: Option<String>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { instance_name, snapshot_name, job } = args;
+    let request = ctx.request(InstanceTakeSnapshot { instance_name, snapshot_name }, &job.op());
+    let end = run_one(ctx, request, job.submit).await?;
+    match end.as_ref().and_then(|end| end.results.first()?.as_str()) {
+        Some(name) => ctx.say(&format!("Snapshot {name} was taken")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,48 @@
+//! `gantry storage diagnose` (C131)
+
+use serde_json::Value;
+
+use super::{entries, items, show_providers};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::PriorityArgs;
+use crate::records::leaf;
+
+/// Show for each provider whether it works on each node, and why not
+///
+/// Example: gantry storage diagnose
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+/// Of one directory: its path, whether it works, why not, and its parameters.
+fn status(found: &Value) -> String {
+    let names: Vec<_> = items(&found[3]).iter().map(|it| leaf(&it[0])).collect();
+    let parameters = match names.is_empty() {
+        true => "no parameters".to_owned(),
+        false => format!("parameters: {}", names.join(", ")),
+    };
+    let state =
+        if found[1] == true { "valid".into() } else { format!("invalid - {}", leaf(&found[2])) };
+    format!("{state} (path: {}) [{parameters}]", leaf(&found[0]))
+}
+
+fn diagnosis(row: &Value) -> Vec<String> {
+    let mut lines = vec![format!("Provider: {}", leaf(&row[0])), "---".to_owned()];
+    for (node, found) in entries(&row[1]) {
+        let status = items(found).first().map_or("ExtStorage provider not found".into(), status);
+        lines.push(format!("  Node: {node}, status: {status}"));
+    }
+    lines.push("  --".to_owned());
+    for (group, works) in entries(&row[2]) {
+        let word = if works == true { "valid" } else { "invalid" };
+        lines.push(format!("  For nodegroup: {group} --> {word}"));
+    }
+    lines
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    show_providers(ctx, Vec::new(), args.priority, diagnosis).await
+}

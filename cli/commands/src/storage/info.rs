@@ -1,0 +1,41 @@
+//! `gantry storage info` (C132)
+
+use serde_json::Value;
+
+use super::{entries, items, show_providers};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::PriorityArgs;
+use crate::records::leaf;
+
+/// Show the node groups in which providers work, and their parameters
+///
+/// Example: gantry storage info
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Provider names; the default is all
+    #[arg(value_name = "PROVIDER")]
+    names: Vec<String>,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+fn details(row: &Value) -> Vec<String> {
+    let valid = entries(&row[2]).filter(|(_, works)| *works == true);
+    let groups: Vec<_> = valid.map(|(group, _)| format!("      {group}")).collect();
+    let mut lines = vec![format!("{}:", leaf(&row[0]))];
+    if groups.is_empty() {
+        lines.push("  - Invalid for all nodegroups".to_owned());
+        return lines;
+    }
+    lines.push("  - Valid for nodegroups:".to_owned());
+    lines.extend(groups.into_iter().chain(["  - Supported parameters:".to_owned()]));
+    lines.extend(
+        items(&row[3]).iter().map(|it| format!("      {}: {}", leaf(&it[0]), leaf(&it[1]))),
+    );
+    lines
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    show_providers(ctx, args.names, args.priority, details).await
+}

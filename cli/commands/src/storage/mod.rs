@@ -1,0 +1,68 @@
+//! `gantry storage`, `gnt-storage`. Both commands show the same answer.
+
+mod diagnose;
+mod info;
+
+use std::collections::BTreeMap;
+
+use gantry_model::opcodes::ExtStorageDiagnose;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+
+const FIELDS: [&str; 4] = ["name", "node_status", "nodegroup_status", "parameters"];
+
+/// Commands on external storage providers.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum StorageCommand {
+    Diagnose(diagnose::Args),
+    Info(info::Args),
+}
+
+impl StorageCommand {
+    pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Diagnose(args) => diagnose::run(ctx, args).await,
+            Self::Info(args) => info::run(ctx, args).await,
+        }
+    }
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+async fn show_providers(
+    ctx: &mut Context<'_>,
+    names: Vec<String>,
+    priority: PriorityArgs,
+    show: fn(&Value) -> Vec<String>,
+) -> Result<(), CommandError> {
+    let options = OpOptions { priority: priority.priority.number(), ..OpOptions::default() };
+    let op = ExtStorageDiagnose {
+        output_fields: FIELDS.map(String::from).to_vec(),
+        names: names.clone(),
+    };
+    let request = ctx.request(op, &options);
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    if ctx.json() {
+        let object = |row| json!(FIELDS.iter().zip(items(row)).collect::<BTreeMap<_, _>>());
+        ctx.set_document(rows.iter().map(object).collect());
+        return Ok(());
+    }
+    let missing = names.iter().filter(|name| rows.iter().all(|row| row[0] != **name));
+    let mut blocks: Vec<_> = rows.iter().map(show).collect();
+    blocks.extend(missing.map(|name| vec![format!("{name}: Not Found")]));
+    if blocks.is_empty() {
+        return ctx.say("No node has an external storage provider");
+    }
+    blocks.iter().try_for_each(|lines| ctx.say(&format!("{}\n", lines.join("\n"))))
+}
