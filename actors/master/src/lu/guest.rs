@@ -235,6 +235,15 @@ pub(super) fn other_start(report: &GuestReport, instance: &Instance, node: &Node
     Fault::new(FaultCode::WrongState, text)
 }
 
+/// Asks every node that may have a guest of the instance, the primary node last.
+pub(super) fn all_queries(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let own = (primary(state, instance)?.uuid, guest_query(instance));
+    Ok(elsewhere_queries(state, instance).chain([own]).collect())
+}
+
 /// Asks the other nodes that may have a guest of the instance: its secondary node, where a move may
 /// have left one, former nodes that could not stop theirs, and all that reach its disks.
 pub(super) fn elsewhere_queries(

@@ -20,9 +20,7 @@ impl LogicalUnit for InstanceDeactivateDisks {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let instance = guest::find(state, &self.instance_name)?;
-        let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
-        Ok(guest::elsewhere_queries(state, instance).chain([primary]).collect())
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Vec<Step>, Fault> {

@@ -57,9 +57,9 @@ impl LogicalUnit for InstanceRename {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
-        let others = guest::elsewhere_queries(state, instance);
-        Ok(others.chain([primary]).chain(name_check(self).query(state)).collect())
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.extend(name_check(self).query(state));
+        Ok(queries)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Instance, Fault> {

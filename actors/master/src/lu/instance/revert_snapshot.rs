@@ -22,9 +22,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let instance = guest::find(state, &self.instance_name)?;
-        let own = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
-        Ok(guest::elsewhere_queries(state, instance).chain([own]).collect())
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Subject, Fault> {

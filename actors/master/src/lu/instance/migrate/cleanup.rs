@@ -46,8 +46,7 @@ pub(super) fn facts_of_all(
     state: &ClusterState,
     instance: &Instance,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    let primary = (guest::primary(state, instance)?.uuid, guest::guest_query(instance));
-    Ok(guest::elsewhere_queries(state, instance).chain([primary]).collect())
+    guest::all_queries(state, instance)
 }
 
 /// The node with the newest guest of the instance. If there is none, a silent node may have it.

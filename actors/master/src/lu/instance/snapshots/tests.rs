@@ -21,7 +21,7 @@ fn names(rig: &Rig) -> Vec<String> {
     all.map(|it| it.name.clone()).collect()
 }
 
-/// The job has ended after so many steps.
+/// Simulates a job that ended after the given number of steps.
 fn interrupt(rig: &mut Rig, op: &OpCode, n_steps: usize) {
     for step in &all_steps(op, &rig.check(op).expect("possible"))[..n_steps] {
         rig.act(&step.act).expect("done");
