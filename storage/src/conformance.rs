@@ -167,7 +167,7 @@ async fn content(bench: &dyn Bench, disk: &Volume) -> Option<Vec<u8>> {
             assert_eq!(bytes.len() as u64, disk.size.bytes());
             Some(bytes)
         }
-        Device::Record | Device::Network => {
+        Device::Record | Device::Rbd(_) => {
             assert!(storage.capabilities().records.is_some());
             storage.detach(disk).await.expect("detaches");
             None

@@ -166,7 +166,7 @@ impl Content {
 async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
     match storage.attach(disk).await? {
         Device::Path(path) => Ok(path),
-        Device::Record | Device::Network => {
+        Device::Record | Device::Rbd(_) => {
             storage.detach(disk).await.and(Err(StorageError::NoData(disk.template())))
         }
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, run_blocking};
+use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, RbdImage, run_blocking};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
@@ -57,6 +57,14 @@ struct Scripts<'a> {
     known: Vec<String>,
     variables: Vec<(String, String)>,
     _turn: tokio::sync::MutexGuard<'a, ()>,
+}
+
+/// What `attach` has printed (row X87). It may leave out the device if it has a URI.
+struct Attached {
+    path: Option<PathBuf>,
+    /// For KVM.
+    uri: Option<String>,
+    found: Found,
 }
 
 /// The directory of a provider, and the names of its parameters.
@@ -138,7 +146,7 @@ impl ExtStorage {
     }
 
     async fn scripts<'a>(&'a self, disk: &'a Volume) -> Result<Scripts<'a>, StorageError> {
-        let DiskLocation::Ext { provider, name, parameters } = &disk.location else {
+        let DiskLocation::Ext { provider, name, parameters, label, .. } = &disk.location else {
             return Err(StorageError::not_of(DiskTemplate::Ext, disk));
         };
         if disk.size.0 == 0 {
@@ -150,7 +158,8 @@ impl ExtStorage {
         let own =
             parameters.iter().map(|(key, it)| (format!("EXTP_{}", key.to_uppercase()), it.clone()));
         let ids = [("VOL_NAME".into(), name.clone()), ("VOL_UUID".into(), disk.uuid.to_string())];
-        let (storage, variables) = (self, own.chain(ids).collect());
+        let label = label.clone().map(|label| ("VOL_CNAME".into(), label));
+        let (storage, variables) = (self, own.chain(ids).chain(label).collect());
         let _turn =
             self.turns[usize::from(disk.uuid.0.as_bytes()[0]) % self.turns.len()].lock().await;
         Ok(Scripts { storage, disk, provider, directory, known, variables, _turn })
@@ -200,8 +209,8 @@ impl Scripts<'_> {
         self.storage.work(work).await?
     }
 
-    /// The device of the volume and its size; `None` if the provider refuses to attach it.
-    async fn device(&self) -> Result<Option<(PathBuf, Found)>, StorageError> {
+    /// `None` if the provider refuses to attach the volume.
+    async fn device(&self) -> Result<Option<Attached>, StorageError> {
         let said = match self.run("attach", &[]).await {
             Err(StorageError::Tool { source, .. })
                 if matches!(*source, CommandError::Failed { .. }) =>
@@ -213,13 +222,51 @@ impl Scripts<'_> {
             said => said?,
         };
         let path = PathBuf::from(said.lines().next().unwrap_or_default());
+        let uris = said.lines().skip(1).filter_map(|line| line.trim().split_once(':'));
+        let uri = uris.filter(|it| it.0.eq_ignore_ascii_case("kvm")).map(|it| it.1.into()).next();
+        if let Some(only) = uri.as_deref().filter(|_| path.as_os_str().is_empty()) {
+            let found = Found { size_bytes: self.size_at(only).await?, in_use: false };
+            return Ok(Some(Attached { path: None, uri, found }));
+        }
         let found = find_device(&*self.storage.blocking, path.clone()).await?;
         let why = format!("provider {} names no block device, but {path:?}", self.provider);
-        found.map(|found| Some((path, found))).ok_or(StorageError::NotSetUp { why })
+        let found = found.ok_or(StorageError::NotSetUp { why })?;
+        Ok(Some(Attached { path: Some(path), uri, found }))
+    }
+
+    fn image(&self, uri: Option<&str>) -> Result<RbdImage, StorageError> {
+        uri.and_then(RbdImage::from_uri).ok_or_else(|| StorageError::NotSetUp {
+            why: format!(
+                "for access=userspace, attach of provider {} must print a line \
+                 kvm:rbd:POOL/[NAMESPACE/]IMAGE[:id=USER][:conf=PATH]",
+                self.provider
+            ),
+        })
+    }
+
+    async fn size_at(&self, uri: &str) -> Result<u64, StorageError> {
+        crate::rbd::size_of(&*self.storage.runner, &self.image(Some(uri))?).await
+    }
+
+    /// Opens the volume, and returns what `choose` makes of it.
+    async fn open(
+        &self,
+        choose: impl FnOnce(Attached) -> Result<Device, StorageError>,
+    ) -> Result<Device, StorageError> {
+        let Some(attached) = self.device().await? else {
+            let (disk, place) = (self.disk.uuid, self.disk.location.to_string());
+            return Err(StorageError::NotFound { disk, place });
+        };
+        self.mark(Some(true)).await?;
+        check_holds(self.disk, Some(attached.found.size_bytes))?;
+        let device = choose(attached)?;
+        // A migration opens it on two nodes, and this call cannot know that none will follow.
+        self.run("open", &[("VOL_OPEN_EXCLUSIVE", "False".to_owned())]).await?;
+        Ok(device)
     }
 
     async fn find(&self) -> Result<Option<Found>, StorageError> {
-        let Some((_, found)) = self.device().await? else { return Ok(None) };
+        let Some(Attached { found, .. }) = self.device().await? else { return Ok(None) };
         let in_use = self.mark(None).await?;
         if !in_use {
             self.run("detach", &[]).await?;
@@ -308,14 +355,25 @@ impl Storage for ExtStorage {
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
-            let (path, found) = scripts.device().await?.unzip();
-            if found.is_some() {
-                scripts.mark(Some(true)).await?;
-            }
-            check_holds(disk, found.map(|found| found.size_bytes))?;
-            // A migration opens it on two nodes, and this call cannot know that none will follow.
-            scripts.run("open", &[("VOL_OPEN_EXCLUSIVE", "False".to_owned())]).await?;
-            Ok(Device::Path(path.unwrap_or_default()))
+            let why = format!(
+                "provider {} offers no block device, so only a guest with access=userspace can use \
+                 its volumes",
+                scripts.provider
+            );
+            scripts.open(|it| it.path.map(Device::Path).ok_or(StorageError::NotSetUp { why })).await
+        })
+    }
+
+    fn attach_for_guest<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Device, StorageError>> {
+        if !matches!(disk.location, DiskLocation::Ext { userspace: true, .. }) {
+            return self.attach(disk);
+        }
+        Box::pin(async {
+            let scripts = self.scripts(disk).await?;
+            scripts.open(|it| scripts.image(it.uri.as_deref()).map(Device::Rbd)).await
         })
     }
 

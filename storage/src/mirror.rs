@@ -34,7 +34,7 @@ pub trait Mirror: Send + Sync {
     ) -> BoxFuture<'a, Result<(), StorageError>>;
 
     /// Makes a change of this replica; done again, it changes nothing. [`ReplicaChange::Verify`]
-    /// only connects: the caller looks at the state.
+    /// only connects, and [`ReplicaChange::Confirm`] does nothing: the caller looks at the state.
     ///
     /// # Errors
     /// When its storage is missing, or a renewal would take the only current data from a guest.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Command, CommandError, CommandRunner, Device};
+use gantry_host::{Command, CommandError, CommandRunner, Device, RbdImage};
 use gantry_model::ids::SnapshotUuid;
 use gantry_model::node_calls::{DiskCreate, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
@@ -34,8 +34,8 @@ const PATIENCE: [&str; 3] =
 /// How long a command may take. The removal of a large image needs minutes.
 const TIME: Duration = Duration::from_secs(30 * 60);
 
-/// How long a rollback may take, which visits every object of the image, and how often the node is
-/// told that it goes on. [`PATIENCE`] ends one that hangs.
+/// How long a rollback may take, and how often it reports progress. It visits every object of the
+/// image; [`PATIENCE`] ends one that hangs.
 const ROLLBACK_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 const ROLLBACK_SIGN: Duration = Duration::from_secs(30);
 
@@ -84,6 +84,17 @@ struct Mapping {
 
 fn status(error: &CommandError) -> Option<i32> {
     if let CommandError::Failed { status, .. } = error { status.code() } else { None }
+}
+
+/// The size in bytes of the image behind a disk of another storage.
+pub(crate) async fn size_of(
+    runner: &dyn CommandRunner,
+    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
+) -> Result<u64, StorageError> {
+    let image = Image { runner, pool, namespace, name, user };
+    let conf = (!conf.is_empty()).then(|| format!("--conf={conf}"));
+    let info = image.read::<Info>(image.on_it(&["info"]).args(conf)).await;
+    Ok(info.map_err(image.failed("look for"))?.size)
 }
 
 impl Image<'_> {
@@ -277,11 +288,14 @@ impl Storage for RbdStorage {
         &'a self,
         disk: &'a Volume,
     ) -> BoxFuture<'a, Result<Device, StorageError>> {
-        if !matches!(disk.location, DiskLocation::Rbd { userspace: true, .. }) {
+        let DiskLocation::Rbd { pool, namespace, name, user, userspace: true } =
+            disk.location.clone()
+        else {
             return self.attach(disk);
-        }
+        };
         Box::pin(async {
-            check_holds(disk, self.image(disk)?.size().await?).map(|_| Device::Network)
+            check_holds(disk, self.image(disk)?.size().await?)?;
+            Ok(Device::Rbd(RbdImage { pool, namespace, name, user, conf: String::new() }))
         })
     }
 

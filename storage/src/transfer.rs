@@ -1,26 +1,31 @@
 //! A part of a disk as a stream of bytes, for a copy to another node (row D121).
 //!
-//! The stream is frames: offset and length of a piece, as two big-endian `u64`, and then its data.
+//! The stream is frames: the offset of a piece, its length, and its length in the stream, as three
+//! big-endian `u64`, and then its data. They are deflated if the second length is the smaller one.
 //! Holes and blocks of zeros are left out. The last frame has the length 0, and the checksum of all
 //! pieces in place of an offset. The writer compares it with what it reads back from its disk.
 //!
 //! All calls block their thread.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
 use gantry_host::{BulkWriter, progress, sparse};
+use miniz_oxide::deflate::compress_to_vec;
+use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 /// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
 const PIECE_BYTES: u64 = 1 << 20;
-const HEADER_BYTES: usize = 16;
+const HEADER_BYTES: usize = 24;
 
-fn header(first: u64, length: u64) -> Vec<u8> {
-    [first.to_be_bytes(), length.to_be_bytes()].concat()
+fn header(first: u64, length: u64, sent: u64) -> Vec<u8> {
+    [first, length, sent].map(u64::to_be_bytes).concat()
 }
 
 fn add(sum: &mut Hasher, offset: u64, data: &[u8]) {
@@ -38,18 +43,24 @@ pub struct PartReader {
     rest: Range<u64>,
     /// `None` after the last frame.
     sum: Option<Hasher>,
+    compression: u8,
+    /// The frames that the network may still hold. Their memory is used again, because new pages
+    /// cost as much as reading into them.
+    sent: VecDeque<Bytes>,
 }
 
 impl PartReader {
-    /// For these bytes of a file or block device.
-    pub fn open(device: &Path, part: Range<u64>) -> io::Result<Self> {
-        Ok(Self { file: File::open(device)?, rest: part, sum: Some(Hasher::new()) })
+    /// For these bytes of a file or block device. `compression` is a level of deflate, or 0.
+    pub fn open(device: &Path, part: Range<u64>, compression: u8) -> io::Result<Self> {
+        let (sum, sent) = (Some(Hasher::new()), VecDeque::new());
+        Ok(Self { file: File::open(device)?, rest: part, sum, compression, sent })
     }
 
     /// The next frame; `None` after the last.
-    pub fn frame(&mut self) -> io::Result<Option<Vec<u8>>> {
+    pub fn frame(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut sum) = self.sum.take() else { return Ok(None) };
-        let mut frame = Vec::new();
+        let unused = self.sent.pop_front_if(|frame| frame.is_unique());
+        let mut frame = unused.map(BytesMut::from).unwrap_or_default();
         while let Some(data) = sparse::next_data(&self.file, self.rest.start)? {
             let (start, end) = (data.start, data.end.min(self.rest.end));
             if start >= end {
@@ -58,16 +69,24 @@ impl PartReader {
             let length = (end - start).min(PIECE_BYTES);
             self.rest.start = start + length;
             frame.resize(HEADER_BYTES + length as usize, 0);
-            let (head, piece) = frame.split_at_mut(HEADER_BYTES);
+            let piece = &mut frame[HEADER_BYTES..];
             self.file.read_exact_at(piece, start)?;
-            if piece.chunks(ZEROS.len()).any(|block| block != &ZEROS[..block.len()]) {
-                head.copy_from_slice(&header(start, length));
-                add(&mut sum, start, piece);
-                self.sum = Some(sum);
-                return Ok(Some(frame));
+            if piece.chunks(ZEROS.len()).all(|block| block == &ZEROS[..block.len()]) {
+                continue;
             }
+            add(&mut sum, start, piece);
+            self.sum = Some(sum);
+            let packed = (self.compression > 0).then(|| compress_to_vec(piece, self.compression));
+            if let Some(packed) = packed.filter(|packed| packed.len() < piece.len()) {
+                frame.truncate(HEADER_BYTES);
+                frame.extend_from_slice(&packed);
+            }
+            let head = header(start, length, (frame.len() - HEADER_BYTES) as u64);
+            frame[..HEADER_BYTES].copy_from_slice(&head);
+            self.sent.push_back(frame.freeze());
+            return Ok(self.sent.back().cloned());
         }
-        Ok(Some(header(sum.finalize().into(), 0)))
+        Ok(Some(header(sum.finalize().into(), 0, 0).into()))
     }
 }
 
@@ -140,12 +159,15 @@ impl PartWriter {
         while !bytes.is_empty() {
             let (head, rest) = bytes.split_at(bytes.len().min(HEADER_BYTES - self.head.len()));
             self.head.extend_from_slice(head);
-            let Some((first, length)) = self.header()? else { break };
-            let room = &mut self.piece.first(length)[self.n_filled..];
+            let Some([first, length, sent]) = self.header()? else { break };
+            let room = &mut self.piece.first(sent)[self.n_filled..];
             let (data, later) = rest.split_at(rest.len().min(room.len()));
             room[..data.len()].copy_from_slice(data);
             (self.n_filled, bytes) = (self.n_filled + data.len(), later);
-            if self.n_filled as u64 == length {
+            if self.n_filled as u64 == sent {
+                if sent < length {
+                    self.inflate(sent, length)?;
+                }
                 self.store(first, length)?;
                 self.head.clear();
                 self.n_filled = 0;
@@ -154,14 +176,23 @@ impl PartWriter {
         Ok(())
     }
 
-    fn header(&self) -> io::Result<Option<(u64, u64)>> {
-        let [first, length, ..] = self.head.as_chunks::<8>().0 else { return Ok(None) };
-        let (first, length) = (u64::from_be_bytes(*first), u64::from_be_bytes(*length));
+    fn header(&self) -> io::Result<Option<[u64; 3]>> {
+        let [first, length, sent] = self.head.as_chunks::<8>().0 else { return Ok(None) };
+        let [first, length, sent] = [*first, *length, *sent].map(u64::from_be_bytes);
         let is_inside = first >= self.rest.start && length <= self.rest.end.saturating_sub(first);
-        if self.sum.is_some() || length > PIECE_BYTES || (length > 0 && !is_inside) {
+        let fits = sent <= length && length <= PIECE_BYTES;
+        if self.sum.is_some() || !fits || (length > 0 && !is_inside) {
             return Err(damaged("the other node has sent data that were not asked for"));
         }
-        Ok(Some((first, length)))
+        Ok(Some([first, length, sent]))
+    }
+
+    fn inflate(&mut self, sent: u64, length: u64) -> io::Result<()> {
+        let data = decompress_to_vec_with_limit(self.piece.first(sent), length as usize).ok();
+        let data = data.filter(|data| data.len() as u64 == length);
+        let data = data.ok_or_else(|| damaged("the other node has sent damaged data"))?;
+        self.piece.first(length).copy_from_slice(&data);
+        Ok(())
     }
 
     fn store(&mut self, first: u64, length: u64) -> io::Result<()> {
@@ -205,13 +236,14 @@ mod tests {
     const SIZE: u64 = 5 * PIECE_BYTES;
 
     /// The stream of a disk with data, a hole, zeros and data, and a disk full of old data.
-    fn stream_and_target(dir: &Path) -> Vec<u8> {
+    fn stream_and_target(dir: &Path, compression: u8) -> Vec<u8> {
         let source = File::create(dir.join("source")).expect("created");
         source.write_all_at(&[7; 5000], 0).expect("written");
         source.write_all_at(&vec![0; 2 * PIECE_BYTES as usize], 2 * PIECE_BYTES).expect("written");
         source.write_all_at(&[8], SIZE - 1).expect("written");
         std::fs::write(dir.join("target"), vec![b'o'; SIZE as usize]).expect("written");
-        let mut reader = PartReader::open(&dir.join("source"), 0..SIZE).expect("opens");
+        let mut reader =
+            PartReader::open(&dir.join("source"), 0..SIZE, compression).expect("opens");
         std::iter::from_fn(|| reader.frame().expect("reads")).flatten().collect()
     }
 
@@ -224,20 +256,25 @@ mod tests {
     // covers: D121
     #[test]
     fn zeros_are_not_sent_and_the_copy_is_equal_all_the_same() {
-        let dir = tempfile::tempdir().expect("tempdir");
-        let sent = copy(dir.path(), &stream_and_target(dir.path()), 0..SIZE).expect("copied");
-        assert!(sent <= 2 * PIECE_BYTES, "{sent}");
-        let read = |name| std::fs::read(dir.path().join(name)).expect("reads");
-        assert!(read("source") == read("target"));
+        for (compression, bytes_max) in [(0, 2 * PIECE_BYTES), (6, 1000)] {
+            let dir = tempfile::tempdir().expect("tempdir");
+            let stream = stream_and_target(dir.path(), compression);
+            assert!(stream.len() as u64 <= bytes_max, "{}", stream.len());
+            copy(dir.path(), &stream, 0..SIZE).expect("copied");
+            let read = |name| std::fs::read(dir.path().join(name)).expect("reads");
+            assert!(read("source") == read("target"));
+        }
     }
 
     #[test]
     fn a_stream_that_is_cut_changed_or_outside_its_part_is_refused() {
-        let dir = tempfile::tempdir().expect("tempdir");
-        let mut stream = stream_and_target(dir.path());
-        copy(dir.path(), &stream[..stream.len() - HEADER_BYTES], 0..SIZE).expect_err("cut");
-        copy(dir.path(), &stream, 0..SIZE - 1).expect_err("outside");
-        stream[HEADER_BYTES] ^= 1;
-        copy(dir.path(), &stream, 0..SIZE).expect_err("changed");
+        for compression in [0, 6] {
+            let dir = tempfile::tempdir().expect("tempdir");
+            let mut stream = stream_and_target(dir.path(), compression);
+            copy(dir.path(), &stream[..stream.len() - HEADER_BYTES], 0..SIZE).expect_err("cut");
+            copy(dir.path(), &stream, 0..SIZE - 1).expect_err("outside");
+            stream[HEADER_BYTES] ^= 1;
+            copy(dir.path(), &stream, 0..SIZE).expect_err("changed");
+        }
     }
 }

@@ -6,7 +6,7 @@ use gantry_model::objects::{DiskLocation, DiskMode, MirrorRole, MirrorState, Rep
 use gantry_model::units::MiB;
 use gantry_storage::conformance::mirror::{self as suite, Reply, Request};
 use gantry_storage::conformance::{bootable, new_disk};
-use gantry_storage::fake::{FakeStorage, FakeStore};
+use gantry_storage::fake::{FakeLink, FakeStorage, FakeStore};
 use gantry_storage::{Mirror, Records, Storage, StorageError};
 use uuid::Uuid;
 
@@ -179,7 +179,8 @@ impl suite::Pair for Pair {
     }
 
     fn set_link(&self, is_up: bool) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.world.set_link(self.disk.uuid, is_up).await.expect("changed") })
+        let link = if is_up { FakeLink::Up } else { FakeLink::Cut };
+        Box::pin(async move { self.world.set_link(self.disk.uuid, link).await.expect("changed") })
     }
 }
 

@@ -63,7 +63,13 @@ impl LabBench {
             }
             DiskTemplate::Ext => {
                 let parameters = BTreeMap::from([("dir".into(), "/srv/volumes".into())]);
-                DiskLocation::Ext { provider: "loop".into(), name, parameters }
+                DiskLocation::Ext {
+                    provider: "loop".into(),
+                    name,
+                    parameters,
+                    userspace: false,
+                    label: None,
+                }
             }
             _ => {
                 let minor = NEXT_MINOR.fetch_add(1, Ordering::Relaxed);

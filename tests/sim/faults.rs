@@ -11,14 +11,16 @@ use std::time::Duration;
 use gantry_engine::state::NEXT_LEVELS;
 use gantry_hv::fake::FakeEffect;
 use gantry_link::sim::Dice;
+use gantry_model::ids::DiskUuid;
 use gantry_node::{CrashAt, CrashSpec};
-use gantry_storage::fake::FakeStoreEffect;
+use gantry_storage::fake::{FakeLink, FakeStoreEffect};
 use gantry_store::Store;
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
 use super::shape::Shape;
-use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, ops};
+use crate::invariants::world_name;
+use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, guests_write, ops};
 
 /// Shortest and longest time that something is broken.
 const LASTS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(25)];
@@ -64,6 +66,8 @@ pub enum FaultKind {
     Isolation,
     /// Some machines cannot reach the others.
     Split,
+    /// The replicas of the disks on a machine cannot reach their peers, while guests write.
+    ReplicationCut,
     /// Flushes of a log take long.
     SlowDisk,
     /// The disk of a log has no space.
@@ -88,7 +92,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All of them.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Crash,
         Self::PowerLoss,
         Self::TornDisks,
@@ -98,6 +102,7 @@ impl FaultKind {
         Self::OneWay,
         Self::Isolation,
         Self::Split,
+        Self::ReplicationCut,
         Self::SlowDisk,
         Self::FullDisk,
         Self::ClockJump,
@@ -123,6 +128,7 @@ impl FaultKind {
             Self::OneWay => "one-way partition",
             Self::Isolation => "isolation",
             Self::Split => "split",
+            Self::ReplicationCut => "cut replication",
             Self::SlowDisk => "slow disk",
             Self::FullDisk => "full disk",
             Self::ClockJump => "clock jump",
@@ -144,6 +150,8 @@ enum End {
     Resume(MachineNumber),
     Heal(MachineNumber, MachineNumber),
     Rejoin(MachineNumber),
+    NoticeCut(DiskUuid),
+    Reconnect(DiskUuid),
     FastDisk(MachineNumber),
     MakeRoom(MachineNumber),
 }
@@ -157,6 +165,8 @@ pub(super) struct Trouble {
     paused: BTreeSet<MachineNumber>,
     /// Those whose guests die with them next.
     with_guests: BTreeSet<MachineNumber>,
+    /// The disks whose replicas do not reach each other.
+    cut_off: BTreeSet<DiskUuid>,
     /// Whether machines are upgraded, one after the other.
     upgrades: bool,
     /// Asks for other masters.
@@ -175,6 +185,7 @@ impl Trouble {
             agenda: Vec::new(),
             paused: BTreeSet::new(),
             with_guests: BTreeSet::new(),
+            cut_off: BTreeSet::new(),
             upgrades: shape.upgrades,
             administrator,
             counts: BTreeMap::new(),
@@ -220,6 +231,7 @@ impl Trouble {
                 self.ends(End::Rejoin(victim));
             }
             FaultKind::Split => self.split(),
+            FaultKind::ReplicationCut => self.cut_replication(victim).await,
             FaultKind::SlowDisk => {
                 let [fast, slow] = SLOW_FLUSH;
                 self.cluster.slow_flushes(victim, self.dice.between(fast, slow));
@@ -339,6 +351,21 @@ impl Trouble {
         }
     }
 
+    async fn cut_replication(&mut self, machine: MachineNumber) {
+        let node = world_name(self.cluster.name(machine).as_str());
+        let disks = self.cluster.disks().disks().await.expect("a world in memory");
+        for disk in disks.iter().filter(|disk| disk.node == node && disk.replica.is_some()) {
+            if self.cut_off.insert(disk.disk) {
+                self.set_link(disk.disk, FakeLink::Failing).await;
+                self.ends(End::NoticeCut(disk.disk));
+            }
+        }
+    }
+
+    async fn set_link(&self, disk: DiskUuid, link: FakeLink) {
+        self.cluster.disks().set_link(disk, link).await.expect("a world in memory");
+    }
+
     fn jump_clock(&mut self, machine: MachineNumber) {
         let by = self.dice.between(Duration::ZERO, JUMP_MAX).as_micros();
         let by = i64::try_from(by).unwrap_or_default();
@@ -365,6 +392,9 @@ impl Trouble {
 
     /// Ends what is due, and does what service managers do.
     pub(super) async fn tend(&mut self) {
+        if !self.cut_off.is_empty() {
+            guests_write(self.cluster.guests(), self.cluster.disks()).await;
+        }
         let now = Instant::now();
         let due: Vec<End> = self.agenda.extract_if(.., |(at, _)| *at <= now).map(|e| e.1).collect();
         for end in due {
@@ -420,6 +450,14 @@ impl Trouble {
                 if !self.paused.contains(&machine) {
                     self.cluster.rejoin(machine);
                 }
+            }
+            End::NoticeCut(disk) => {
+                self.set_link(disk, FakeLink::Cut).await;
+                self.ends(End::Reconnect(disk));
+            }
+            End::Reconnect(disk) => {
+                self.set_link(disk, FakeLink::Up).await;
+                self.cut_off.remove(&disk);
             }
             End::FastDisk(machine) => self.cluster.slow_flushes(machine, Duration::ZERO),
             End::MakeRoom(machine) => self.cluster.fill_log_disk(machine, None),
@@ -483,7 +521,9 @@ impl Trouble {
 }
 
 /// Calls that clients of the simulation cause, by their wire names.
-const CALLS: [&str; 9] = [
+const CALLS: [&str; 11] = [
+    "disk.change-replica",
+    "disk.grow",
     "disk.create",
     "disk.remove",
     "disk.set-role",

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use gantry_engine::state::ClusterState;
-use gantry_hv::fake::FakeRunning;
 use gantry_link::sim::Dice;
-use gantry_model::jobs::JobStatus;
-use gantry_model::objects::{AdminState, Disk, Instance, JobPlacement, MirrorRole};
-use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
+use gantry_model::objects::JobPlacement;
+use gantry_model::opcodes::OpCode;
 use gantry_model::query::Resource;
 use gantry_model::sabotage::{self, Guard};
 use gantry_runtime::simulate;
-use gantry_storage::fake::FakeDisk;
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -23,7 +19,6 @@ use super::panics;
 use super::report::Outcome;
 use super::shape::Shape;
 use super::workload::Worker;
-use crate::invariants::world_name;
 use crate::seeds::derived_seed;
 use crate::{MachineNumber, SimCluster, ops};
 
@@ -157,7 +152,7 @@ async fn judge(cluster: &SimCluster, n_nodes: usize, history: &History) -> Vec<S
     let mut wrong = lost_machines(cluster, n_nodes).await;
     // Before the clearing up, which takes away what a client's removal has left half done.
     wrong.extend(history.check(&cluster.state()));
-    wrong.extend(clear_up(cluster).await);
+    wrong.extend(cluster.clear_up().await);
     wrong.extend(cluster.wrongs().await);
     wrong
 }
@@ -169,95 +164,6 @@ async fn lost_machines(cluster: &SimCluster, n_nodes: usize) -> Vec<String> {
         if let Err(error) = cluster.client_at(door).query(Resource::Cluster, &[], &[]).await {
             let why = ErrorChain(&error);
             wrong.push(format!("machine {} does not reach the master: {why}", door.0));
-        }
-    }
-    wrong
-}
-
-/// Whether a removal of this instance has failed when some of its disks were gone already.
-fn is_replica_removed(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> bool {
-    let n_replicas = 1 + usize::from(instance.secondary.is_some());
-    let is_whole =
-        |disk: &Disk| disks.iter().filter(|found| found.disk == disk.uuid).count() == n_replicas;
-    !instance.disks.iter().all(is_whole)
-        && has_failed(state, &ops::remove(instance.name.as_str()).into())
-}
-
-/// Whether a migration of this instance has ended between its nodes: something of it is where it
-/// does not belong, or both replicas of a disk may still be used.
-fn is_replica_moved(state: &ClusterState, instance: &Instance, world: &Worlds) -> bool {
-    let home = state.nodes.get(&instance.primary).map(|node| world_name(node.name.as_str()));
-    let is_shared = |disk: &FakeDisk| {
-        let role = disk.replica.and_then(|replica| replica.role);
-        role == Some(MirrorRole::Shared) && instance.disks.iter().any(|own| own.uuid == disk.disk)
-    };
-    world.guests_of(instance).any(|guest| Some(&guest.node) != home.as_ref())
-        || world.disks.iter().any(is_shared)
-}
-
-/// What there is outside of the nodes.
-struct Worlds {
-    running: Vec<FakeRunning>,
-    disks: Vec<FakeDisk>,
-}
-
-impl Worlds {
-    fn guests_of(&self, instance: &Instance) -> impl Iterator<Item = &FakeRunning> {
-        self.running.iter().filter(|guest| guest.instance == instance.uuid)
-    }
-}
-
-/// What is to be done about an instance, if anything.
-fn remedies(state: &ClusterState, instance: &Instance, world: &Worlds) -> Vec<OpCode> {
-    let name = instance.name.as_str();
-    let executes = world.guests_of(instance).any(|guest| guest.executes);
-    let is_there = world.guests_of(instance).next().is_some();
-    if is_replica_removed(state, instance, &world.disks) {
-        return vec![ops::remove(name).into()];
-    }
-    let of_guest = match instance.admin_state == AdminState::Up {
-        true if executes && is_replica_moved(state, instance, world) => {
-            vec![InstanceMigrate { cleanup: true, ..ops::migrate(name) }.into()]
-        }
-        true if executes => Vec::new(),
-        // What is left of a move that never came to its moment.
-        true if is_there => vec![ops::shutdown(name).into(), ops::startup(name).into()],
-        true => vec![ops::startup(name).into()],
-        false if is_there => vec![ops::shutdown(name).into()],
-        false => Vec::new(),
-    };
-    finish_growth(state, instance, &world.disks).into_iter().chain(of_guest).collect()
-}
-
-/// The command that completes a failed `grow-disk`. Without a failed job, a disk that is too small
-/// is a violation.
-fn finish_growth(state: &ClusterState, instance: &Instance, disks: &[FakeDisk]) -> Option<OpCode> {
-    let (disk, grow) = (instance.disks.first()?, ops::grow(instance.name.as_str()));
-    let is_short = disks.iter().any(|found| found.disk == disk.uuid && found.size < disk.size);
-    (is_short && has_failed(state, &grow.clone().into()))
-        .then(|| InstanceGrowDisk { amount: disk.size, absolute: true, ..grow }.into())
-}
-
-fn has_failed(state: &ClusterState, op: &OpCode) -> bool {
-    let mut failed = state.jobs.values().filter(|job| job.status() == JobStatus::Error);
-    failed.any(|job| job.ops.iter().any(|record| record.input.op == *op))
-}
-
-/// What a watcher or an administrator does after such a day: guests that were lost with the power
-/// of their machine are started again, those whose stop has failed are stopped, removals that have
-/// failed half way are repeated, and migrations cleaned up after.
-async fn clear_up(cluster: &SimCluster) -> Vec<String> {
-    let running = cluster.guests().running().await.expect("a world in memory");
-    let disks = cluster.disks().disks().await.expect("a world in memory");
-    let (world, state) = (Worlds { running, disks }, cluster.state());
-    let mut wrong = Vec::new();
-    for instance in state.instances.values() {
-        for op in remedies(&state, instance, &world) {
-            let end = cluster.client().submit_and_wait(op).await;
-            if let Some(fault) = end.fault {
-                let name = &instance.name;
-                wrong.push(format!("{name} cannot be put right: {}", fault.one_line()));
-            }
         }
     }
     wrong

@@ -11,7 +11,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, WAIT_MAX};
-use gantry_model::opcodes::{OpCode, OpCommon, OpRequest, RebootType, TestNext};
+use gantry_model::opcodes::{OpCode, OpCommon, OpRequest, RebootType, ReplaceMode, TestNext};
 use gantry_wire::{AskError, ErrorChain, NotDelivered};
 use tokio::sync::watch;
 
@@ -54,11 +54,14 @@ enum Operation {
     /// The same, stopped and started.
     Failover,
     Grow,
+    /// Replicas are replaced, or the disks converted or moved. It may not suit their template.
+    ChangeDisks,
     Remove,
 }
 
 impl Operation {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
+        Self::ChangeDisks,
         Self::Create,
         Self::Startup,
         Self::Shutdown,
@@ -73,8 +76,11 @@ impl Operation {
     fn draw(dice: &mut Dice, known: OwnInstance) -> Self {
         let sensible: &[Self] = match (known.exists, known.is_up) {
             (Known::No, _) => &[Self::Create],
-            (Known::Yes, Known::No) => &[Self::Startup, Self::Startup, Self::Remove],
+            (Known::Yes, Known::No) => {
+                &[Self::Startup, Self::Startup, Self::ChangeDisks, Self::Remove]
+            }
             (Known::Yes, Known::Yes) => &[
+                Self::ChangeDisks,
                 Self::Shutdown,
                 Self::Reboot,
                 Self::Migrate,
@@ -97,6 +103,14 @@ impl Operation {
             Self::Migrate => ops::migrate(name).into(),
             Self::Failover => ops::failover(name).into(),
             Self::Grow => ops::grow(name).into(),
+            Self::ChangeDisks => match dice.below(6) {
+                0 => ops::replace_disks(name, ReplaceMode::OnPrimary, other).into(),
+                1 => ops::replace_disks(name, ReplaceMode::OnSecondary, other).into(),
+                2 => ops::replace_disks(name, ReplaceMode::NewSecondary, other).into(),
+                3 => ops::convert(name, Some(other)).into(),
+                4 => ops::convert(name, None).into(),
+                _ => ops::move_to(name, other).into(),
+            },
             Self::Startup => ops::startup(name).into(),
             Self::Shutdown => ops::shutdown(name).into(),
             Self::Reboot => {
@@ -118,9 +132,10 @@ impl Operation {
                 OwnInstance { exists: Known::Yes, is_up: Known::Yes }
             }
             // Where it is does not change whether it is to run.
-            (Self::Migrate | Self::Failover | Self::Grow, JobStatus::Success) => {
-                OwnInstance { exists: Known::Yes, ..known }
-            }
+            (
+                Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks,
+                JobStatus::Success,
+            ) => OwnInstance { exists: Known::Yes, ..known },
             (Self::Shutdown, JobStatus::Success) => {
                 OwnInstance { exists: Known::Yes, is_up: Known::No }
             }
@@ -128,7 +143,7 @@ impl Operation {
             // One that was made and did not start is there, to be started (row I1).
             (Self::Create, _) => OwnInstance { exists: Known::Maybe, is_up: Known::Maybe },
             // An instance that exists is taken away by a removal only.
-            (Self::Migrate | Self::Failover | Self::Grow, _) => known,
+            (Self::Migrate | Self::Failover | Self::Grow | Self::ChangeDisks, _) => known,
             (Self::Startup | Self::Shutdown | Self::Reboot, _) => {
                 OwnInstance { exists: known.exists, is_up: maybe(known.exists) }
             }

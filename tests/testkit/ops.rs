@@ -6,9 +6,10 @@ use std::path::Path;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::objects::{DiskTemplate, JobPlacement};
 use gantry_model::opcodes::{
-    ClusterSetParams, DiskRequest, GroupRename, InstanceCreate, InstanceFailover, InstanceGrowDisk,
-    InstanceMigrate, InstanceReboot, InstanceRemove, InstanceShutdown, InstanceStartup, NodeRemove,
-    NodeSetParams, RebootType, TestDelay,
+    ClusterSetParams, DiskRequest, GroupRename, InstanceActivateDisks, InstanceCreate,
+    InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMove, InstanceReboot,
+    InstanceRemove, InstanceReplaceDisks, InstanceSetParams, InstanceShutdown, InstanceStartup,
+    NodeRemove, NodeSetParams, RebootType, ReplaceMode, TestDelay,
 };
 use gantry_model::units::{MiB, Millis};
 
@@ -104,6 +105,44 @@ pub fn failover(name: &str) -> InstanceFailover {
 #[must_use]
 pub fn migrate(name: &str) -> InstanceMigrate {
     InstanceMigrate::new(instance_name(name))
+}
+
+/// Gives one side of mirrored disks new storage. Only a new secondary node needs `node`.
+#[must_use]
+pub fn replace_disks(name: &str, mode: ReplaceMode, node: MachineNumber) -> InstanceReplaceDisks {
+    let remote_node = (mode == ReplaceMode::NewSecondary).then(|| node_name(node));
+    let op = InstanceReplaceDisks::to_node(instance_name(name), node_name(node));
+    InstanceReplaceDisks { mode, remote_node, ..op }
+}
+
+/// Gives the disks of a stopped instance a replica on this node, or takes it away.
+#[must_use]
+pub fn convert(name: &str, secondary: Option<MachineNumber>) -> InstanceSetParams {
+    let template = secondary.map_or(DiskTemplate::Fake, |_| DiskTemplate::FakeMirrored);
+    InstanceSetParams {
+        disk_template: Some(template),
+        remote_node: secondary.map(node_name),
+        ..InstanceSetParams::new(instance_name(name))
+    }
+}
+
+/// Copies an instance whose disks are not mirrored to another node.
+#[must_use]
+pub fn move_to(name: &str, machine: MachineNumber) -> InstanceMove {
+    InstanceMove {
+        instance_name: instance_name(name),
+        target_node: node_name(machine),
+        live: false,
+        compress: "none".to_owned(),
+        shutdown_timeout: SHUTDOWN_TIMEOUT.into(),
+        ignore_ipolicy: false,
+    }
+}
+
+/// Reconnects the replicas of an instance, and waits until they are equal.
+#[must_use]
+pub fn resync(name: &str) -> InstanceActivateDisks {
+    InstanceActivateDisks { instance_name: instance_name(name), wait_for_sync: true }
 }
 
 /// Adds 1 MiB to the first disk of an instance.

@@ -43,7 +43,7 @@ pub use command::{
     Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, TIMEOUT_DEFAULT, tail,
 };
 pub use confined::{Confined, Progress};
-pub use device::Device;
+pub use device::{Device, RbdImage};
 pub use image_paths::ImagePaths;
 pub use inject::{CrashHook, CrashPoint, Injector, Verdict};
 pub use moving_address::{AddressError, MovingAddress};

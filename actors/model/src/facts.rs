@@ -50,6 +50,8 @@ pub enum FactQuery {
         template: DiskTemplate,
         /// A directory, a volume group.
         pool: String,
+        /// If the node's last measurement has found this much, it need not measure again.
+        enough: Option<MiB>,
     },
     /// Its storage units of this kind.
     StorageUnits(StorageKind),
@@ -216,7 +218,11 @@ questions! {
         = FactQuery::DiskRoom(Box::new(disk)), Fact::DiskRoom(room) => room;
     /// [`FactQuery::StorageRoom`]; the answer is the free space.
     storage_room(template: DiskTemplate, pool: &str) -> MiB
-        = FactQuery::StorageRoom { template, pool: pool.to_owned() },
+        = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: None },
+        Fact::StorageRoom { free } => free;
+    /// The same for a job that rolls back if the space has been taken since it was last measured.
+    storage_room_for(template: DiskTemplate, pool: &str, size: MiB) -> MiB
+        = FactQuery::StorageRoom { template, pool: pool.to_owned(), enough: Some(size) },
         Fact::StorageRoom { free } => free;
     /// [`FactQuery::StorageUnits`].
     storage_units(kind: StorageKind) -> Vec<StorageUnit>

@@ -45,7 +45,9 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
             mirror_state(&env, disk, "inspect a disk replica").await.map(Fact::Mirror)
         }
         FactQuery::DiskRoom(disk) => disk_room(&env, disk).await,
-        FactQuery::StorageRoom { template, pool } => storage_room(&env, *template, pool).await,
+        FactQuery::StorageRoom { template, pool, enough } => {
+            storage_room(&env, *template, pool, *enough).await
+        }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
         FactQuery::Providers => crate::calls::providers(&env).await,
         FactQuery::Volumes => volumes(&env).await,
@@ -189,10 +191,22 @@ async fn image(env: &NodeEnv, path: &str) -> Result<Fact, Fault> {
 }
 
 /// What is free in a pool that may have disks.
-async fn storage_room(env: &NodeEnv, template: DiskTemplate, pool: &str) -> Result<Fact, Fault> {
+async fn storage_room(
+    env: &NodeEnv,
+    template: DiskTemplate,
+    pool: &str,
+    enough: Option<MiB>,
+) -> Result<Fact, Fault> {
     let attempted = format!("check the free space in {pool}");
     let refused = |error| disk_fault(&error, &attempted);
     let storage = env.storage.get(template).map_err(refused)?;
+    // LVM scans all devices for each measurement.
+    if let Some(enough) = enough.filter(|_| template == DiskTemplate::Plain) {
+        let mut known = storage.pools().await.map_err(refused)?.into_iter();
+        if let Some((_, room)) = known.find(|(name, room)| name == pool && room.free >= enough) {
+            return Ok(Fact::StorageRoom { free: room.free });
+        }
+    }
     Ok(Fact::StorageRoom { free: storage.room(pool).await.map_err(refused)?.free })
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
-use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::objects::GuestSpec;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
@@ -57,6 +57,8 @@ pub struct FakeRunning {
     pub executes: bool,
     /// How large its disks are to it.
     pub disk_sizes: Vec<MiB>,
+    /// Its disks.
+    pub disks: Vec<DiskUuid>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -225,8 +227,15 @@ impl FakeWorld {
                     let spec = guest.map(|guest| guest.spec);
                     let epoch = spec.as_ref().map(|spec| spec.epoch).unwrap_or_default();
                     let disks = spec.into_iter().flat_map(|spec| spec.disks);
-                    let disk_sizes = disks.map(|disk| disk.size).collect();
-                    FakeRunning { node: node.to_owned(), instance, epoch, executes, disk_sizes }
+                    let (disk_sizes, disks) = disks.map(|disk| (disk.size, disk.uuid)).unzip();
+                    FakeRunning {
+                        node: node.to_owned(),
+                        instance,
+                        epoch,
+                        executes,
+                        disk_sizes,
+                        disks,
+                    }
                 }))
             });
             running.collect()

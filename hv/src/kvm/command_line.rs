@@ -16,11 +16,13 @@ use crate::kvm::run_dir::RunDir;
 
 /// An attached disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DiskPath {
-    /// A file or a block device.
-    pub path: PathBuf,
-    /// Whether it is a block device.
-    pub block_device: bool,
+pub enum DiskPath {
+    /// A regular file.
+    File(PathBuf),
+    /// A block device.
+    BlockDevice(PathBuf),
+    /// An image that QEMU reaches without the kernel.
+    Rbd(gantry_host::RbdImage),
 }
 
 /// Everything that the command line depends on.

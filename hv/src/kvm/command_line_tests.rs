@@ -55,9 +55,9 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
 }
 
 fn line_of(spec: &GuestSpec) -> String {
-    let at = |disk: &Volume| DiskPath {
-        path: PathBuf::from(format!("/disks/{}.raw", disk.index)),
-        block_device: disk.index == 1,
+    let at = |disk: &Volume| {
+        let path = PathBuf::from(format!("/disks/{}.raw", disk.index));
+        if disk.index == 1 { DiskPath::BlockDevice(path) } else { DiskPath::File(path) }
     };
     let disks: Vec<DiskPath> = spec.disks.iter().map(at).collect();
     let dir = RunDir::new(Path::new("/s,1"), spec.instance);

@@ -1,7 +1,7 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
 use gantry_host::Command;
-use gantry_model::objects::{DiskLocation, DiskTemplate};
+use gantry_model::objects::DiskTemplate;
 use gantry_model::objects::{DiskMode, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
@@ -207,19 +207,26 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
 /// Its image, as `-blockdev` and `blockdev-add` take it.
 pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Value {
     let node = disk_node(place);
-    let driver = if at.block_device { "host_device" } else { "file" };
-    let mut file = json!({ "driver": driver, "filename": at.path.to_string_lossy() });
-    if params.disk_aio != "threads" {
-        file["aio"] = json!(params.disk_aio);
-    }
-    if let DiskLocation::Rbd { pool, namespace, name, user, userspace: true } = &disk.location {
-        file = json!({ "driver": "rbd", "pool": pool, "image": name });
-        for (key, value) in [("namespace", namespace), ("user", user)] {
-            if !value.is_empty() {
-                file[key] = json!(value);
-            }
+    let local = |driver: &str, path: &std::path::Path| {
+        let mut file = json!({ "driver": driver, "filename": path.to_string_lossy() });
+        if params.disk_aio != "threads" {
+            file["aio"] = json!(params.disk_aio);
         }
-    }
+        file
+    };
+    let mut file = match at {
+        DiskPath::File(path) => local("file", path),
+        DiskPath::BlockDevice(path) => local("host_device", path),
+        DiskPath::Rbd(gantry_host::RbdImage { pool, namespace, name, user, conf }) => {
+            let mut file = json!({ "driver": "rbd", "pool": pool, "image": name });
+            for (key, value) in [("namespace", namespace), ("user", user), ("conf", conf)] {
+                if !value.is_empty() {
+                    file[key] = json!(value);
+                }
+            }
+            file
+        }
+    };
     let mut format = json!({
         "driver": "raw",
         "node-name": node,

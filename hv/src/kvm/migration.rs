@@ -421,7 +421,7 @@ fn is_same_machine(
         ..params.clone()
     };
     let line = |spec: &GuestSpec, params: &KvmParams| {
-        let disk = DiskPath { path: PathBuf::from("/disk"), block_device: false };
+        let disk = DiskPath::File(PathBuf::from("/disk"));
         let plan = LaunchPlan {
             spec,
             params,

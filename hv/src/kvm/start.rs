@@ -372,7 +372,7 @@ fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvErr
 pub(super) fn disk_path(device: &Device) -> Result<DiskPath, HvError> {
     let path = match device {
         Device::Path(path) => path,
-        Device::Network => return Ok(DiskPath { path: "".into(), block_device: false }),
+        Device::Rbd(image) => return Ok(DiskPath::Rbd(image.clone())),
         Device::Record => return Err(invalid("disk", "a fake disk", "a file or block device")),
     };
     let kind = std::fs::metadata(path).map_err(io_error("use disk", path))?.file_type();
@@ -380,5 +380,9 @@ pub(super) fn disk_path(device: &Device) -> Result<DiskPath, HvError> {
         let accepted = "the absolute path of a file or block device";
         return Err(invalid("disk", path.display(), accepted));
     }
-    Ok(DiskPath { path: path.to_owned(), block_device: kind.is_block_device() })
+    Ok(if kind.is_file() {
+        DiskPath::File(path.clone())
+    } else {
+        DiskPath::BlockDevice(path.clone())
+    })
 }

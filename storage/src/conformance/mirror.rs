@@ -154,7 +154,7 @@ pub async fn two_replicas_are_in_use_only_while_both_are_shared(pair: &mut dyn P
     remove(pair).await;
 }
 
-/// The replica in use goes on alone, and the other one can take over neither at once nor later.
+/// The primary replica continues alone. The other one cannot take over before it has caught up.
 pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut dyn Pair) {
     create(pair).await;
     does(pair, One, &[Request::Attach]).await;

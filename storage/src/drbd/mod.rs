@@ -247,6 +247,7 @@ impl Mirror for DrbdStorage {
                 ReplicaChange::Renew { mark, owner, keeps_old } => {
                     self.renew(resource, (*mark, owner), *keeps_old).await
                 }
+                ReplicaChange::Confirm => Ok(()),
                 ReplicaChange::DropOld => self.drop_old(resource).await,
                 ReplicaChange::Adopt { owner } => self.adopt(resource, owner).await,
                 ReplicaChange::Release => self.release(resource).await,

@@ -25,6 +25,8 @@ const MODULE: &str = "/sys/module/drbd";
 /// `drbdadm`, fails for resources that are not in its own files.
 const HELPER: &str = "/bin/true";
 
+const DEFAULT_HELPER: &str = "/sbin/drbdadm";
+
 /// DRBD 9 wants a name for each connection.
 const PEER_NAME: &str = "--_name=peer";
 
@@ -86,6 +88,15 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
         )));
     }
     let (actual, wanted) = (of_module("parameters/usermode_helper").unwrap_or_default(), helper);
+    // `drbdadm status` loads the module with its default, and no guest would start after a boot.
+    let is_unused = async || {
+        let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
+        shown.is_ok_and(|shown| shown.text().trim().is_empty())
+    };
+    if actual != wanted && actual == DEFAULT_HELPER && is_unused().await {
+        let set = std::fs::write(Path::new(MODULE).join("parameters/usermode_helper"), wanted);
+        return set.map_err(|error| unusable(format!("its helper cannot be set: {error}")));
+    }
     if actual != wanted {
         return Err(unusable(format!(
             "its usermode helper is {actual} instead of {wanted}; write that into \

@@ -145,7 +145,7 @@ impl DrbdStorage {
         }
         let created = self.lvm.tools.create(name, size, stripes.min(group.n_usable), tags).await;
         self.lvm.remember_pools(None);
-        created
+        created.map(drop)
     }
 
     /// Keeps a data volume that exists, with its content.

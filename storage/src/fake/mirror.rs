@@ -12,6 +12,18 @@ use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};
 
+/// The link between the replicas of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FakeLink {
+    /// It works.
+    Up,
+    /// It has just failed, and only a replica that is written to notices. With DRBD, the other one
+    /// needs up to ten seconds more.
+    Failing,
+    /// All replicas know that it is down.
+    Cut,
+}
+
 /// What a replica of a mirrored disk is, beside a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FakeReplica {
@@ -23,9 +35,16 @@ pub struct FakeReplica {
     pub trouble: Option<ReplicaTrouble>,
     /// Whether it was written to meanwhile.
     pub is_ahead: bool,
+    /// Whether it has not noticed its trouble yet.
+    pub is_unaware: bool,
 }
 
 impl FakeReplica {
+    /// The trouble that it reports.
+    pub(super) fn known_trouble(self) -> Option<ReplicaTrouble> {
+        self.trouble.filter(|_| !self.is_unaware)
+    }
+
     /// Whether something may be using it.
     #[must_use]
     pub fn is_used(&self) -> bool {
@@ -58,26 +77,42 @@ impl View<'_, '_> {
 
     /// When the link returns, a replica gets what only the other one has. If both were written,
     /// they refuse each other.
-    pub(super) fn set_link(&mut self, disk: DiskUuid, is_up: bool) -> io::Result<()> {
+    pub(super) fn set_link(&mut self, disk: DiskUuid, link: FakeLink) -> io::Result<()> {
         let all = self.other_replicas("", disk)?;
         let n_ahead = all.iter().filter(|(_, replica)| replica.is_ahead).count();
         for (node, _) in all {
-            self.change_replica(&node, disk, |replica| match (is_up, n_ahead) {
-                (false, _) => replica.trouble = Some(ReplicaTrouble::Disconnected),
-                (true, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
-                (true, _) => {
-                    replica.in_sync &= n_ahead == 0 || replica.is_ahead;
-                    (replica.trouble, replica.is_ahead) = (None, false);
+            self.change_replica(&node, disk, |replica| {
+                replica.is_unaware = link == FakeLink::Failing && replica.known_trouble().is_none();
+                match (link, n_ahead) {
+                    (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
+                    (FakeLink::Up, _) => {
+                        replica.in_sync &= n_ahead == 0 || replica.is_ahead;
+                        (replica.trouble, replica.is_ahead) = (None, false);
+                    }
+                    _ => replica.trouble = Some(ReplicaTrouble::Disconnected),
                 }
             })?;
         }
         self.sync_replicas(disk)
     }
 
-    /// Where the link works, the world knows which replica is behind.
+    pub(super) fn guest_writes(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+        let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        if !own.is_some_and(|own| own.trouble.is_some() && own.is_used() && !own.is_ahead) {
+            return Ok(());
+        }
+        for (other, _) in self.other_replicas(node, disk)?.iter().filter(|(_, it)| it.is_ahead) {
+            self.violate(&format!(
+                "a guest uses disk {disk} on {node} without what was written on {other}"
+            ))?;
+        }
+        self.check_written(node, disk)
+    }
+
+    /// Like DRBD, a replica refuses the mark while it is in use or believes that it is connected.
     pub(super) fn outdate(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         self.change_replica(node, disk, |replica| {
-            replica.in_sync &= replica.trouble.is_none() || replica.is_used();
+            replica.in_sync &= replica.known_trouble().is_none() || replica.is_used();
         })?;
         self.connect(node, disk)
     }
@@ -196,7 +231,7 @@ impl View<'_, '_> {
                 self.violate(&format!("disk {disk} was written on {node}, where it is not primary"))
             }
             Some(FakeReplica { trouble: Some(_), .. }) => {
-                self.change_replica(node, disk, |replica| replica.is_ahead = true)
+                self.change_replica(node, disk, |it| (it.is_ahead, it.is_unaware) = (true, false))
             }
             _ => Ok(()),
         }
@@ -223,9 +258,17 @@ impl View<'_, '_> {
         self.sync_replicas(disk)
     }
 
-    /// Empties a replica. The world lets it happen also where no other one has the data.
+    /// Empties a replica, unless a guest depends on it. Otherwise the world lets it happen even if
+    /// no other replica has the data.
     pub(super) fn renew(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
-        if !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync) {
+        let own = self.disk(node, disk)?.as_ref().and_then(replica).unwrap_or_default();
+        if own.is_used() && own.trouble.is_some() {
+            return Err(io::Error::other(
+                "the replica is in use, and does not reach the other one",
+            ));
+        }
+        let is_only = own.is_ahead && own.trouble != Some(ReplicaTrouble::StandAlone);
+        if is_only || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync) {
             self.violate(&format!(
                 "the last current replica of disk {disk} was emptied on {node}"
             ))?;
@@ -235,7 +278,7 @@ impl View<'_, '_> {
         let is_refused =
             |(_, it): &(_, FakeReplica)| it.trouble == Some(ReplicaTrouble::StandAlone);
         if self.other_replicas(node, disk)?.iter().any(is_refused) {
-            self.set_link(disk, true)?;
+            self.set_link(disk, FakeLink::Up)?;
         }
         self.connect(node, disk)
     }

@@ -10,6 +10,6 @@ mod mirror;
 mod storage;
 mod world;
 
-pub use mirror::FakeReplica;
+pub use mirror::{FakeLink, FakeReplica};
 pub use storage::FakeStorage;
 pub use world::{FakeDisk, FakeStore, FakeStoreEffect};

@@ -12,6 +12,7 @@ use gantry_model::units::MiB;
 
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
 use crate::error::{StorageError, check_part};
+use crate::fake::mirror::FakeReplica;
 use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, View};
 use crate::grow::Grow;
 use crate::image::{ImageFile, ImageFormat};
@@ -224,7 +225,12 @@ impl FakeStorage {
         let in_sync = replica.is_some_and(|replica| replica.in_sync);
         let missing = if in_sync { MiB(0) } else { disk.size };
         let role = replica.and_then(|replica| replica.role);
-        Ok(MirrorState { role, in_sync, missing, trouble: replica.and_then(|it| it.trouble) })
+        Ok(MirrorState {
+            role,
+            in_sync,
+            missing,
+            trouble: replica.and_then(FakeReplica::known_trouble),
+        })
     }
 
     /// A record is not a volume that another template could take over, so a conversion makes new
@@ -249,7 +255,7 @@ impl FakeStorage {
                     .await?;
                 self.effect(effect, uuid, move |view, node| view.renew(node, uuid)).await
             }
-            ReplicaChange::DropOld => self.check(disk),
+            ReplicaChange::DropOld | ReplicaChange::Confirm => self.check(disk),
             ReplicaChange::Adopt { .. } | ReplicaChange::Release => {
                 Err(StorageError::NoData(self.template()))
             }
@@ -265,7 +271,7 @@ impl FakeStorage {
     ) -> Result<(), StorageError> {
         let own = self.existing(disk).await?.replica;
         let (node, uuid) = (self.node.clone(), disk.uuid);
-        if let Some(trouble) = own.filter(|it| !it.is_used()).and_then(|it| it.trouble)
+        if let Some(trouble) = own.filter(|it| !it.is_used()).and_then(FakeReplica::known_trouble)
             && role == MirrorRole::Shared
         {
             return Err(StorageError::ReplicaInTrouble { disk: uuid, trouble });

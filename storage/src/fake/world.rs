@@ -12,7 +12,7 @@ use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::mirror::FakeReplica;
+use super::mirror::{FakeLink, FakeReplica};
 use crate::error::StorageError;
 
 /// Space of a fake node if nothing else is said: enough for every test that does not want to run
@@ -120,12 +120,22 @@ impl FakeStore {
         self.inner.syncs_held.store(held, Ordering::Release);
     }
 
-    /// Cuts the link between the replicas of a disk, or repairs it.
+    /// Sets the state of the link between the replicas of a disk.
     ///
     /// # Errors
     /// When the world cannot be changed.
-    pub async fn set_link(&self, disk: DiskUuid, is_up: bool) -> Result<(), StorageError> {
-        self.work(move |view| view.set_link(disk, is_up)).await
+    pub async fn set_link(&self, disk: DiskUuid, link: FakeLink) -> Result<(), StorageError> {
+        self.work(move |view| view.set_link(disk, link)).await
+    }
+
+    /// The guest on this node writes to a disk. It is a violation if it thereby continues without
+    /// what a guest has written to the other replica.
+    ///
+    /// # Errors
+    /// When the world cannot be changed.
+    pub async fn guest_writes(&self, node: &str, disk: DiskUuid) -> Result<(), StorageError> {
+        let node = node.to_owned();
+        self.work(move |view| view.guest_writes(&node, disk)).await
     }
 
     /// A node loses its power: nothing there is attached any more, and no replica has a role.

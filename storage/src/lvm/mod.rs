@@ -105,20 +105,24 @@ impl LvmStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        // Each of LVM's commands scans all devices, so the usual case needs only two. If the volume
+        // Each of LVM's commands scans all devices, so the usual case needs only one. If the volume
         // is there, an earlier attempt has made it, and this one has failed.
         let (name, made) = (name_of(disk)?, self.make_volume(new).await);
+        if matches!(made, Ok(true)) {
+            return Ok(Allocated { size_bytes: disk.size.bytes(), reads_as_zeros: false });
+        }
         match self.created(disk).await? {
             Some(there) => Ok(there),
             None => made.and(Err(missing(disk, name))),
         }
     }
 
-    async fn make_volume(&self, new: &DiskCreate) -> Result<(), StorageError> {
+    /// Returns whether the volume is known to have exactly the size of the disk.
+    async fn make_volume(&self, new: &DiskCreate) -> Result<bool, StorageError> {
         let (disk, name, tag) =
             (&new.disk, name_of(&new.disk)?, format!("{OWNER_TAG}{}", new.owner));
         if let Some(spindles) = disk.location.spindles() {
-            return self.create_exclusive(disk, spindles, &tag).await;
+            return self.create_exclusive(disk, spindles, &tag).await.map(|()| false);
         }
         let stripes = match stripes_of(disk) {
             1 => 1,

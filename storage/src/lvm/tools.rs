@@ -226,14 +226,15 @@ impl Tools {
         }
     }
 
-    /// Makes a volume, with fewer stripes where there is no space for as many.
+    /// Makes a volume, with fewer stripes where there is no space for as many. Returns whether it
+    /// has exactly this size.
     pub(crate) async fn create(
         &self,
         name: Name<'_>,
         size: MiB,
         stripes: u32,
         tags: &[String],
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
         let bytes = format!("{}b", size.bytes());
         for stripes in (1..=stripes.max(1)).rev() {
             let stripes_word = stripes.to_string();
@@ -242,7 +243,10 @@ impl Tools {
             let tags = tags.iter().flat_map(|tag| ["--addtag", tag]);
             let rest = [name.volume].into_iter().chain(tags).chain([name.group]);
             match self.run("lvcreate", arguments.into_iter().chain(rest)).await {
-                Ok(_) => return Ok(()),
+                // `log/silent` in its configuration suppresses both lines.
+                Ok(said) => {
+                    return Ok(said.text().contains("created") && !said.text().contains("Rounding"));
+                }
                 Err(error) if says(&error, "nsufficient") => {
                     tracing::info!(
                         %name,

@@ -102,3 +102,21 @@ fn the_same_request_again_gets_the_same_ids_also_after_a_restart() {
         assert_eq!(n_delays, 6, "two requests of three jobs");
     });
 }
+
+#[test]
+fn nodes_create_their_instances_at_the_same_time() {
+    let took = |n_nodes: usize| {
+        simulate(async {
+            let cluster = SimCluster::with_pool(1, 3, 1).await;
+            cluster.disks().injector().set_latency(Duration::from_secs(1));
+            let create = |n| ops::create(&format!("web{n}"), MachineNumber(1 + n % n_nodes));
+            let (client, begun) = (cluster.client(), tokio::time::Instant::now());
+            for job in client.submit_ops((0..12).map(create)).await.expect("accepted") {
+                client.wait(job).await.expect_success();
+            }
+            begun.elapsed()
+        })
+    };
+    let (on_one, on_three) = (took(1), took(3));
+    assert!(on_three * 5 < on_one * 2, "{on_three:?} on three nodes, {on_one:?} on one");
+}

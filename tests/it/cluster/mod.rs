@@ -6,6 +6,7 @@ mod canceling;
 mod certificates;
 mod clients;
 mod determinism;
+mod disk_trouble;
 mod fencing;
 mod full_disk;
 mod guards;

@@ -4,7 +4,6 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
-use gantry_model::jobs::LogKind;
 use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;
@@ -30,11 +29,15 @@ pub fn check(state: &ClusterState, disks: &[FakeDisk], running: &[FakeRunning]) 
     wrong
 }
 
-/// Whether the log of a job names the disk among what it could not take back.
+/// Whether a job names the disk as one that it could not remove.
 fn was_said(state: &ClusterState, disk: &FakeDisk) -> bool {
     let name = disk.disk.to_string();
-    let lines = state.jobs.values().flat_map(|job| &job.ops).flat_map(|op| &op.log);
-    lines
-        .filter(|line| line.kind == LogKind::Warning)
-        .any(|line| line.text.starts_with("could not roll back") && line.text.contains(&name))
+    let ops = || state.jobs.values().flat_map(|job| &job.ops);
+    let lines = ops().flat_map(|op| &op.log).map(|line| &line.text);
+    let faults = ops().filter_map(|op| op.fault.as_ref()).map(|fault| &fault.message);
+    let is_about_remains = |text: &&String| {
+        ["could not roll back", "remove "].iter().any(|start| text.starts_with(start))
+            || text.contains("keeps its replicas")
+    };
+    lines.chain(faults).filter(is_about_remains).any(|text| text.contains(&name))
 }

@@ -6,7 +6,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{DiskAwaitSync, DiskChangeReplica, DiskSetRole, ReplicaChange};
+use gantry_model::node_calls::{
+    DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, ReplicaChange,
+};
 use gantry_model::objects::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
@@ -126,6 +128,7 @@ impl Replicas {
         let verb = match change {
             ReplicaChange::Connect => "connect",
             ReplicaChange::Verify => "check",
+            ReplicaChange::Confirm => "confirm the connection of",
             ReplicaChange::Outdate => "mark as outdated",
             ReplicaChange::Renew { .. } => "give new storage to",
             ReplicaChange::DropOld => "remove the old storage of",
@@ -182,6 +185,13 @@ impl Replicas {
             self.iter().map(|disk| Step::new(format!("close disk {}", disk.index), close(disk)));
         opens.chain(writes).chain(closes).collect()
     }
+}
+
+/// Removes a volume that the configuration no longer names. If that fails, the warning has its id,
+/// which is part of its name in every storage.
+pub(super) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
+    let name = format!("remove {what} {} ({})", disk.index, disk.uuid);
+    Step::new(name, Act::call(node, DiskRemove { disk })).may_fail()
 }
 
 pub(super) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {

@@ -23,7 +23,15 @@ pub(super) const RULES: Rules = Rules {
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
     let mut parameters = new.ext_params.clone();
     let provider = parameters.remove(PROVIDER).unwrap_or_default();
-    DiskLocation::Ext { provider, name: format!("{}.ext.disk{}", new.uuid, new.index), parameters }
+    parameters.remove(super::ACCESS);
+    let name = format!("{}.ext.disk{}", new.uuid, new.index);
+    DiskLocation::Ext {
+        provider,
+        name,
+        parameters,
+        userspace: new.is_userspace("ext"),
+        label: None,
+    }
 }
 
 fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {

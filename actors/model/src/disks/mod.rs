@@ -100,6 +100,17 @@ pub struct NewDisk<'a> {
     pub defaults: Defaults<'a>,
 }
 
+/// The key by which one disk chooses how guests reach it, among [`NewDisk::ext_params`].
+pub const ACCESS: &str = "access";
+
+impl NewDisk<'_> {
+    /// Whether the hypervisor is to connect to the storage by itself (rows D37, D40).
+    fn is_userspace(&self, template: &str) -> bool {
+        let own = self.ext_params.get(ACCESS).cloned();
+        own.unwrap_or_else(|| self.defaults.disk_parameter(template, ACCESS)) == "userspace"
+    }
+}
+
 /// The table of templates: `Name "word" = file { fields of its location }`.
 macro_rules! templates {
     ($(
@@ -221,6 +232,11 @@ templates! {
         provider: String,
         name: String,
         parameters: BTreeMap<String, String>,
+        /// Whether the hypervisor uses the provider's URI, instead of its device.
+        userspace: bool,
+        /// The name that the user has given to the disk. Only set in what a node is told.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        label: Option<String>,
     }
     /// Block devices that exist on all nodes.
     Blockdev "blockdev" = blockdev {

@@ -21,7 +21,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
         namespace: parameter("namespace"),
         name: format!("{}.rbd.disk{}", new.uuid, new.index),
         user: parameter("user-id"),
-        userspace: parameter("access") == "userspace",
+        userspace: new.is_userspace("rbd"),
     }
 }
 

@@ -25,7 +25,7 @@ pub struct InstanceSnapshot {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotAction {
-    /// It is taken, in place of what an earlier attempt has left. A running guest pauses briefly.
+    /// It is taken, and replaces the remains of an earlier attempt. A running guest pauses briefly.
     Take,
     /// Nothing changes. The call fails if a revert would.
     Check,

@@ -101,6 +101,10 @@ pub enum ReplicaChange {
     /// The same, and the call fails unless its data are current. So it can be the source for a new
     /// replica.
     Verify,
+    /// Nothing changes, and the call fails at once unless it is connected. Only the replica that a
+    /// guest has written to knows whether all writes have arrived: the other one notices a failed
+    /// link seconds later.
+    Confirm,
     /// It is started and, unless it is connected, records that it is behind. It is not used then
     /// until it has caught up, or somebody accepts the loss.
     Outdate,
@@ -165,4 +169,6 @@ pub struct DiskFetch {
     pub source: NodeUuid,
     /// Where that node listens, as `host:port`.
     pub source_address: String,
+    /// The level of deflate for the data on their way, from 1 to 9. With 0 they are sent as is.
+    pub compression: u8,
 }

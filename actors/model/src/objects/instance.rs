@@ -118,7 +118,11 @@ impl Instance {
         let size = disk.growth.map_or(disk.size, |growth| growth.from);
         let replica = if node == self.primary { Replica::Primary } else { Replica::Secondary };
         let replica = disk.template().is_mirrored().then_some(replica);
-        Volume { uuid, instance, index, size, mode, replica, location: disk.location.clone() }
+        let mut location = disk.location.clone();
+        if let crate::disks::DiskLocation::Ext { label, .. } = &mut location {
+            label.clone_from(&disk.name);
+        }
+        Volume { uuid, instance, index, size, mode, replica, location }
     }
 
     /// What `node` is told about all disks, in order.

@@ -100,13 +100,14 @@ opcode! {
         target_node: NodeName as Existing,
         /// Keep the guest running. Otherwise it is stopped for the time of the copy.
         live: bool,
+        /// `none`, or one of the cluster's compression tools.
+        compress: String = "none".to_owned(),
         /// How long its guest may take to shut down.
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Do it even if the policy of the node's group does not allow the instance.
         ignore_ipolicy: bool,
     }
     only {
-        compress: "none",
         ignore_consistency: false,
     }
 }

@@ -131,7 +131,7 @@ impl CallHandler for DiskActivate {
             if self.active {
                 return Ok(match storage.attach(disk).await.map_err(refused)? {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
-                    Device::Record | Device::Network => CallOutcome::default(),
+                    Device::Record | Device::Rbd(_) => CallOutcome::default(),
                 });
             }
             refuse_in_use(env, disk, &attempted).await?;

@@ -50,7 +50,8 @@ async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failur
         }
     };
     let inward = async {
-        while let Some(bytes) = reader.read().await? {
+        // An idle guest writes nothing while its memory moves.
+        while let Some(bytes) = reader.wait().await? {
             to.write_all(&bytes).await?;
         }
         Ok(())
@@ -223,5 +224,30 @@ impl CallHandler for InstanceCopyDisks {
 
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         disk::again()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_link::BulkOpen;
+    use gantry_link::Link;
+    use gantry_link::conformance::{Recorder, take_transfers};
+    use gantry_link::sim::{SimConfig, SimNetwork};
+    use gantry_wire::{Access, BootId, NodeId, Role};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tunnel_outlasts_a_guest_that_writes_nothing() {
+        let network = SimNetwork::new(1, SimConfig::default());
+        let ids = [1, 2].map(|n| NodeId(uuid::Uuid::from_u128(n)));
+        let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
+        links[0].know(ids[1], vec![network.addr(ids[1])]);
+        let _taken = take_transfers(&links[1], "disk", Access::Peer);
+        let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
+        let stream = links[0].open_bulk(ids[1], open).await.expect("it is taken");
+        let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
+        let an_hour = tokio::time::timeout(Duration::from_secs(3600), tunnel(ours, stream));
+        an_hour.await.expect_err("it is still open");
     }
 }

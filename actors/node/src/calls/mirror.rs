@@ -91,6 +91,7 @@ impl CallHandler for DiskChangeReplica {
             let verb = match self.change {
                 ReplicaChange::Connect => "connect",
                 ReplicaChange::Verify => "check",
+                ReplicaChange::Confirm => "confirm the replication of",
                 ReplicaChange::Outdate => "mark as outdated",
                 ReplicaChange::Renew { .. } => "replace the storage of",
                 ReplicaChange::DropOld => "remove the old storage of",
@@ -98,6 +99,16 @@ impl CallHandler for DiskChangeReplica {
                 ReplicaChange::Release => "stop replicating",
             };
             let attempted = format!("{verb} {}", name_of(&self.disk));
+            if self.change == ReplicaChange::Confirm {
+                // Without storage of its own it has written to the other replica only.
+                let trouble = state(env, &self.disk, &attempted).await?.trouble;
+                let Some(trouble) = trouble.filter(|it| *it != ReplicaTrouble::StorageFailed)
+                else {
+                    return Ok(CallOutcome::default());
+                };
+                let error = StorageError::ReplicaInTrouble { disk: self.disk.uuid, trouble };
+                return Err(fault(&error, &attempted));
+            }
             let changed = change(env, &self.disk, &self.change, &attempted).await;
             env.resources_changed.notify_one();
             changed?;
@@ -142,15 +153,18 @@ impl CallHandler for DiskAwaitSync {
             let (mut most, mut last, mut since) = (MiB(0), None, begun);
             let mut reconnected = false;
             loop {
-                let MirrorState { in_sync, missing, trouble, .. } =
+                let MirrorState { role, in_sync, missing, trouble } =
                     state(env, disk, &attempted).await?;
                 // Without a connection it cannot know what it lacks.
                 if in_sync && trouble.is_none() {
                     return Ok(CallOutcome::default());
                 }
                 // Its peer may have refused it before a step of this job gave both the same
-                // options.
-                if trouble == Some(ReplicaTrouble::StandAlone) && !replace(&mut reconnected, true) {
+                // options. Or its machine has booted since that step.
+                let is_idle = role.is_none() && trouble != Some(ReplicaTrouble::StorageFailed);
+                if (is_idle || trouble == Some(ReplicaTrouble::StandAlone))
+                    && !replace(&mut reconnected, true)
+                {
                     change(env, disk, &ReplicaChange::Connect, &attempted).await?;
                     continue;
                 }

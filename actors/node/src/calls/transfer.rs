@@ -37,6 +37,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub(crate) struct DiskPart {
     disk: DiskUuid,
     bytes: Range<u64>,
+    compression: u8,
 }
 
 impl BulkKind for DiskPart {
@@ -68,7 +69,7 @@ impl Offers {
 async fn device_of(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
     match storage.attach(disk).await? {
         Device::Path(path) => Ok(path),
-        Device::Record | Device::Network => Err(StorageError::NoData(disk.template())),
+        Device::Record | Device::Rbd(_) => Err(StorageError::NoData(disk.template())),
     }
 }
 
@@ -109,12 +110,14 @@ pub(crate) async fn send_part(
     mut stream: BulkStream,
 ) {
     let send = async {
-        let mut reader = on_thread(&env, move || PartReader::open(&device, part.bytes)).await?;
+        let mut reader =
+            on_thread(&env, move || PartReader::open(&device, part.bytes, part.compression))
+                .await?;
         loop {
             let (back, frame) =
                 on_thread(&env, move || reader.frame().map(|it| (reader, it))).await?;
             let Some(frame) = frame else { return Ok::<_, Failure>(stream.writer.finish().await?) };
-            stream.writer.write(frame.into()).await?;
+            stream.writer.write(frame).await?;
             reader = back;
         }
     };
@@ -129,7 +132,8 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
     // A node that does not hold the log knows only the master.
     link.know(call.source.into(), tokio::net::lookup_host(&call.source_address).await?.collect());
-    let header = gantry_wire::encode(&DiskPart { disk: call.from, bytes: bytes.clone() })?;
+    let part = DiskPart { disk: call.from, bytes: bytes.clone(), compression: call.compression };
+    let header = gantry_wire::encode(&part)?;
     let open = BulkOpen { kind: DiskPart::KIND.into(), header: header.into() };
     let mut stream = link.open_bulk(call.source.into(), open).await?;
     let is_blank = call.is_blank;

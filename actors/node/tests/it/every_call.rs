@@ -23,7 +23,16 @@ pub(crate) fn original(bench: &Bench) -> Volume {
 fn fetch(bench: &Bench) -> DiskFetch {
     let (disk, from, source_address) = (disk(bench), original(bench).uuid, "127.0.0.1:1".into());
     let (offset, size) = (MiB(0), MiB(1));
-    DiskFetch { disk, offset, size, is_blank: true, from, source: NODE, source_address }
+    DiskFetch {
+        disk,
+        offset,
+        size,
+        is_blank: true,
+        from,
+        source: NODE,
+        source_address,
+        compression: 0,
+    }
 }
 
 pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapshot {

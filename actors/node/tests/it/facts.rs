@@ -66,6 +66,7 @@ fn file_storage_and_images_are_looked_at() {
         let room = |pool: &str, shared| FactQuery::StorageRoom {
             template: if shared { DiskTemplate::SharedFile } else { DiskTemplate::File },
             pool: pool.to_owned(),
+            enough: None,
         };
         for (directory, shared) in [(&bench.file_dir(), false), (&bench.shared_dir(), true)] {
             let directory = directory.display().to_string();

@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Keep the guest running (KVM only)
     #[arg(long)]
     live: bool,
+    /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
+    #[arg(long, value_name = "TOOL", default_value = "none", conflicts_with = "live")]
+    compress: String,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -45,11 +48,12 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, node, live, force, ignore_ipolicy, job, .. } = args;
+    let Args { instance_name, node, live, compress, force, ignore_ipolicy, job, .. } = args;
     let (target_node, snode) = match &node[..] {
         [one] => (one.clone(), None),
-        [_, _] if ignore_ipolicy => {
-            return Err(CommandError::argument("--ignore-ipolicy only works with one node"));
+        [_, _] if ignore_ipolicy || compress != "none" => {
+            let text = "--ignore-ipolicy and --compress only work with one node";
+            return Err(CommandError::argument(text));
         }
         [one, other] => (one.clone(), Some(other.clone())),
         _ => {
@@ -70,7 +74,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return run_with_follow_ups(ctx, request, job.submit).await;
     }
     let shutdown_timeout = args.shutdown_timeout.into();
-    let op = InstanceMove { instance_name, target_node, live, shutdown_timeout, ignore_ipolicy };
+    let op = InstanceMove {
+        instance_name,
+        target_node,
+        live,
+        compress,
+        shutdown_timeout,
+        ignore_ipolicy,
+    };
     let request = ctx.request(op, &job.op());
     run_one(ctx, request, job.submit).await.map(drop)
 }

@@ -56,10 +56,10 @@ pub(crate) struct Args {
     /// Add the node as a witness: it votes but never becomes the master
     #[arg(long, conflicts_with = "readd")]
     witness: bool,
-    /// IP address for disk replication (not implemented yet)
+    /// IP address for disk replication
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters (only oob_program is used so far)
+    /// Node parameters, for example exclusive_storage or oob_program
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Resources that the hypervisor itself uses (not implemented yet)

@@ -54,10 +54,10 @@ pub(crate) struct Args {
     /// option tells the others the new address.
     #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
     address: Option<String>,
-    /// IP address for disk replication (not implemented yet)
+    /// IP address for disk replication
     #[arg(short, long, value_name = "ADDRESS")]
     secondary_ip: Option<String>,
-    /// Node parameters; `default` restores the group's value (only oob_program is used so far)
+    /// Node parameters; `default` restores the group's value
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     node_parameters: Option<KeyValuesArgument>,
     /// Record whether the machine of the node is powered; requires the node parameter `oob_program`

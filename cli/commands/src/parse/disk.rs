@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::disks::PROVIDER;
+use gantry_model::disks::{ACCESS, PROVIDER};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::objects::{DISKS_MAX, DiskMode, DiskTemplate};
 use gantry_model::opcodes::{DiskRequest, RecreatedDisk, RecreatedValues};
@@ -14,7 +14,7 @@ use super::keyval::{KeyValue, parse_key_values, parse_named_key_values};
 use super::size::parse_size;
 
 /// What `--disk` accepts.
-pub(crate) const KEYS: &str = "size, mode, name, vg, metavg, spindles, adopt, provider";
+pub(crate) const KEYS: &str = "size, mode, name, vg, metavg, spindles, adopt, access, provider";
 
 /// One `--disk` option.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn read_disk(text: &str) -> Result<DiskOption, ParseError> {
             "metavg" => request.metavg = Some(value),
             "spindles" => request.spindles = Some(spindles(&value)?),
             "adopt" => request.adopt = Some(value),
-            _ if has_provider => drop(request.ext_params.insert(key, value)),
+            _ if has_provider || key == ACCESS => drop(request.ext_params.insert(key, value)),
             _ => {
                 let what = format!("disk {index}");
                 return Err(ParseError::unknown_key(what, &key, KEYS));

@@ -6,7 +6,7 @@ use crate::rig::{Cluster, Finished, Launch, eventually, has_qemu};
 
 const WRITER: &[u8] = include_bytes!("../../../../hv/guest/writer.img");
 
-/// After so many writes the guest has checked all its blocks.
+/// The guest has checked all its blocks after this many writes.
 const BLOCKS: u64 = 256;
 
 const MOVE: &str = "instance move -f --live -n node3.t web1.t";

@@ -108,16 +108,24 @@ impl BulkReader {
     /// # Errors
     /// When the transfer was cut, or nothing comes for too long.
     pub async fn read(&mut self) -> Result<Option<Bytes>, BulkError> {
+        in_time(self.wait()).await
+    }
+
+    /// The same for a conversation that may pause for any time. A peer that is lost still ends it.
+    ///
+    /// # Errors
+    /// When the transfer was cut.
+    pub async fn wait(&mut self) -> Result<Option<Bytes>, BulkError> {
         if self.is_finished {
             return Ok(None);
         }
-        let read = in_time(self.source.read()).await;
+        let read = self.source.read().await;
         self.is_finished = matches!(read, Ok(None));
         read
     }
 }
 
-async fn in_time<T>(moving: BoxFuture<'_, Result<T, BulkError>>) -> Result<T, BulkError> {
+async fn in_time<T>(moving: impl Future<Output = Result<T, BulkError>>) -> Result<T, BulkError> {
     /// In the form of the error.
     const MS: u64 = Duration::as_millis(&BULK_IDLE) as u64;
     timeout(BULK_IDLE, moving).await.unwrap_or(Err(BulkError::Idle { ms: MS }))

@@ -17,7 +17,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{CopyStage, DiskRemove};
+use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -29,7 +29,7 @@ use super::live_copy::Copies;
 use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
 use super::policy::check_change;
-use crate::lu::mirror::Replicas;
+use crate::lu::mirror::{Replicas, discard};
 use crate::lu::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, links,
     log_entry, node, wrong_input,
@@ -231,10 +231,7 @@ impl LogicalUnit for InstanceSetParams {
         steps.extend(hotplug::steps_after(plan, done));
         steps.extend(plan.after.iter().cloned());
         for disk in plan.deleted() {
-            steps.extend(old.nodes().map(|node| {
-                let remove = Act::call(node, DiskRemove { disk: old.volume(disk, node) });
-                Step::new(format!("remove disk {}", disk.index), remove).may_fail()
-            }));
+            steps.extend(old.nodes().map(|node| discard("disk", node, old.volume(disk, node))));
         }
         let addresses = address_locks(self.nics.iter().map(|change| &change.values));
         keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))

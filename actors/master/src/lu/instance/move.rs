@@ -12,7 +12,7 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{DiskFetch, DiskOffer, DiskRemove};
+use gantry_model::node_calls::{DiskFetch, DiskOffer};
 use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::InstanceMove;
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -26,10 +26,10 @@ use super::live_copy::Copies;
 use super::migrate::{Migration, with_disks};
 use super::policy::check_new_group;
 use crate::lu::links::Space;
-use crate::lu::mirror::check_usable;
+use crate::lu::mirror::{check_usable, discard};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
-    wrong_state,
+    wrong_input, wrong_state,
 };
 
 /// How often parts of one disk are copied again, and the wait before that. It covers the restart of
@@ -47,6 +47,7 @@ pub struct Plan {
     target: Node,
     spec: GuestSpec,
     lines: Vec<String>,
+    compression: u8,
     /// If the guest keeps running.
     migration: Option<Box<Migration>>,
 }
@@ -70,6 +71,22 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
     }
     check_usable(target)?;
     Ok((instance, target))
+}
+
+/// The level of deflate that Ganeti's tool of this name uses.
+fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
+    let (tool, allowed) = (&op.compress, &guest::cluster(state)?.settings.compression_tools);
+    let problem = match tool.as_str() {
+        "none" => return Ok(0),
+        _ if op.live => "a live move cannot be compressed".to_owned(),
+        _ if !allowed.contains(tool) => {
+            format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
+        }
+        "gzip" | "gzip-fast" => return Ok(1),
+        "gzip-slow" => return Ok(6),
+        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
+    };
+    Err(wrong_input(format!("compress: {problem}")))
 }
 
 /// The guest on the new node, which has no disks of it yet.
@@ -116,7 +133,8 @@ impl LogicalUnit for InstanceMove {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (old, target) = find(self, state)?;
-        let source = guest::primary(state, old)?.as_ref();
+        let (source, compression) =
+            (guest::primary(state, old)?.as_ref(), compression(self, state)?);
         check_finished(old).and(super::snapshots::check_none(old, &old.disks))?;
         guest::not_elsewhere(state, facts, old, None)?;
         let lines =
@@ -153,6 +171,7 @@ impl LogicalUnit for InstanceMove {
             target: target.clone(),
             spec,
             lines,
+            compression,
         })
     }
 
@@ -169,7 +188,7 @@ impl LogicalUnit for InstanceMove {
 
     /// If it fails while the guest is down, the watcher starts it again on the old node.
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
-        let Plan { old, new, source, target, spec, lines, migration } = plan;
+        let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
             new.disks.iter().map(|it| create_disk(new, target, it)).collect();
         if let Some(migration) = migration {
@@ -186,10 +205,8 @@ impl LogicalUnit for InstanceMove {
             }
             steps.push(give(plan));
         }
-        steps.extend(old.volumes(source.uuid).into_iter().map(|disk| {
-            let name = format!("remove the original of disk {}", disk.index);
-            Step::new(name, Act::call(source.uuid, DiskRemove { disk })).may_fail()
-        }));
+        let originals = old.volumes(source.uuid).into_iter();
+        steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
         if old.admin_state == AdminState::Up && migration.is_none() {
             let says = format!("* starting the instance on node {}", target.name);
             steps.push(guest::start_step(spec, target, false).says(says));
@@ -224,8 +241,17 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
     for (offset, size) in parts(MiB(0), to.size) {
         loop {
             let (disk, source_address) = (plan.new.volume(to, target), plan.source.address.clone());
-            let fetch =
-                DiskFetch { disk, offset, size, is_blank, from: from.uuid, source, source_address };
+            let (from, compression) = (from.uuid, plan.compression);
+            let fetch = DiskFetch {
+                disk,
+                offset,
+                size,
+                is_blank,
+                from,
+                source,
+                source_address,
+                compression,
+            };
             let name = format!("copy disk {index} from offset {offset}");
             steps.push(
                 Step::new(name, Act::call(target, fetch)).may_fail_if(n_retries < RETRIES_MAX),

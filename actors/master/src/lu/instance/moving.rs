@@ -421,6 +421,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
         script.add_all(here.follow());
         // The link may have failed while the guest wrote its last blocks.
         script.add_all(there.await_sync().into_iter().filter(|_| is_up));
+        script.add_all(here.change(&ReplicaChange::Confirm));
     }
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     script.say("* deactivating the instance's disks on source node");

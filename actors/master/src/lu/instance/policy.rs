@@ -108,11 +108,13 @@ pub(super) fn check_new_group(
 /// What of an instance a policy does not allow.
 fn violations(policy: &InstancePolicy, cluster: &Cluster, instance: &Instance) -> Vec<String> {
     let beparams = instance.beparams.over(&cluster.beparams);
+    // With exclusive storage the devices of the disks count instead of the estimate (row D103).
+    let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());
     policy.violations(&Measured {
         memory_size: beparams.maxmem.into(),
         cpu_count: beparams.vcpus.into(),
         nic_count: instance.nics.len() as u64,
-        spindle_use: beparams.spindle_use.into(),
+        spindle_use: spindles.reduce(u32::saturating_add).unwrap_or(beparams.spindle_use).into(),
         disk_sizes: instance.disks.iter().map(|disk| disk.size.0).collect(),
         template: instance.disk_template,
     })

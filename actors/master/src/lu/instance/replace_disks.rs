@@ -10,11 +10,12 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{DiskRoom, Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{DiskRemove, ReplicaChange};
+use gantry_model::node_calls::{DiskAwaitSync, ReplicaChange};
 use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
-use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::create::create_replica;
@@ -23,7 +24,7 @@ use super::moving::Script;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::links::{self, Space};
-use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::mirror::{Replicas, check_usable, discard};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
     wrong_input, wrong_state,
@@ -234,11 +235,24 @@ impl LogicalUnit for InstanceReplaceDisks {
                 move_steps((old, new, record), *old_answers, keeps_old, done)
             }
         });
-        if !matches!(plan.work, Work::Nothing) {
+        if !matches!(plan.work, Work::Nothing) && !has_copy_failed(done) {
             script.say(format!(" - INFO: Instance {}'s disks are in sync", old.name));
         }
         script.end();
         script.steps
+    }
+
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+        if !has_copy_failed(done) {
+            return Ok(Value::Null);
+        }
+        let text = format!(
+            "the copy to the new secondary node has not finished; `gnt-instance activate-disks \
+             --wait-for-sync {}` continues it. The old node {}",
+            plan.instance.name,
+            left(&plan.instance)
+        );
+        Err(Fault::new(FaultCode::EnvironmentError, text))
     }
 }
 
@@ -309,6 +323,7 @@ fn renewal_steps(
         // A secondary replica that is cut off calls itself current, whatever the guest has written.
         steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
         steps.extend(on(other, &intact).await_sync());
+        steps.extend(on(node, &intact).change(&ReplicaChange::Confirm));
         steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
     } else {
         steps.extend(source.change(&ReplicaChange::Verify));
@@ -352,19 +367,30 @@ fn new_secondary(
         |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
     let old_answers = Replicas::of(instance, old.uuid).queries().all(answers);
     if !old_answers {
-        let volumes = instance.disks.iter().flat_map(|disk| disk.location.logical_volumes());
-        let volumes: Vec<String> =
-            volumes.map(|(group, name)| format!(" {group}/{name}")).collect();
         lines.push(format!(
-            " - WARNING: Node {} cannot remove its replicas; if it returns, remove them there:{}",
+            " - WARNING: Node {} does not answer, and {}",
             old.name,
-            volumes.concat()
+            left(instance)
         ));
     }
     let record = Box::new(Hardware::of(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
     new.disks.iter_mut().zip(sizes).for_each(|(disk, size)| disk.size = size);
     Ok(Work::Move { new: Box::new(new), record, old_answers })
+}
+
+/// How to remove replicas that the configuration no longer names.
+fn left(instance: &Instance) -> String {
+    let commands = instance.disks.iter().map(|disk| {
+        let volumes = disk.location.logical_volumes().into_iter();
+        let volumes: Vec<_> = volumes.map(|(group, name)| format!("{group}/{name}")).collect();
+        format!("drbdsetup down {}; lvremove {}", disk.uuid, volumes.join(" "))
+    });
+    format!("keeps its replicas until you run there: {}", commands.collect::<Vec<_>>().join("; "))
+}
+
+fn has_copy_failed(done: &[StepRecord]) -> bool {
+    done.iter().any(|record| record.call::<DiskAwaitSync>().is_some() && record.has_failed())
 }
 
 fn move_steps(
@@ -383,12 +409,15 @@ fn move_steps(
     let record = guest::change(old.uuid, old.serial, change);
     steps.push(Step::new("record the new secondary node", record).settles());
     steps.extend(Replicas::of(new, new.primary).change(&ReplicaChange::Connect));
-    let removals = leaving.iter().map(|disk| {
-        let name = format!("remove the old replica of disk {}", disk.index);
-        Step::new(name, Act::call(from, DiskRemove { disk: disk.clone() })).may_fail()
-    });
-    let (copy, removals) = (Replicas::of(new, to).await_copy(new, done), removals.collect());
-    steps.extend(if keeps_old { [copy, removals] } else { [removals, copy] }.concat());
+    let removals = leaving.iter().map(|it| discard("the old replica of disk", from, it.clone()));
+    let copy = Replicas::of(new, to).await_copy(new, done);
+    if keeps_old {
+        // The result then names the old replicas, which the configuration has forgotten.
+        steps.extend(copy.into_iter().map(Step::may_fail));
+        steps.extend(removals.filter(|_| !has_copy_failed(done)));
+    } else {
+        steps.extend(removals.chain(copy));
+    }
     steps
 }
 

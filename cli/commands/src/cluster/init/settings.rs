@@ -92,8 +92,7 @@ pub(super) struct SettingsArgs {
     node_parameters: Option<KeyValuesArgument>,
     #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",
         value_parser = parse_named_key_values,
-        help = "Default parameters of a disk template, for example plain:stripes=2 (the others are \
-                not implemented yet)")]
+        help = "Default parameters of a disk template, for example drbd:protocol=C")]
     disk_parameters: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "HV:KEY=VALUE,...", value_parser = parse_named_key_values,
         help = later!("Resources that a hypervisor itself uses on a node"))]
@@ -108,7 +107,7 @@ pub(super) struct SettingsArgs {
         help = later!("Image of a guest that wipes disks: a path or a URL"))]
     zeroing_image: Option<String>,
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
-        help = later!("Programs that may compress data between nodes"))]
+        help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     /// Ignored: Gantry never changes /etc/hosts
     #[arg(long)]
@@ -186,7 +185,7 @@ pub(in crate::cluster) struct SettingChangeArgs {
         help = later!("Image of a guest that wipes disks: a path or a URL"))]
     zeroing_image: Option<String>,
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
-        help = later!("Programs that may compress data between nodes"))]
+        help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
     #[command(flatten)]
     inherited: InheritedArgs,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::{
-    DiskKind, NewDisk, check_device_path, check_ext_params, check_group_name, check_volume_name,
+    ACCESS, DiskKind, NewDisk, check_device_path, check_ext_params, check_group_name,
+    check_volume_name,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
@@ -69,9 +70,16 @@ pub(in crate::lu) fn check_disk(
     if disk.adopt.is_some() && !rules.adopts {
         return refuse(format!("template {template} cannot adopt an existing disk"));
     }
+    let has_access = [DiskTemplate::Ext, DiskTemplate::Rbd].contains(&template);
+    match disk.ext_params.get(ACCESS).map(String::as_str) {
+        None | Some("kernelspace") => {}
+        Some("userspace") if has_access => {}
+        Some("userspace") => return refuse(format!("template {template} has no access=userspace")),
+        Some(other) => return refuse(format!("access {other:?} is not kernelspace or userspace")),
+    }
     if template == DiskTemplate::Ext {
         check_ext_params(&disk.ext_params).or_else(refuse)?;
-    } else if let Some(key) = disk.ext_params.keys().next() {
+    } else if let Some(key) = disk.ext_params.keys().find(|key| *key != ACCESS) {
         return refuse(format!("{key} is only for template ext"));
     }
     if !template.is_allocated() {
@@ -146,8 +154,8 @@ fn needed<'a>(op: &'a InstanceCreate, cluster: &'a Cluster) -> BTreeMap<&'a str,
     needed
 }
 
-fn room_question(op: &InstanceCreate, pool: &str) -> Question<MiB> {
-    Question::storage_room(op.disk_template, pool)
+fn room_question(op: &InstanceCreate, pool: &str, size: MiB) -> Question<MiB> {
+    Question::storage_room_for(op.disk_template, pool, size)
 }
 
 /// A volume that is to be adopted, as the node is asked for it.
@@ -179,7 +187,8 @@ fn all_adopted(op: &InstanceCreate, cluster: &Cluster) -> Vec<Volume> {
 
 /// What the node is asked of the disks.
 pub(super) fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let rooms = needed(op, cluster).into_keys().map(|pool| room_question(op, pool).into());
+    let rooms =
+        needed(op, cluster).into_iter().map(|(pool, size)| room_question(op, pool, size).into());
     let adopted = all_adopted(op, cluster).into_iter();
     rooms.chain(adopted.map(|disk| Question::disk_room(disk).into())).collect()
 }
@@ -215,7 +224,7 @@ pub(super) fn check_room(
         if pool.is_empty() {
             return Err(no_pool(op.disk_template));
         }
-        let free = need(facts, node, &room_question(op, pool))?;
+        let free = need(facts, node, &room_question(op, pool, needed))?;
         if *free < needed {
             let text = format!(
                 "not enough space in {pool} on node {}: needed {needed}, free {free}",

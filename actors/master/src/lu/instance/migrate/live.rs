@@ -9,7 +9,7 @@ use gantry_model::facts::{Facts, FittingVersions, MovableGuest, Question};
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
-    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits,
+    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, ReplicaChange,
 };
 use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
@@ -157,6 +157,8 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     open_both(plan, &mut script);
     prepare(plan, &mut script);
     send_memory(plan, &mut script, done);
+    // If the link has failed meanwhile, the guest has written to its old replica only.
+    script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
     script.add(Step::new(name, arrives).settles());

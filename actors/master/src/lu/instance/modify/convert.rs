@@ -8,7 +8,7 @@ use gantry_model::disks::{DiskKind, NewDisk};
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::node_calls::{DiskCopy, DiskRemove, ReplicaChange};
+use gantry_model::node_calls::{DiskCopy, ReplicaChange};
 use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::HypervisorKind;
@@ -19,7 +19,7 @@ use crate::lu::instance::activate_disks::steps_on;
 use crate::lu::instance::create::{check_disk, check_enabled, create_replica};
 use crate::lu::instance::growth::check_finished;
 use crate::lu::links::{self, Space};
-use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::mirror::{Replicas, check_usable, discard};
 use crate::lu::{guest, need, node, wrong_input, wrong_state};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
@@ -192,10 +192,8 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
         let text = " - WARNING: The secondary node is offline, and keeps its volumes";
         return plan.lines.push(text.to_owned());
     };
-    plan.after.extend(old.volumes(other).into_iter().map(|disk| {
-        let name = format!("remove the replica of disk {}", disk.index);
-        Step::new(name, Act::call(other, DiskRemove { disk })).may_fail()
-    }));
+    let replicas = old.volumes(other).into_iter();
+    plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
 }
 
 fn by_copy(new: &Instance, plan: &mut Plan) {

@@ -170,7 +170,7 @@ fn a_disk_leaves_the_guest_before_the_configuration_and_joins_it_afterwards() {
         "take disk/1 from the guest",
         "modify instance web1",
         "add disk/1 to the guest",
-        "remove disk 1",
+        "remove disk 1 (00000000-0000-0000-0000-000000006001)",
     ];
     assert_eq!(Rig::with_running().step_names(change()), expected);
     let steps = all_steps(&change(), &Rig::with_running().check(&change()).expect("planned"));
@@ -223,7 +223,7 @@ fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
         "create disk 0",
         "copy disk 0",
         "modify instance web1",
-        "remove disk 0",
+        "remove disk 0 (0c888f03-547d-421e-8968-9461e4fcfb49)",
     ];
     assert_eq!(steps, expected);
     assert_eq!(with_drbd().refusal(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);

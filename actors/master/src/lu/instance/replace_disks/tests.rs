@@ -25,6 +25,7 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
         "connect the primary replica of disk 0",
         "connect the secondary replica of disk 0",
         "wait until disk 0 is in sync",
+        "confirm the connection of the primary replica of disk 0",
         "give new storage to the primary replica of disk 0",
         "connect the secondary replica of disk 0",
         "wait until disk 0 is in sync",
@@ -74,7 +75,7 @@ fn the_old_replica_stays_until_the_copy_is_complete_unless_it_is_released_early(
         [(false, "remove the old replica of disk 0"), (true, "wait until disk 0 is in sync")]
     {
         let names = with_drbd().step_names(to_node1(json!({ "early_release": early_release })));
-        assert_eq!(names[names.len() - 2], last);
+        assert!(names[names.len() - 2].starts_with(last), "{names:?}");
     }
 }
 
@@ -96,10 +97,14 @@ fn a_disk_that_works_is_compared_before_it_is_discarded_beside_one_that_has_fail
     let rig = crate::lu::samples::with_mirrored();
     let renew = ReplicaChange::DropOld;
     let steps = super::renewal_steps(rig.instance(), (node_id(2), &[0, 1], &[0]), &renew, &[]);
-    let before: Vec<&str> = steps.iter().take(4).map(|step| step.name.as_str()).collect();
+    let before: Vec<&str> = steps.iter().take(5).map(|step| step.name.as_str()).collect();
     assert_eq!(
         before[2..],
-        ["wait until disk 1 is in sync", "check the secondary replica of disk 0"]
+        [
+            "wait until disk 1 is in sync",
+            "confirm the connection of the primary replica of disk 1",
+            "check the secondary replica of disk 0"
+        ]
     );
 }
 

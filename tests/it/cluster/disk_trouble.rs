@@ -1,0 +1,188 @@
+//! Operations on disks, with a failure before and after each of their effects: a daemon dies, a
+//! machine loses its power, or the link between the replicas fails while the guest writes.
+//!
+//! The job may fail. But no write may be lost, nothing may be left, and the documented commands must
+//! bring the instance back with equal replicas.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use gantry_host::Verdict;
+use gantry_model::jobs::JobStatus;
+use gantry_model::opcodes::{InstanceReplaceDisks, OpCode, ReplaceMode};
+use gantry_runtime::simulate;
+use gantry_storage::fake::{FakeLink, FakeStore};
+use gantry_tests::{CrashPlan, MachineNumber, SimCluster, guests_write, ops};
+
+/// It is also the new node wherever an operation needs one.
+const MASTER: MachineNumber = MachineNumber(1);
+const PRIMARY: MachineNumber = MachineNumber(2);
+const SECONDARY: MachineNumber = MachineNumber(3);
+
+/// How long DRBD takes to notice a failed link on a replica that nobody writes to.
+const UNNOTICED: Duration = Duration::from_secs(10);
+
+/// An operation, and those that come before it.
+struct Case {
+    before: Vec<OpCode>,
+    op: OpCode,
+}
+
+fn single() -> OpCode {
+    ops::create("web1", PRIMARY).into()
+}
+
+fn mirrored() -> OpCode {
+    ops::mirrored(ops::create("web1", PRIMARY), SECONDARY).into()
+}
+
+fn stop() -> OpCode {
+    ops::shutdown("web1").into()
+}
+
+async fn set_links(disks: &FakeStore, link: FakeLink) {
+    for disk in disks.disks().await.expect("a world in memory") {
+        disks.set_link(disk.disk, link).await.expect("a world in memory");
+    }
+}
+
+impl Case {
+    async fn set_up(&self) -> SimCluster {
+        let cluster = SimCluster::with_pool(11, 3, 1).await;
+        for op in &self.before {
+            cluster.client().done(op.clone()).await;
+        }
+        cluster
+    }
+
+    fn begin(&self, cluster: &SimCluster) -> tokio::task::JoinHandle<JobStatus> {
+        let (client, op) = (cluster.client(), self.op.clone());
+        tokio::task::spawn_local(async move { client.submit_and_wait(op).await.status })
+    }
+
+    /// The numbers of the effects among the crash points of a machine.
+    fn effects(&self, victim: MachineNumber) -> Vec<usize> {
+        let points = simulate(async {
+            let cluster = self.set_up().await;
+            cluster.arm(CrashPlan { victim, at: None, acts_itself: false });
+            cluster.client().done(self.op.clone()).await;
+            cluster.disarm().0
+        });
+        let effects: Vec<_> =
+            (0..points.len()).filter(|at| points[*at].contains("Effect")).collect();
+        assert!(effects.len() >= 2, "{points:?}");
+        effects
+    }
+
+    async fn crash(&self, victim: MachineNumber, at: usize, loses_power: bool) {
+        let mut cluster = self.set_up().await;
+        cluster.arm(CrashPlan { victim, at: Some(at), acts_itself: false });
+        let job = self.begin(&cluster);
+        cluster.wait_until("it dies", |cluster| cluster.is_down(victim)).await;
+        let context = format!("{victim:?}, power {loses_power}: {:?}", cluster.disarm().0.last());
+        if loses_power {
+            cluster.lose_power(victim, None).await;
+        }
+        cluster.restart(victim).await;
+        let status = job.await.expect("no panic");
+        assert!(loses_power || status == JobStatus::Success, "{context}: {status:?}");
+        assert_repairable(&cluster, &context).await;
+    }
+
+    /// From effect number `at` on, the guest writes at every effect, and no write crosses the link.
+    async fn cut(&self, at: usize) {
+        let cluster = self.set_up().await;
+        let (guests, disks) = (cluster.guests().clone(), cluster.disks().clone());
+        let passed = AtomicUsize::new(0);
+        let hook = Arc::new(move || {
+            let step = async {
+                if passed.fetch_add(1, Ordering::Relaxed) == at {
+                    set_links(&disks, FakeLink::Failing).await;
+                }
+                guests_write(&guests, &disks).await;
+            };
+            tokio::task::unconstrained(step).now_or_never().expect("worlds in memory do not wait");
+            Verdict::Go
+        });
+        let same = hook.clone();
+        cluster.guests().injector().set_crash_hook(Some(Arc::new(move |_, _| hook())));
+        cluster.disks().injector().set_crash_hook(Some(Arc::new(move |_, _| same())));
+        let job = self.begin(&cluster);
+        for link in [FakeLink::Cut, FakeLink::Up] {
+            tokio::time::sleep(UNNOTICED).await;
+            guests_write(cluster.guests(), cluster.disks()).await;
+            set_links(cluster.disks(), link).await;
+        }
+        job.await.expect("no panic");
+        assert_repairable(&cluster, &format!("link cut at effect {at}")).await;
+    }
+
+    fn fail_everywhere(&self) {
+        for victim in [MASTER, PRIMARY, SECONDARY] {
+            for at in self.effects(victim) {
+                simulate(self.crash(victim, at, false));
+                simulate(self.crash(victim, at, true));
+            }
+        }
+        for at in 0..self.effects(MASTER).len() {
+            simulate(self.cut(at));
+        }
+    }
+}
+
+async fn assert_repairable(cluster: &SimCluster, context: &str) {
+    cluster.wait_until_idle().await;
+    let mut wrong = cluster.clear_up().await;
+    if cluster.state().instances.values().any(|instance| instance.secondary.is_some()) {
+        let end = cluster.client().submit_and_wait(ops::resync("web1")).await;
+        wrong.extend(end.fault.map(|fault| fault.one_line()));
+    }
+    wrong.extend(cluster.wrongs().await);
+    assert!(wrong.is_empty(), "{context}:\n{}", wrong.join("\n"));
+}
+
+fn replace(mode: ReplaceMode) -> InstanceReplaceDisks {
+    ops::replace_disks("web1", mode, MASTER)
+}
+
+macro_rules! cases {
+    ($($name:ident: [$($before:expr),*] $op:expr;)*) => {$(
+        #[test]
+        fn $name() {
+            Case { before: vec![$($before),*], op: $op.into() }.fail_everywhere();
+        }
+    )*};
+}
+
+cases! {
+    create: [] mirrored();
+    migrate: [mirrored()] ops::migrate("web1");
+    failover: [mirrored()] ops::failover("web1");
+    grow: [mirrored()] ops::grow("web1");
+    replace_on_primary: [mirrored()] replace(ReplaceMode::OnPrimary);
+    replace_on_secondary: [mirrored()] replace(ReplaceMode::OnSecondary);
+    replace_the_node: [mirrored()] replace(ReplaceMode::NewSecondary);
+    replace_the_node_with_early_release: [mirrored()]
+        InstanceReplaceDisks { early_release: true, ..replace(ReplaceMode::NewSecondary) };
+    convert_to_mirrored: [single(), stop()] ops::convert("web1", Some(SECONDARY));
+    convert_to_single: [mirrored(), stop()] ops::convert("web1", None);
+    move_to_another_node: [single()] ops::move_to("web1", SECONDARY);
+}
+
+/// The secondary replica believes that it is current for some seconds after the guest has stopped.
+#[test]
+fn the_last_writes_of_a_stopped_guest_are_not_given_up() {
+    for op in [OpCode::from(ops::failover("web1")), replace(ReplaceMode::OnPrimary).into()] {
+        simulate(async {
+            let cluster = Case { before: vec![mirrored()], op: op.clone() }.set_up().await;
+            set_links(cluster.disks(), FakeLink::Failing).await;
+            guests_write(cluster.guests(), cluster.disks()).await;
+            cluster.client().done(stop()).await;
+            assert_eq!(cluster.client().submit_and_wait(op).await.status, JobStatus::Error);
+            set_links(cluster.disks(), FakeLink::Up).await;
+            assert_repairable(&cluster, "a stopped guest").await;
+        });
+    }
+}
