@@ -80,9 +80,10 @@ fn has_failed(state: &ClusterState, op: &OpCode) -> bool {
 }
 
 impl SimCluster {
-    /// What a watcher or an administrator does after such a day: guests that were lost with the power
-    /// of their machine are started again, those whose stop has failed are stopped, removals that have
-    /// failed half way are repeated, and migrations cleaned up after. Returns what has failed.
+    /// What a watcher or an administrator does after such a day: guests that were lost with the
+    /// power of their machine are started again, those whose stop has failed are stopped, removals
+    /// that have failed half way are repeated, and migrations cleaned up after. Returns what has
+    /// failed.
     ///
     /// # Panics
     /// When the worlds cannot be read.

@@ -1,8 +1,8 @@
 //! Operations on disks, with a failure before and after each of their effects: a daemon dies, a
 //! machine loses its power, or the link between the replicas fails while the guest writes.
 //!
-//! The job may fail. But no write may be lost, nothing may be left, and the documented commands must
-//! bring the instance back with equal replicas.
+//! The job may fail. But no write may be lost, nothing may be left, and the documented commands
+//! must bring the instance back with equal replicas.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -65,6 +65,29 @@ impl Replicas {
         self
     }
 
+    /// Splits them into those with these numbers and the others.
+    pub(super) fn split(self, indexes: &[u32]) -> [Self; 2] {
+        let (some, others) = self.volumes.into_iter().partition(|it| indexes.contains(&it.index));
+        [some, others].map(|volumes| Self { node: self.node, volumes })
+    }
+
+    pub(super) fn indexes(&self) -> Vec<u32> {
+        self.iter().map(|disk| disk.index).collect()
+    }
+
+    /// Whether they may replace replicas that are lost. One that is not running would call itself
+    /// current as soon as it starts, however long it was away.
+    pub(super) fn check_can_succeed(self, facts: &Facts, instance: &Instance) -> Result<(), Fault> {
+        let Some(index) = self.inactive(facts).indexes().first().copied() else { return Ok(()) };
+        let text = format!(
+            "disk {index} is lost on the primary node, and its replica is not running, so it may \
+             have missed writes; `gnt-instance failover --ignore-consistency {}` uses it anyway, \
+             and `replace-disks --auto` then repairs the other side",
+            instance.name
+        );
+        Err(Fault::new(FaultCode::WrongState, text))
+    }
+
     /// Makes them follow their peers. After a boot of their node nothing else does.
     pub(super) fn follow(&self) -> Vec<Step> {
         let step = |disk: &Volume| {

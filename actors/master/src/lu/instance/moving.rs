@@ -164,15 +164,15 @@ pub struct Failover {
     target: Node,
     /// The guest under its new epoch.
     spec: GuestSpec,
-    /// Whether disks are used although they lack something.
+    /// Whether the disks in `lost` are used although they may lack something.
     forced: bool,
     /// What is left on the new node of an old run.
     left: Option<RunEpoch>,
     /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
-    /// Whether such a replica has lost its storage, so that it cannot be started.
-    source_is_lost: bool,
+    /// The disks whose replica on the old node cannot be compared with the other one.
+    lost: Vec<u32>,
     growths: Unfinished,
     /// Lines for the job's log, said first.
     pub(super) notes: Vec<String>,
@@ -216,9 +216,7 @@ pub(super) fn facts(
         queries.push((target.uuid, FactQuery::Node));
         queries.push((target.uuid, Question::can_run(spec).into()));
     }
-    if source.offline {
-        queries.extend(Replicas::of(instance, target.uuid).queries());
-    }
+    queries.extend(Replicas::of(instance, target.uuid).queries());
     queries.push((source.uuid, guest::guest_query(instance)));
     queries.extend(Replicas::of(instance, source.uuid).queries());
     queries.extend(guest::elsewhere_queries(state, instance).filter(|(n, _)| *n != target.uuid));
@@ -244,16 +242,22 @@ pub(super) fn check(
     } else {
         notes.push(NO_MEMORY.to_owned());
     }
-    let mut asleep = None;
     let source_answers = source_answers(facts, instance, source)?;
-    let forced = if source_answers {
-        asleep = Some(Replicas::of(instance, source.uuid).inactive(facts));
+    let here = Replicas::of(instance, source.uuid);
+    let asleep = source_answers.then(|| here.clone().inactive(facts));
+    let (lost, forced) = match &asleep {
+        None => {
+            (here.indexes(), lacks_something(facts, instance, source, target, ignored.consistency)?)
+        }
         // The other replica will never catch up with storage that has failed.
-        ignored.consistency && !Replicas::of(instance, source.uuid).failed(facts).is_empty()
-    } else {
-        lacks_something(facts, instance, source, target, ignored.consistency)?
+        Some(_) if ignored.consistency => (here.failed(facts).indexes(), true),
+        Some(asleep) => {
+            let lost = asleep.clone().failed(facts).indexes();
+            let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
+            heirs.check_can_succeed(facts, instance)?;
+            (lost, false)
+        }
     };
-    let source_is_lost = asleep.clone().is_some_and(|asleep| !asleep.failed(facts).is_empty());
     let left = left_over(facts, instance, target)?;
     let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
@@ -267,7 +271,7 @@ pub(super) fn check(
         forced,
         left,
         asleep,
-        source_is_lost,
+        lost,
         growths,
         notes,
         chosen,
@@ -312,7 +316,8 @@ fn lacks_something(
         if !state.in_sync && !ignored {
             let text = format!(
                 "Disk {} is degraded on target node, aborting failover; --ignore-consistency uses \
-                 it anyway and loses the data that only node {} has",
+                 it anyway and loses the data that only node {} has. If it was being copied, it is \
+                 unusable: see docs/drbd.md",
                 disk.index, source.name
             );
             return Err(Fault::new(FaultCode::WrongState, text));
@@ -392,19 +397,21 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
     let mut script = Script::saying(plan.notes.clone());
-    let (here, there) = (Replicas::of(instance, source.uuid), Replicas::of(instance, target.uuid));
+    let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
+    let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
     // Also for a stopped instance: at its next start the old node may be gone.
-    let compares = *source_answers && !plan.source_is_lost && !plan.forced;
-    script.say(match is_up || !there.is_empty() {
+    script.say(match is_up || instance.secondary.is_some() {
         true => "* checking disk consistency between source and target",
         false => "* not checking disk consistency as instance is not running",
     });
-    if compares {
-        script.add_all(plan.asleep.iter().flat_map(Replicas::follow));
-        script.add_all(there.follow());
-        script.add_all(there.await_sync());
-    } else if *source_answers && !plan.forced {
-        script.add_all(there.change(&ReplicaChange::Verify));
+    for asleep in plan.asleep.iter().cloned() {
+        let [_, intact] = asleep.split(&plan.lost);
+        script.add_all(intact.follow());
+    }
+    script.add_all(there.follow());
+    script.add_all(there.await_sync());
+    if *source_answers && !plan.forced {
+        script.add_all(heirs.change(&ReplicaChange::Verify));
     }
     script.say("* shutting down instance on source node");
     if !source_answers {
@@ -416,24 +423,25 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     } else {
         script.add(guest::stop_step(instance, shutdown_timeout, false));
     }
-    if compares {
-        // A stop is done when the guest has ended, also if a disk stayed open.
-        script.add_all(here.follow());
-        // The link may have failed while the guest wrote its last blocks.
-        script.add_all(there.await_sync().into_iter().filter(|_| is_up));
-        script.add_all(here.change(&ReplicaChange::Confirm));
-    }
+    // A stop is done when the guest has ended, also if a disk stayed open.
+    script.add_all(here.follow());
+    // The link may have failed while the guest wrote its last blocks.
+    script.add_all(there.await_sync().into_iter().filter(|_| is_up));
+    script.add_all(here.change(&ReplicaChange::Confirm));
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    // Before the configuration changes: afterwards no command could repeat it.
+    script.add_all(heirs.iter().filter(|_| plan.forced).map(|disk| {
+        let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
+        let name = format!("use disk {} even if outdated", disk.index);
+        Step::new(name, Act::call(target.uuid, call)).undone_by(mirror::set_role(
+            target.uuid,
+            disk,
+            MirrorRole::Secondary,
+        ))
+    }));
     script.say("* deactivating the instance's disks on source node");
     script.add(give(instance, source, target, spec.epoch, *source_answers));
     script.add_all(plan.growths.steps(done));
-    if plan.forced {
-        script.add_all(Replicas::of(instance, target.uuid).iter().map(|disk| {
-            let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
-            let name = format!("use disk {} even if outdated", disk.index);
-            Step::new(name, Act::call(target.uuid, call))
-        }));
-    }
     if is_up {
         let node = &target.name;
         script.say(format!("* activating the instance's disks on target node {node}"));

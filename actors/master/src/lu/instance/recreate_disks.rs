@@ -10,6 +10,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::NodeName;
 use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Node};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::create::{check_disk, create_disk, create_replica, reads_as_zeros, wipe_disks};
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::links::{self, Space};
-use crate::lu::mirror::{Replicas, check_usable};
+use crate::lu::mirror::{Replicas, check_usable, discard};
 use crate::lu::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
     wrong_input, wrong_state,
@@ -35,6 +36,8 @@ pub struct Plan {
     wipes: bool,
     /// For the job's log, if an allocator has chosen the nodes.
     chosen: Option<String>,
+    /// The nodes that it leaves, and whether each is offline.
+    left: Vec<(NodeUuid, NodeName, bool)>,
 }
 
 fn chosen<'a>(op: &'a InstanceRecreateDisks, of: &'a Instance) -> impl Iterator<Item = &'a Disk> {
@@ -241,7 +244,11 @@ impl LogicalUnit for InstanceRecreateDisks {
         let primary = Node::clone(guest::primary(state, &new)?);
         let leaves = (new.primary != old.primary).then(|| (state.next_epoch(old), !is_gone));
         let wipes = guest::cluster(state)?.settings.prealloc_wipe_disks;
-        Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None })
+        let left = old.nodes().filter(|node| new.nodes().all(|it| it != *node));
+        let left = left.filter(|_| !old.disk_template.is_everywhere());
+        let left = left.filter_map(|node| state.nodes.get(&node));
+        let left = left.map(|node| (node.uuid, node.name.clone(), node.offline)).collect();
+        Ok(Plan { old: old.clone(), new, primary, leaves, wipes, chosen: None, left })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -279,7 +286,22 @@ impl LogicalUnit for InstanceRecreateDisks {
             change,
         };
         let deltas = changes.zip([Some(old.serial), None]).map(delta).collect();
-        steps.push(Step::new("record the new disks", Act::Config(deltas)).settles());
+        let offline = plan.left.iter().filter(|(.., is_offline)| *is_offline);
+        let warnings = offline.map(|(_, name, _)| {
+            format!(
+                " - WARNING: Node {name} is offline and keeps the old disks; if it returns, \
+                 `gnt-node volumes {name}` lists them without an instance"
+            )
+        });
+        let warnings = warnings.reduce(|one, other| format!("{one}\n{other}"));
+        steps.push(
+            Step::new("record the new disks", Act::Config(deltas)).says_if(warnings).settles(),
+        );
+        // DRBD's metadata may have survived the data.
+        for (node, ..) in plan.left.iter().filter(|it| old.secondary.is_some() && !it.2) {
+            let remains = old.volumes(*node).into_iter();
+            steps.extend(remains.map(|disk| discard("the remains of disk", *node, disk)));
+        }
         steps.extend(
             secondary.iter().flat_map(|node| Replicas::of(new, *node).await_copy(new, done)),
         );

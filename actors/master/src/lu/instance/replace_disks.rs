@@ -246,11 +246,16 @@ impl LogicalUnit for InstanceReplaceDisks {
         if !has_copy_failed(done) {
             return Ok(Value::Null);
         }
+        let instance = &plan.instance;
+        let old = match plan.work {
+            Work::Move { .. } => format!("The old node {}", left(instance)),
+            _ => "The node keeps its old volumes, whose names end in _replaced".to_owned(),
+        };
         let text = format!(
-            "the copy to the new secondary node has not finished; `gnt-instance activate-disks \
-             --wait-for-sync {}` continues it. The old node {}",
-            plan.instance.name,
-            left(&plan.instance)
+            "the copy has not finished; `gnt-instance activate-disks --wait-for-sync {}` continues \
+             it. Until it has, remove nothing: if the source is lost, the old storage is the last \
+             complete copy (see docs/drbd.md). {old}",
+            instance.name
         );
         Err(Fault::new(FaultCode::EnvironmentError, text))
     }
@@ -291,6 +296,10 @@ fn renewal(
             node.name
         )));
     }
+    if node.uuid == primary.uuid {
+        let [heirs, _] = Replicas::of(instance, secondary.uuid).split(&failed);
+        heirs.check_can_succeed(facts, instance)?;
+    }
     if !op.early_release {
         let chosen = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
         Space::of(chosen).check(facts, node).map_err(|fault| Fault {
@@ -324,14 +333,20 @@ fn renewal_steps(
         steps.extend(on(other, &intact).change(&ReplicaChange::Connect));
         steps.extend(on(other, &intact).await_sync());
         steps.extend(on(node, &intact).change(&ReplicaChange::Confirm));
+        // If the link has only just returned, it has learned what it lacks.
+        steps.extend(on(other, &intact).await_sync());
         steps.extend(on(other, &lost).change(&ReplicaChange::Verify));
     } else {
         steps.extend(source.change(&ReplicaChange::Verify));
     }
     steps.extend(target.change(renew));
     steps.extend(source.change(&ReplicaChange::Connect));
-    steps.extend(target.await_copy(instance, done));
-    steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
+    // If the copy fails, the result names the storage that stays.
+    let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
+    steps.extend(target.await_copy(instance, done).into_iter().map(|it| it.may_fail_if(keeps_old)));
+    if !has_copy_failed(done) {
+        steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
+    }
     steps
 }
 
@@ -408,7 +423,8 @@ fn move_steps(
     let change = InstanceChange::Hardware(Box::new(record.clone()));
     let record = guest::change(old.uuid, old.serial, change);
     steps.push(Step::new("record the new secondary node", record).settles());
-    steps.extend(Replicas::of(new, new.primary).change(&ReplicaChange::Connect));
+    let connects = Replicas::of(new, new.primary).change(&ReplicaChange::Connect);
+    steps.extend(connects.into_iter().map(Step::may_fail));
     let removals = leaving.iter().map(|it| discard("the old replica of disk", from, it.clone()));
     let copy = Replicas::of(new, to).await_copy(new, done);
     if keeps_old {

@@ -106,7 +106,9 @@ fn disks_that_lack_something_are_used_only_when_that_is_said() {
     assert_eq!(code, FaultCode::WrongState);
     assert!(text.starts_with("Disk 0 is degraded on target node, aborting failover"), "{text}");
     let op = InstanceFailover { ignore_consistency: true, ..failover() };
-    assert!(rig.step_names(op.clone()).contains(&"use disk 0 even if outdated".to_owned()));
+    let names = rig.step_names(op.clone());
+    let at = |step: &str| names.iter().position(|name| name.starts_with(step)).expect(step);
+    assert!(at("use disk 0 even if outdated") < at("assign the instance"), "{names:?}");
     rig.run(op);
     assert!(rig.nodes.guests.contains_key(&rig.instance().uuid));
 }
@@ -171,4 +173,39 @@ fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed
     let steps = rig.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
     assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
     assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
+}
+
+/// The old node has booted, and disk 0 has lost its storage there.
+fn with_one_disk_lost() -> (Rig, Facts) {
+    let mut rig = with_mirrored_down();
+    rig.nodes.disks.iter_mut().filter(|(at, _)| at.0 == node_id(2)).for_each(|it| *it.1 = None);
+    let mut facts = rig.facts(&failover().into()).expect("they can be named");
+    for (node, query, fact) in &mut facts.answers {
+        if let (FactQuery::Mirror(disk), Fact::Mirror(state)) = (query, fact) {
+            let is_lost = *node == node_id(2) && disk.index == 0;
+            state.trouble = is_lost.then_some(gantry_model::objects::ReplicaTrouble::StorageFailed);
+        }
+    }
+    (rig, facts)
+}
+
+#[test]
+fn a_disk_that_is_intact_is_compared_beside_one_that_is_lost() {
+    let (rig, facts) = with_one_disk_lost();
+    let plan = failover().check(&rig.state, &facts).expect("not refused");
+    let steps = failover().steps(&plan, &[]).into_iter().map(|step| step.name);
+    let confirmed: Vec<_> = steps.filter(|name| name.starts_with("confirm")).collect();
+    assert_eq!(confirmed, ["confirm the connection of the primary replica of disk 1"]);
+}
+
+#[test]
+fn a_replica_that_was_not_running_does_not_silently_replace_a_lost_one() {
+    let (rig, mut facts) = with_one_disk_lost();
+    for (_, _, fact) in &mut facts.answers {
+        if let Fact::Mirror(state) = fact {
+            state.role = None;
+        }
+    }
+    let fault = failover().check(&rig.state, &facts).err().expect("refused");
+    assert!(fault.message.contains("may have missed writes"), "{}", fault.message);
 }

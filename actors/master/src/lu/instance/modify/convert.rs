@@ -187,13 +187,15 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
         plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
         return;
     }
-    plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
-    let Some(other) = other else {
+    if let Some(other) = other {
+        let replicas = old.volumes(other).into_iter();
+        plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
+    } else {
         let text = " - WARNING: The secondary node is offline, and keeps its volumes";
-        return plan.lines.push(text.to_owned());
-    };
-    let replicas = old.volumes(other).into_iter();
-    plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
+        plan.lines.push(text.to_owned());
+    }
+    // Last, because its failure ends the job.
+    plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
 }
 
 fn by_copy(new: &Instance, plan: &mut Plan) {

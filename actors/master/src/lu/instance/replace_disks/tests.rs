@@ -26,6 +26,7 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
         "connect the secondary replica of disk 0",
         "wait until disk 0 is in sync",
         "confirm the connection of the primary replica of disk 0",
+        "wait until disk 0 is in sync",
         "give new storage to the primary replica of disk 0",
         "connect the secondary replica of disk 0",
         "wait until disk 0 is in sync",
@@ -97,12 +98,13 @@ fn a_disk_that_works_is_compared_before_it_is_discarded_beside_one_that_has_fail
     let rig = crate::lu::samples::with_mirrored();
     let renew = ReplicaChange::DropOld;
     let steps = super::renewal_steps(rig.instance(), (node_id(2), &[0, 1], &[0]), &renew, &[]);
-    let before: Vec<&str> = steps.iter().take(5).map(|step| step.name.as_str()).collect();
+    let before: Vec<&str> = steps.iter().take(6).map(|step| step.name.as_str()).collect();
     assert_eq!(
         before[2..],
         [
             "wait until disk 1 is in sync",
             "confirm the connection of the primary replica of disk 1",
+            "wait until disk 1 is in sync",
             "check the secondary replica of disk 0"
         ]
     );
@@ -130,4 +132,12 @@ fn only_mirrored_disks_move_and_only_to_a_third_node() {
         let op = replace(json!({ "mode": "replace_new_secondary", "remote_node": node }));
         assert_eq!(with_drbd().refusal(op).0, FaultCode::WrongInput);
     }
+}
+
+#[test]
+fn a_lost_primary_replica_is_not_rebuilt_from_one_that_was_not_running() {
+    let mut rig = with_drbd();
+    rig.troubles.insert(node_id(2), ReplicaTrouble::StorageFailed);
+    rig.nodes.disks.values_mut().for_each(|role| *role = None);
+    assert!(rig.refusal(mode("replace_auto")).1.contains("may have missed writes"));
 }
