@@ -20,10 +20,7 @@ use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::opcodes::{InstanceCreate, OpRequest};
-use gantry_model::params::{
-    BackendOverrides, BackendParams, GivenParams, HypervisorDefaults, HypervisorKind,
-    PrivateParams, SecretParams,
-};
+use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::{Cell, Resource};
 
 /// How long the goodbye of the client may take.
@@ -86,30 +83,9 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
     let config = ClientConfig::discover(state_dir.path(), None).await?;
     let client = Client::connect(config).await?;
     let create = InstanceCreate {
-        instance_name: InstanceName::new("web1.example")?,
         pnode: Some(NodeName::new("node1.example")?),
-        snode: None,
-        iallocator: None,
-        disk_template: DiskTemplate::Diskless,
-        disks: Vec::new(),
-        hypervisor: None,
-        hvparams: GivenParams::default(),
-        beparams: BackendOverrides::default(),
         os_type: Some("noop".to_owned()),
-        osparams: std::collections::BTreeMap::new(),
-        osparams_private: PrivateParams::default(),
-        osparams_secret: SecretParams::default(),
-        no_install: false,
-        start: true,
-        tags: Vec::new(),
-        nics: Vec::new(),
-        conflicts_check: true,
-        name_check: false,
-        ip_check: false,
-        wait_for_sync: true,
-        group_name: None,
-        file_storage_dir: None,
-        ignore_ipolicy: false,
+        ..InstanceCreate::new(InstanceName::new("web1.example")?, DiskTemplate::Diskless)
     };
     // The number of a job is given when the job is on disk: from here on it cannot be lost.
     let job = client.submit(vec![NewJob { ops: vec![OpRequest::from(create)] }]).await?;

@@ -72,7 +72,13 @@ impl VolumeGroups for LvmStorage {
 fn parts(segments: Vec<LogicalVolume>) -> Vec<VolumeReport> {
     let (mut parts, mut seen) = (Vec::new(), BTreeSet::new());
     for segment in segments {
-        let LogicalVolume { vg_name, lv_name, lv_size, lv_health_status, devices, .. } = segment;
+        let LogicalVolume {
+            vg_name, lv_name, lv_size, lv_health_status, mut devices, pool_lv, ..
+        } = segment;
+        // A thin volume is on no device of its own.
+        if devices.is_empty() {
+            devices.push(format!("{vg_name}/{pool_lv}"));
+        }
         for device in devices {
             let device = device.split('(').next().unwrap_or_default();
             let device = if device.starts_with('[') { "" } else { device };

@@ -293,7 +293,12 @@ impl Storage for LvmStorage {
 
     fn find<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Option<Found>, StorageError>> {
         Box::pin(async {
-            let found = self.tools.find(name_of(disk)?).await?;
+            let name = name_of(disk)?;
+            let found = self.tools.find(name).await?;
+            if found.as_ref().is_some_and(LogicalVolume::is_pool) {
+                let why = format!("{name} is a pool for other volumes, and cannot be a disk");
+                return Err(StorageError::NotSetUp { why });
+            }
             Ok(found.map(|it| Found { size_bytes: it.lv_size, in_use: it.lv_device_open }))
         })
     }

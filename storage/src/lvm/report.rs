@@ -82,6 +82,11 @@ impl LogicalVolume {
     pub(crate) fn is_thin_pool(&self) -> bool {
         self.lv_attr.starts_with('t')
     }
+
+    /// Whether it stores other volumes, which LVM removes with it: a thin or VDO pool.
+    pub(crate) fn is_pool(&self) -> bool {
+        self.lv_attr.starts_with(['t', 'd'])
+    }
 }
 
 pub(crate) const HEALTH_FIELDS: &str =
@@ -91,7 +96,7 @@ pub(crate) const PHYSICAL_FIELDS: &str =
 pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,\
      origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent";
 /// With a row for each segment.
-pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices";
+pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices,pool_lv";
 
 /// Reads a report in JSON.
 pub(crate) fn read(json: &[u8]) -> Result<Report, serde_json::Error> {

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::disks::{
-    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
+    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, THIN_POOL, drbd_metadata_for,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
 use gantry_model::objects::{Disk, DiskTemplate, Instance, Node};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
@@ -72,6 +73,24 @@ pub(super) fn reserve<'a>(
     Some(Step::new("reserve ports", Act::change(reserve)).undone_by(Act::change(release)))
 }
 
+/// The refusal of disks that do not fit into a pool of a node.
+pub(super) fn no_room(
+    (template, pool): (DiskTemplate, &str),
+    node: &NodeName,
+    needed: MiB,
+    free: MiB,
+) -> Fault {
+    let mut text =
+        format!("not enough space in {pool} on node {node}: needed {needed}, free {free}");
+    if template == DiskTemplate::Thin {
+        text = format!(
+            "{text} until its thin pool is 90 % full; `lvextend -L +SIZE {pool}/{THIN_POOL}` \
+             extends the pool"
+        );
+    }
+    Fault::new(FaultCode::InsufficientResources, text)
+}
+
 /// What disks take from the pools of one node.
 pub(super) struct Space(BTreeMap<(DiskTemplate, String), MiB>);
 
@@ -97,11 +116,7 @@ impl Space {
         for ((template, pool), needed) in &self.0 {
             let free = need(facts, node, &Question::storage_room(*template, pool))?;
             if free < needed {
-                let node = &node.name;
-                let text = format!(
-                    "not enough space in {pool} on node {node}: needed {needed}, free {free}"
-                );
-                return Err(Fault::new(FaultCode::InsufficientResources, text));
+                return Err(no_room((*template, pool), &node.name, *needed, *free));
             }
         }
         Ok(())

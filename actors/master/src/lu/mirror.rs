@@ -190,10 +190,6 @@ impl Replicas {
         self
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.volumes.is_empty()
-    }
-
     /// Makes them primary for the time of `writes`.
     pub(super) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
         if writes.is_empty() {

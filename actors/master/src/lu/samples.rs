@@ -22,7 +22,7 @@ use gantry_model::opcodes::{
     NodeSetParams, OobCommand, OpCode, RebootType, RepairNodeStorage, SHUTDOWN_TIMEOUT, TagsDel,
     TagsSet, TestDelay,
 };
-use gantry_model::params::{BackendOverrides, GivenParams, PrivateParams, SecretParams};
+use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::report::GuestState;
 use gantry_model::storage_units::StorageKind;
 use gantry_model::tags::TagObject;
@@ -41,30 +41,11 @@ pub(super) struct Sample {
 pub(super) fn create() -> InstanceCreate {
     let disk = |size| DiskRequest { size: MiB(size), ..DiskRequest::default() };
     InstanceCreate {
-        instance_name: web1(),
         pnode: Some(node_name(2)),
-        snode: None,
-        iallocator: None,
-        group_name: None,
-        disk_template: DiskTemplate::File,
         disks: vec![disk(1024), disk(512)],
-        hypervisor: None,
-        hvparams: GivenParams::default(),
-        beparams: BackendOverrides::default(),
         os_type: Some("debian".into()),
         osparams: BTreeMap::from([("os-image".into(), "/images/debian.raw".into())]),
-        osparams_private: PrivateParams::default(),
-        osparams_secret: SecretParams::default(),
-        no_install: false,
-        start: true,
-        tags: Vec::new(),
-        nics: Vec::new(),
-        conflicts_check: true,
-        name_check: false,
-        ip_check: false,
-        wait_for_sync: true,
-        file_storage_dir: None,
-        ignore_ipolicy: false,
+        ..InstanceCreate::new(web1(), DiskTemplate::File)
     }
 }
 

@@ -111,7 +111,7 @@ const OPEN_PAUSE: Duration = Duration::from_millis(300);
 
 /// A logical volume stays active when it is detached, so that would not fail for one that is
 /// mounted.
-async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
+pub(super) async fn await_closed(storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
     for _ in 0..OPEN_LOOKS {
         if !disk.template().is_on_lvm() || !storage.find(disk).await?.is_some_and(|it| it.in_use) {
             return Ok(());

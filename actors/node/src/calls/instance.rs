@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_hv::{GuestIntent, HvError, Hypervisor, StoppedBy};
+use gantry_model::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{
@@ -68,11 +69,38 @@ pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<De
             Err(error) => {
                 let _logged = detach_all(env, &spec.disks[..n_attached]).await;
                 let attempted = format!("attach disk {} of instance {}", disk.index, spec.name);
-                return Err(disk::fault(&error, &attempted));
+                let mut fault = disk::fault(&error, &attempted);
+                if matches!(error, StorageError::NotFound { .. }) {
+                    fault.chain.push("if it is lost, see `gnt-instance recreate-disks`".into());
+                }
+                return Err(fault);
             }
         }
     }
     Ok(sources)
+}
+
+/// A file system that the node and the guest have both mounted is soon corrupt (row S116). The
+/// kernel refuses an exclusive open of such a device.
+async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> Result<(), Fault> {
+    use std::os::unix::fs::OpenOptionsExt;
+    for (disk, device) in spec.disks.iter().zip(devices) {
+        let (Device::Path(path), DiskKind::BlockDevice) = (device, disk.template().rules().kind)
+        else {
+            continue;
+        };
+        let (name, path) = (path.display().to_string(), path.clone());
+        let open =
+            move || std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
+        // Any other failure is the hypervisor's to report.
+        if let Ok(Err(error)) = env.on_disk("open a disk", open).await
+            && error.kind() == std::io::ErrorKind::ResourceBusy
+        {
+            let attempted = format!("start instance {}", spec.name);
+            return Err(disk::fault(&StorageError::InUse { name }, &attempted));
+        }
+    }
+    Ok(())
 }
 
 /// Gives up the disks of a guest that does not run. A disk that stays attached harms nobody:
@@ -101,6 +129,7 @@ impl CallHandler for InstanceStart {
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             refuse_second(env, spec, &attempted).await?;
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
+            refuse_mounted(env, spec, &disks).await?;
             let started = match self.paused {
                 true => hypervisor.start_paused(spec, &disks).await,
                 false => hypervisor.start(spec, &disks).await,

@@ -82,6 +82,9 @@ async fn take(
         }
     }
     let Some(hypervisor) = guest else {
+        for it in disks {
+            disk::await_closed(&*it.1, it.0).await.map_err(it.failed("take a snapshot of"))?;
+        }
         take_at_rest(call, &others).await?;
         return Ok(InstanceSnapshot::outcome(Capture::Stopped));
     };

@@ -53,6 +53,9 @@ pub(crate) struct Args {
     ///
     /// With template `plain`, adopt=VOLUME instead of size= turns an existing LVM volume into a
     /// disk and keeps its data. The volume is renamed and must not be in use.
+    ///
+    /// Other keys: metavg=GROUP for DRBD's metadata, spindles=N with exclusive storage,
+    /// access=userspace for `rbd` and `ext`, and provider=NAME with its parameters for `ext`.
     #[arg(long = "disk", value_name = "N:KEY=VALUE,...", value_parser = parse_disk)]
     disks: Vec<DiskOption>,
     /// Node that runs the instance; by default, the cluster chooses it

@@ -24,7 +24,8 @@ pub(crate) struct Args {
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Number of the disk, from 0
-    #[arg(value_name = "DISK")]
+    #[arg(value_name = "DISK", value_parser = |text: &str| text.parse::<u32>()
+        .map_err(|_| "expected the number of the disk, as in `instance info`"))]
     disk: u32,
     /// Size to add, in MiB or with the unit m, g or t
     #[arg(value_name = "AMOUNT", value_parser = size_argument)]

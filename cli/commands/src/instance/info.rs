@@ -354,12 +354,16 @@ fn disks(instance: &Record<'_>) -> Info {
         // It is there for the guest as long as that runs.
         let runs = instance.flag("oper_state") == Some(true);
         let active = of("disk.logical_ids").filter(|_| runs).and_then(|id| path(&template, id));
-        let active = active.map(|path| Info::text(format!("{path} (N/A:N/A)")));
+        let of_drbd =
+            |idx| of("disk.logical_ids").filter(|_| template == "drbd")?.get(idx)?.as_str();
+        let numbers = of_drbd(5).map_or("N/A:N/A".to_owned(), |minor| format!("147:{minor}"));
+        let active = active.map(|path| Info::text(format!("{path} ({numbers})")));
         let problem = named("problem", "disk.problems").filter(|(_, value)| !value.is_null());
         let details = [
             problem.map(|(title, value)| (title, Info::json(value))),
             named("access mode", "disk.modes").map(|(title, value)| (title, Info::json(value))),
             place.map(|(title, value)| (title, Info::text(python(value)))),
+            of_drbd(4).map(|port| ("port".to_owned(), Info::text(port))),
             active.map(|device| ("on primary".to_owned(), device)),
             named("name", "disk.names").map(|(title, value)| (title, Info::json(value))),
             named("UUID", "disk.uuids").map(|(title, value)| (title, Info::json(value))),

@@ -110,7 +110,7 @@ pub(crate) struct Args {
     /// Refused: comes with ballooning
     #[arg(short = 'm', long, hide = true, value_name = "SIZE")]
     runtime_memory: Option<String>,
-    /// Convert the disks of a stopped instance to this template
+    /// Convert the disks to this template; a KVM guest can keep running
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
     /// Provider and parameters for new or converted disks of template ext

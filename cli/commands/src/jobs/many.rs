@@ -69,7 +69,8 @@ pub(crate) async fn follow_submitted(
     }
     let ids: Vec<String> = jobs.iter().map(ToString::to_string).collect();
     let table = ctx.client().await?.query(Resource::Job, &["summary"], &ids).await?;
-    let names = records(&table).map(|job| job.items("summary").iter().map(leaf).collect());
+    let names = records(&table)
+        .map(|job| job.items("summary").iter().map(leaf).collect::<Vec<_>>().join(", "));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
     end_many(ctx, named.collect(), SubmitArgs::default(), true).await
 }

@@ -181,6 +181,12 @@ impl LogicalUnit for InstanceRecreateDisks {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let (old, new) = outline(self, state)?;
+        if self.nodes.is_empty() && self.iallocator.is_none() {
+            guest::primary(state, old).map_err(|fault| Fault {
+                message: format!("{}; choose other nodes with -n or -I", fault.message),
+                ..fault
+            })?;
+        }
         let mut queries: Vec<_> = guest::elsewhere_queries(state, old).collect();
         let candidates = candidates(self, state, &new);
         if self.iallocator.is_some() {

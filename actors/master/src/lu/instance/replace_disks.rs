@@ -104,7 +104,10 @@ fn with_real_sizes(instance: &Instance, facts: &Facts) -> Instance {
 /// The nodes that may get new storage.
 fn targets<'a>(op: &InstanceReplaceDisks, state: &'a ClusterState) -> Result<Vec<&'a Node>, Fault> {
     let (instance, secondary) = find(op, state)?;
-    let primary = guest::primary(state, instance)?;
+    let primary = guest::primary(state, instance).map_err(|fault| Fault {
+        message: format!("{}; fail the instance over first", fault.message),
+        ..fault
+    })?;
     Ok(match (op.mode, &op.remote_node) {
         (ReplaceMode::NewSecondary, Some(name)) => vec![node::find(state, name)?],
         (ReplaceMode::NewSecondary, None) => {
@@ -147,7 +150,9 @@ impl LogicalUnit for InstanceReplaceDisks {
         if !self.disks.is_empty()
             && matches!(self.mode, ReplaceMode::NewSecondary | ReplaceMode::Auto)
         {
-            return Err(wrong_input("disks: can only be chosen on the primary or secondary node"));
+            return Err(wrong_input(
+                "disks: can only be chosen with --on-primary or --on-secondary",
+            ));
         }
         check_iallocator(self.iallocator.as_ref(), &[&self.remote_node])
     }
@@ -395,7 +400,7 @@ fn new_secondary(
 }
 
 /// How to remove replicas that the configuration no longer names.
-fn left(instance: &Instance) -> String {
+pub(super) fn left(instance: &Instance) -> String {
     let commands = instance.disks.iter().map(|disk| {
         let volumes = disk.location.logical_volumes().into_iter();
         let volumes: Vec<_> = volumes.map(|(group, name)| format!("{group}/{name}")).collect();

@@ -23,7 +23,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::{DISK_SIZE_MAX, DISKS_MAX};
-use crate::lu::{guest, need};
+use crate::lu::{guest, links, need};
 
 /// Checks what the opcode says of its disks alone.
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -226,11 +226,7 @@ pub(super) fn check_room(
         }
         let free = need(facts, node, &room_question(op, pool, needed))?;
         if *free < needed {
-            let text = format!(
-                "not enough space in {pool} on node {}: needed {needed}, free {free}",
-                node.name
-            );
-            return Err(Fault::new(FaultCode::InsufficientResources, text));
+            return Err(links::no_room((op.disk_template, pool), &node.name, needed, *free));
         }
     }
     Ok(())

@@ -21,7 +21,7 @@ pub(super) const IGNORED: &str =
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let lacks_one = op.disk_template.is_mirrored() && op.snode.is_none();
     if lacks_one && op.pnode.is_some() {
-        let text = "The networked disk templates need a mirror node";
+        let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
         return Err(Fault::new(FaultCode::WrongInput, text));
     }
     if op.snode.is_some() && op.pnode.is_none() {
@@ -138,7 +138,7 @@ mod tests {
         };
         let lacks = InstanceCreate { snode: None, ..create_mirrored() };
         let fault = check_arguments(&lacks).expect_err("it needs one");
-        let text = "The networked disk templates need a mirror node";
+        let text = "The networked disk templates need a mirror node; use -n PRIMARY:SECONDARY";
         assert_eq!((fault.code, fault.message.as_str()), (FaultCode::WrongInput, text));
         let same = InstanceCreate { snode: Some(node_name(2)), ..create_mirrored() };
         let text = "The secondary node cannot be the primary node".to_owned();

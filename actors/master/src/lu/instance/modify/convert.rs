@@ -191,8 +191,8 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
         let replicas = old.volumes(other).into_iter();
         plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
     } else {
-        let text = " - WARNING: The secondary node is offline, and keeps its volumes";
-        plan.lines.push(text.to_owned());
+        let left = crate::lu::instance::replace_disks::left(old);
+        plan.lines.push(format!(" - WARNING: The secondary node is offline, and {left}"));
     }
     // Last, because its failure ends the job.
     plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));

@@ -304,10 +304,12 @@ fn check_disks(
         for node in old.nodes().filter_map(|node| state.nodes.get(&node)) {
             let (free, node) = (need(facts, node, &room)?, &node.name);
             if *free < needed {
-                let text = format!(
-                    "not enough space in {pool} on node {node}: needed {needed}, free {free}"
-                );
-                return Err(Fault::new(FaultCode::InsufficientResources, text));
+                return Err(crate::lu::links::no_room(
+                    (old.disk_template, pool),
+                    node,
+                    needed,
+                    *free,
+                ));
             }
         }
     }
