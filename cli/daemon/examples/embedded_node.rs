@@ -20,7 +20,7 @@ use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::opcodes::{InstanceCreate, OpRequest};
-use gantry_model::params::{PrivateParams, SecretParams};
+use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
 
 /// How long the goodbye of the client may take.
