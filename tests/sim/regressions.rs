@@ -13,6 +13,7 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
     (36, "a node whose disk was full when it first made its log never started again"),
     (11_193, "a replica of a disk was used alone while the other one was still shared"),
     (10_354, "a start had the epoch of a guest that was lost while it moved"),
+    (4, "a reboot left the old guest of a migration on the other node"),
     (20, "a job that nobody was told of never ended after a clock had jumped"),
 ];
 

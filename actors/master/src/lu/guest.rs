@@ -272,7 +272,7 @@ pub(super) struct Stray {
     /// Whether it executes, and is not only what a migration has left.
     executes: bool,
     /// Whether it is what a finished migration left behind. It can never run again.
-    pub(super) is_leftover: bool,
+    is_leftover: bool,
 }
 
 /// What the other nodes said. A node that does not answer is left out.
@@ -358,6 +358,17 @@ pub(super) fn note_stray(instance: &Instance, stray: &Stray) -> Option<Step> {
     let delta = ConfigDelta::InstanceChange { instance: instance.uuid, expected: None, change };
     (stray.epoch > instance.run_epoch)
         .then(|| Step::new(format!("record the run on node {}", stray.name), Act::change(delta)))
+}
+
+/// The steps that end what finished migrations have left behind. It keeps disks open, so it goes
+/// before a guest starts.
+pub(super) fn stop_leftovers(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+) -> Vec<Step> {
+    let leftovers = strays(state, facts, instance).into_iter().filter(|stray| stray.is_leftover);
+    leftovers.map(|stray| stop_stray(instance, &stray, Millis(0))).collect()
 }
 
 /// The step that stops a guest on another node.

@@ -168,6 +168,8 @@ pub struct Failover {
     forced: bool,
     /// What is left on the new node of an old run.
     left: Option<RunEpoch>,
+    /// The steps that end what migrations have left on any node.
+    leftovers: Vec<Step>,
     /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
@@ -259,6 +261,7 @@ pub(super) fn check(
         }
     };
     let left = left_over(facts, instance, target)?;
+    let leftovers = guest::stop_leftovers(state, facts, instance);
     let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
     let (instance, chosen) = (instance.clone(), false);
@@ -270,6 +273,7 @@ pub(super) fn check(
         spec,
         forced,
         left,
+        leftovers,
         asleep,
         lost,
         growths,
@@ -397,6 +401,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     let Failover { instance, source, source_answers, target, spec, .. } = plan;
     let is_up = instance.admin_state == AdminState::Up;
     let mut script = Script::saying(plan.notes.clone());
+    script.add_all(plan.leftovers.iter().cloned());
     let [_, here] = Replicas::of(instance, source.uuid).split(&plan.lost);
     let [heirs, there] = Replicas::of(instance, target.uuid).split(&plan.lost);
     // Also for a stopped instance: at its next start the old node may be gone.

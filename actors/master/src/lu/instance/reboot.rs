@@ -45,6 +45,7 @@ pub struct Plan {
     mark: Uuid,
     /// Where the secondary replicas of its disks are to follow, if they are set up anew.
     secondary: Option<Replicas>,
+    leftovers: Vec<Step>,
 }
 
 /// Whether the guest stays and is only reset.
@@ -110,6 +111,7 @@ impl LogicalUnit for InstanceReboot {
         Ok(Plan {
             spec,
             before,
+            leftovers: guest::stop_leftovers(state, facts, instance),
             instance: instance.as_ref().clone(),
             node: node.as_ref().clone(),
             mark: guest::derived(facts, "reboot", 0),
@@ -139,7 +141,7 @@ impl LogicalUnit for InstanceReboot {
         }
         let runs = matches!(plan.before, Before::Resettable | Before::Running);
         let keeps_disks = runs && self.reboot_type != RebootType::Full;
-        let mut steps = Vec::new();
+        let mut steps = plan.leftovers.clone();
         if runs {
             let is_asked = self.reboot_type != RebootType::Soft;
             let timeout = if is_asked { self.shutdown_timeout.0 } else { Millis(0) };

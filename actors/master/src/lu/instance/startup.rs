@@ -11,7 +11,6 @@ use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
 use gantry_model::report::GuestState;
 use gantry_model::steps::{Act, Step, StepRecord};
-use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::growth::Unfinished;
@@ -125,15 +124,13 @@ impl LogicalUnit for InstanceStartup {
         } else {
             guest::can_run(state, facts, node, &spec)?;
         }
-        let strays = guest::strays(state, facts, instance);
-        let leftovers = strays.iter().filter(|stray| stray.is_leftover);
         Ok(Plan {
             paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),
             runs,
             ended,
             secondary: guest::online_secondary(state, instance)
                 .map(|node| Replicas::of(instance, node.uuid)),
-            leftovers: leftovers.map(|it| guest::stop_stray(instance, it, Millis(0))).collect(),
+            leftovers: guest::stop_leftovers(state, facts, instance),
             growths: Unfinished::of(state, instance, node.uuid),
             ..Plan::only_in_the_log(spec, instance, node)
         })

@@ -163,3 +163,30 @@ fn no_new_run_is_begun_while_the_secondary_node_has_one() {
     rig.run(reboot(RebootType::Soft));
     assert_eq!(rig.nodes.guests.len(), 1);
 }
+
+#[test]
+fn what_a_migration_has_left_behind_ends_before_the_guest_starts_again() {
+    use crate::lu::{LogicalUnit, guest};
+
+    let mut rig = crate::lu::samples::with_mirrored();
+    let op = gantry_model::opcodes::InstanceMigrate::new(rig.instance().name.clone());
+    rig.run(op);
+    let op = InstanceReboot {
+        instance_name: rig.instance().name.clone(),
+        reboot_type: RebootType::Full,
+        shutdown_timeout: Millis(0).into(),
+        ignore_secondaries: false,
+    };
+    let mut facts = rig.facts(&op.clone().into()).expect("they can be named");
+    let question = guest::guest_question(rig.instance());
+    let mut left =
+        facts.answer(rig.instance().primary, &question).cloned().flatten().expect("runs");
+    (left.state, left.epoch.0) = (gantry_model::report::GuestState::Moved, left.epoch.0 - 1);
+    for (node, _, fact) in &mut facts.answers {
+        if Some(*node) == rig.instance().secondary {
+            *fact = gantry_model::facts::Fact::Guest(Some(left.clone()));
+        }
+    }
+    let plan = op.check(&rig.state, &facts).expect("not refused");
+    assert_eq!(op.steps(&plan, &[])[0].name, "stop instance web1 on node node2");
+}
