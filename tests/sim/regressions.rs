@@ -20,4 +20,4 @@ pub const REGRESSIONS: &[(u64, &str)] = &[
 /// Seeds that show what a guard prevents. When the program has changed so much that one of them
 /// shows it no more, `simulate --prove` looks for another one, which takes minutes: put that here.
 pub const SHOWS: &[(Guard, u64)] =
-    &[(Guard::Quorum, 0), (Guard::Intent, 7), (Guard::Fsync, 1), (Guard::LockRelease, 1)];
+    &[(Guard::Quorum, 0), (Guard::Intent, 7), (Guard::Fsync, 1), (Guard::LockRelease, 2)];
