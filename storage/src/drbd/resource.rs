@@ -91,7 +91,8 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
     // `drbdadm status` loads the module with its default, and no guest would start after a boot.
     let is_unused = async || {
         let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
-        shown.is_ok_and(|shown| shown.text().trim().is_empty())
+        // Without any, 8.4 prints nothing, and 9 a comment.
+        shown.is_ok_and(|shown| !shown.text().lines().any(|line| line.starts_with("resource")))
     };
     if actual != wanted && actual == DEFAULT_HELPER && is_unused().await {
         let set = std::fs::write(Path::new(MODULE).join("parameters/usermode_helper"), wanted);
