@@ -260,7 +260,8 @@ mod tests {
             let dir = tempfile::tempdir().expect("tempdir");
             let stream = stream_and_target(dir.path(), compression);
             assert!(stream.len() as u64 <= bytes_max, "{}", stream.len());
-            copy(dir.path(), &stream, 0..SIZE).expect("copied");
+            let sent = copy(dir.path(), &stream, 0..SIZE).expect("copied");
+            assert!(sent <= 2 * PIECE_BYTES, "{sent}");
             let read = |name| std::fs::read(dir.path().join(name)).expect("reads");
             assert!(read("source") == read("target"));
         }

@@ -3,11 +3,11 @@
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-/// Every guest that executes writes to its disks. The world of the disks notices if that shows
-/// a loss of earlier writes.
+/// Makes every running guest write to its disks. The fake storage records a violation if a guest
+/// has lost earlier writes.
 ///
 /// # Panics
-/// When a world cannot be changed.
+/// When the records of the fake guests or disks cannot be accessed.
 pub async fn guests_write(guests: &FakeWorld, disks: &FakeStore) {
     let running = guests.running().await.expect("a world in memory");
     for guest in running.iter().filter(|guest| guest.executes) {

@@ -86,7 +86,7 @@ impl SimCluster {
     /// failed.
     ///
     /// # Panics
-    /// When the worlds cannot be read.
+    /// When the records of the fake guests or disks cannot be read.
     pub async fn clear_up(&self) -> Vec<String> {
         let running = self.guests().running().await.expect("a world in memory");
         let disks = self.disks().disks().await.expect("a world in memory");

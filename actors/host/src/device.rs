@@ -7,7 +7,7 @@ use std::path::PathBuf;
 pub enum Device {
     /// A file or a block device.
     Path(PathBuf),
-    /// The hypervisor connects to Ceph by itself.
+    /// The hypervisor connects to Ceph directly.
     Rbd(RbdImage),
     /// No data: an entry in the list of a fake storage.
     Record,

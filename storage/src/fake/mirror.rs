@@ -258,8 +258,8 @@ impl View<'_, '_> {
         self.sync_replicas(disk)
     }
 
-    /// Empties a replica, unless a guest depends on it. Otherwise the world lets it happen even if
-    /// no other replica has the data.
+    /// Empties a replica, unless a guest depends on it. If no other replica has the data, it is
+    /// emptied anyway, and that is recorded as a violation.
     pub(super) fn renew(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let own = self.disk(node, disk)?.as_ref().and_then(replica).unwrap_or_default();
         if own.is_used() && own.trouble.is_some() {

@@ -132,7 +132,7 @@ impl FakeStore {
     /// what a guest has written to the other replica.
     ///
     /// # Errors
-    /// When the world cannot be changed.
+    /// When the records of the fake disks cannot be written.
     pub async fn guest_writes(&self, node: &str, disk: DiskUuid) -> Result<(), StorageError> {
         let node = node.to_owned();
         self.work(move |view| view.guest_writes(&node, disk)).await

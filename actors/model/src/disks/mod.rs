@@ -104,7 +104,7 @@ pub struct NewDisk<'a> {
 pub const ACCESS: &str = "access";
 
 impl NewDisk<'_> {
-    /// Whether the hypervisor is to connect to the storage by itself (rows D37, D40).
+    /// Whether the hypervisor connects to the storage directly (rows D37, D40).
     fn is_userspace(&self, template: &str) -> bool {
         let own = self.ext_params.get(ACCESS).cloned();
         own.unwrap_or_else(|| self.defaults.disk_parameter(template, ACCESS)) == "userspace"

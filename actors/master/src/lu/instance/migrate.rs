@@ -97,7 +97,7 @@ impl LogicalUnit for InstanceMigrate {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         if let Some(instance) = choosing::open(self, state) {
             return match self.cleanup {
-                true => cleanup::facts_of_all(state, instance),
+                true => guest::all_queries(state, instance),
                 false => choosing::facts(self, state, instance),
             };
         }

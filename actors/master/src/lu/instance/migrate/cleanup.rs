@@ -41,14 +41,6 @@ impl CleanUp {
     }
 }
 
-/// If no node is named, all that reach the disks are asked.
-pub(super) fn facts_of_all(
-    state: &ClusterState,
-    instance: &Instance,
-) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-    guest::all_queries(state, instance)
-}
-
 /// The node with the newest guest of the instance. If there is none, a silent node may have it.
 pub(super) fn other_node(
     state: &ClusterState,
