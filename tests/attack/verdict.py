@@ -20,11 +20,8 @@ STATUS = {
 BAD_LINE = re.compile(r" ERROR |panicked|violation in the fake world")
 # Errors that a node may log if it had this kind of fault in the same round.
 EXPLAINED = {
-    # The last two come from parts of Raft that notice its stop.
-    "full-disk": re.compile(
-        r"No space left on device|Previous I/O error occurred"
-        r"|failed to receive from RaftCore|HeartbeatWorker.* to RaftCore"
-    ),
+    # The last one comes from a part of Raft that notices its stop.
+    "full-disk": re.compile(r"No space left on device|Previous I/O error occurred|HeartbeatWorker.* to RaftCore"),
 }
 
 

@@ -23,16 +23,7 @@ const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 /// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `EnvFilter`). Called again,
 /// it does nothing.
 pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
-    // What consensus says of itself at these levels is nothing for operators.
-    let usual = match (level, debug) {
-        (Some("debug"), _) | (None, 1) => "debug,openraft=warn".to_owned(),
-        (Some("info"), _) | (None, 0) => "info,openraft=error".to_owned(),
-        // As little of the log's own trouble as by default: less is asked for, not more.
-        (Some("warn"), _) => "warn,openraft=error".to_owned(),
-        (Some(level), _) => level.to_owned(),
-        (None, _) => "trace".to_owned(),
-    };
-    let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| EnvFilter::new(usual));
+    let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| usual(level, debug));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| Named(std::io::stderr()))
@@ -56,6 +47,19 @@ pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
         (false, true) => for_journal(builder).try_init(),
         (false, false) => builder.with_ansi(false).try_init(),
     };
+}
+
+/// Raft's own details are not for operators. Its API also logs the errors that it returns, such as
+/// one for each request that meets its shutdown; the store reports those where it handles them.
+fn usual(level: Option<&str>, debug: u8) -> EnvFilter {
+    const RAFT: &str = "openraft=error,openraft::raft=off";
+    EnvFilter::new(match (level, debug) {
+        (Some("debug"), _) | (None, 1) => "debug,openraft=warn".to_owned(),
+        (Some("info"), _) | (None, 0) => format!("info,{RAFT}"),
+        (Some(level @ ("warn" | "error")), _) => format!("{level},{RAFT}"),
+        (Some(level), _) => level.to_owned(),
+        (None, _) => "trace".to_owned(),
+    })
 }
 
 /// The configuration whose nodes and instances are named in the log.
@@ -172,6 +176,21 @@ mod tests {
         let expected = "<3>ERROR the disk is gone\n<4> WARN went on n=1\n\
                         <6> INFO node is up\n<7>DEBUG a turn\n";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn errors_that_raft_returns_are_not_logged_twice() {
+        let journal = Journal::default();
+        let writer = journal.clone();
+        let builder = tracing_subscriber::fmt()
+            .with_env_filter(usual(None, 0))
+            .with_target(false)
+            .with_writer(move || writer.clone());
+        tracing::subscriber::with_default(for_journal(builder).finish(), || {
+            tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
+            tracing::error!(target: "openraft::core::raft_core", "cannot write");
+        });
+        assert_eq!(*journal.0.lock().expect("not poisoned"), b"<3>ERROR cannot write\n");
     }
 
     #[test]
