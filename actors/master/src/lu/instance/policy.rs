@@ -125,7 +125,7 @@ mod tests {
     use std::sync::Arc;
 
     use gantry_model::ids::GroupUuid;
-    use gantry_model::objects::DiskTemplate;
+    use gantry_model::objects::{DiskLocation, DiskTemplate};
     use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
     use uuid::Uuid;
 
@@ -145,6 +145,25 @@ mod tests {
             .to_owned();
         assert_eq!(rig.refusal(create()), (FaultCode::PolicyViolation, text));
         rig.run(InstanceCreate { ignore_ipolicy: true, ..create() });
+    }
+
+    // covers: D103
+    #[test]
+    fn the_spindles_of_all_disks_count_instead_of_the_estimate() {
+        let mut rig = Rig::new();
+        rig.run(create());
+        let mut instance = Instance::clone(rig.state.instances.values().next().expect("created"));
+        let cluster = rig.state.cluster.as_ref().expect("there is one");
+        let policy = InstancePolicy::new(vec![instance.disk_template]);
+        let mut found_with = |spindles| {
+            for disk in &mut instance.disks {
+                let (group, name) = ("vg".into(), "lv".into());
+                disk.location = DiskLocation::Plain { group, name, stripes: 1, spindles };
+            }
+            violations(&policy, cluster, &instance).join(", ")
+        };
+        assert!(!found_with(None).contains("spindle") && !found_with(Some(6)).contains("spindle"));
+        assert!(found_with(Some(7)).contains("spindle-use value 14 is not in range [1, 12]"));
     }
 
     // covers: P7 S87
