@@ -17,6 +17,7 @@ mod console;
 mod crash;
 mod delays;
 mod departures;
+mod disk_links;
 mod env;
 mod facts;
 pub mod feed;

@@ -18,6 +18,7 @@ use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
 use super::{CallHandler, instance};
+use crate::disk_links;
 use crate::env::NodeEnv;
 
 /// The fault of a storage error.
@@ -70,6 +71,7 @@ impl CallHandler for DiskRemove {
             let storage = storage_of(env, &self.disk, &attempted)?;
             refuse_in_use(env, &self.disk, &attempted).await?;
             // It may still be attached from the guest's last run.
+            disk_links::remove(env, &self.disk).await;
             let detached = storage.detach(&self.disk).await;
             detached.map_err(|error| fault(&error, &attempted))?;
             let removed = storage.remove(&self.disk).await;
@@ -129,12 +131,15 @@ impl CallHandler for DiskActivate {
             let (storage, refused) =
                 (storage_of(env, disk, &attempted)?, |it| fault(&it, &attempted));
             if self.active {
-                return Ok(match storage.attach(disk).await.map_err(refused)? {
+                let device = storage.attach(disk).await.map_err(refused)?;
+                disk_links::add(env, disk, &device, None).await;
+                return Ok(match device {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
                     Device::Record | Device::Rbd(_) => CallOutcome::default(),
                 });
             }
             refuse_in_use(env, disk, &attempted).await?;
+            disk_links::remove(env, disk).await;
             if let Some(mirror) = storage.capabilities().mirror {
                 mirror.stop(disk).await.map_err(refused)?;
             } else {

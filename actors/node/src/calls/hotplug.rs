@@ -16,16 +16,16 @@ impl CallHandler for InstanceHotplug {
             let (instance, attempted) = (self.instance, "change the running guest");
             let refused = |error| fault(&error, attempted);
             let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
-            if hypervisor.query(instance).await.map_err(refused)?.is_none() {
+            let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {
                 return Ok(CallOutcome::default());
-            }
+            };
             let unsupported = HvError::Unsupported { kind: self.hypervisor, what: "hotplug" };
             let hotplug = hypervisor.capabilities().hotplug.ok_or(unsupported).map_err(refused)?;
             let mut notes = Vec::new();
             let changed = match &self.change {
                 Hotplug::AddDisk(volume) => {
                     // It stays attached after a failure, until the guest stops or it is removed.
-                    let device = attach(env, volume).await;
+                    let device = attach(env, volume, Some(&guest.name)).await;
                     let device = device.map_err(|error| disk::fault(&error, attempted))?;
                     hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await
                 }

@@ -9,6 +9,7 @@ use gantry_hv::{GuestIntent, HvError, Hypervisor, StoppedBy};
 use gantry_model::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
+use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
@@ -18,7 +19,8 @@ use gantry_model::report::GuestReport;
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
-use crate::env::NodeEnv;
+use crate::disk_links;
+use crate::env::{NodeEnv, pool_fault};
 
 /// The fault of a hypervisor error.
 pub(crate) fn fault(error: &HvError, attempted: &str) -> Fault {
@@ -56,15 +58,22 @@ pub(crate) async fn find_guest(
     Ok(None)
 }
 
-pub(super) async fn attach(env: &NodeEnv, disk: &Volume) -> Result<Device, StorageError> {
-    env.storage.get(disk.template())?.attach_for_guest(disk).await
+/// Attaches a disk for the guest with this name.
+pub(super) async fn attach(
+    env: &NodeEnv,
+    disk: &Volume,
+    guest: Option<&InstanceName>,
+) -> Result<Device, StorageError> {
+    let device = env.storage.get(disk.template())?.attach_for_guest(disk).await?;
+    disk_links::add(env, disk, &device, guest).await;
+    Ok(device)
 }
 
 /// Attaches the disks of a guest, all or none.
 pub(super) async fn attach_all(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<Device>, Fault> {
     let mut sources = Vec::with_capacity(spec.disks.len());
     for (n_attached, disk) in spec.disks.iter().enumerate() {
-        match attach(env, disk).await {
+        match attach(env, disk, Some(&spec.name)).await {
             Ok(source) => sources.push(source),
             Err(error) => {
                 let _logged = detach_all(env, &spec.disks[..n_attached]).await;
@@ -92,11 +101,11 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
         let (name, path) = (path.display().to_string(), path.clone());
         let open =
             move || std::fs::File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
+        let attempted = format!("start instance {}", spec.name);
+        let opened = env.on_disk("open a disk", open).await;
+        let opened = opened.map_err(|error| pool_fault(&error, &attempted))?;
         // Any other failure is the hypervisor's to report.
-        if let Ok(Err(error)) = env.on_disk("open a disk", open).await
-            && error.kind() == std::io::ErrorKind::ResourceBusy
-        {
-            let attempted = format!("start instance {}", spec.name);
+        if opened.is_err_and(|error| error.kind() == std::io::ErrorKind::ResourceBusy) {
             return Err(disk::fault(&StorageError::InUse { name }, &attempted));
         }
     }
@@ -108,6 +117,7 @@ async fn refuse_mounted(env: &NodeEnv, spec: &GuestSpec, devices: &[Device]) -> 
 pub(super) async fn detach_all(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut notes = Vec::new();
     for disk in disks {
+        disk_links::remove(env, disk).await;
         let detached = match env.storage.get(disk.template()) {
             Ok(storage) => storage.detach(disk).await,
             Err(error) => Err(error),

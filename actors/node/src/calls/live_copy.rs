@@ -133,7 +133,8 @@ async fn begin(
         let target = match &tunnel {
             Some(tunnel) => CopyTarget::Remote(tunnel),
             None => {
-                let device = attach(env, copy).await.map_err(|it| disk::fault(&it, ATTEMPTED))?;
+                let device =
+                    attach(env, copy, None).await.map_err(|it| disk::fault(&it, ATTEMPTED))?;
                 CopyTarget::Disk(copy, device)
             }
         };

@@ -11,7 +11,7 @@ use gantry_hv::guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_model::messages::{ReadConsole, WriteConsole};
 use gantry_model::node_calls::{
-    DiskRemove, DiskWriteImage, InstanceReboot, InstanceStart, InstanceStop,
+    DiskActivate, DiskRemove, DiskWriteImage, InstanceReboot, InstanceStart, InstanceStop,
 };
 use gantry_model::objects::{DiskLocation, GuestSpec, Volume};
 use gantry_model::params::{HypervisorKind, KvmParams};
@@ -85,6 +85,37 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
         }
     };
     tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+}
+
+// covers: D57
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() {
+    let dir = StateDir(tempfile::Builder::new().prefix("gn").tempdir_in("/tmp").expect("made"));
+    let (path, leader) = (dir.0.path(), Leader::default());
+    let (file, links) = (path.join("disks/web1"), path.join("run/instance-disks"));
+    let location = DiskLocation::File { path: file.to_string_lossy().into_owned() };
+    let disk = Volume { location, ..disk(&Bench::new()) };
+    let spec = guest(disk.clone());
+    let (by_name, by_id) = (format!("{}:0", spec.name), disk.uuid.to_string());
+    let targets = || [&by_name, &by_id].map(|link| links.join(link).canonicalize().ok());
+
+    let agent = Agent::with_kvm(path, 1, &leader).await;
+    agent.done(1, new_disk(&disk)).await;
+    agent.done(2, InstanceStart { spec, paused: true }).await;
+    agent.stop().await;
+    let agent = Agent::with_kvm(path, 2, &leader).await;
+    assert_eq!(targets(), [Some(file.clone()), Some(file.clone())]);
+    let (hypervisor, disks) = (HypervisorKind::Kvm, vec![disk.clone()]);
+    let stop = InstanceStop { instance: WEB1, hypervisor, timeout: Millis(0), epoch: None, disks };
+    agent.done(3, stop).await;
+    assert!(!links.join(&by_name).is_symlink() && !links.join(&by_id).is_symlink());
+    agent.done(4, DiskActivate { disk, active: true }).await;
+    assert_eq!(targets(), [None, Some(file)]);
+    agent.stop().await;
+
+    std::fs::write(links.join(".boot"), "an earlier one").expect("written");
+    Agent::with_kvm(path, 3, &leader).await.stop().await;
+    assert_eq!(targets(), [None, None]);
 }
 
 /// covers: H130 H131 H132

@@ -1,0 +1,98 @@
+//! Stable paths to attached disks, for operators and their scripts (row D57).
+//!
+//! ```text
+//! <state directory>/run/instance-disks/
+//!   <disk uuid>      -> the device
+//!   <instance>:<n>   -> <disk uuid>, once a guest has used the disk
+//!   .boot            the boot during which the links were made
+//! ```
+//!
+//! Gantry itself never follows them, so a failure is only logged.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use gantry_host::Device;
+use gantry_model::names::InstanceName;
+use gantry_model::objects::Volume;
+
+use crate::calls::boot_id;
+use crate::env::NodeEnv;
+
+const BOOT_FILE: &str = ".boot";
+
+/// Links an attached disk, if it has a path.
+pub(crate) async fn add(env: &NodeEnv, disk: &Volume, at: &Device, name: Option<&InstanceName>) {
+    let Device::Path(device) = at else { return };
+    let (device, id) = (device.clone(), disk.uuid.to_string());
+    let name = name.map(|name| format!("{name}:{}", disk.index));
+    let boot = boot_id(env).await.unwrap_or_default().to_string();
+    change(env, move |dir| {
+        std::fs::create_dir_all(dir)?;
+        if !dir.join(BOOT_FILE).exists() {
+            std::fs::write(dir.join(BOOT_FILE), boot)?;
+        }
+        replace(&dir.join(&id), &device)?;
+        let Some(name) = name else { return Ok(()) };
+        // The instance may have been renamed since.
+        remove_names(dir, &id)?;
+        replace(&dir.join(name), Path::new(&id))
+    })
+    .await;
+}
+
+/// Removes the links to a disk. It comes before the disk is detached, because another disk may get
+/// the number of its device.
+pub(crate) async fn remove(env: &NodeEnv, disk: &Volume) {
+    let id = disk.uuid.to_string();
+    if directory(env).join(&id).is_symlink() {
+        change(env, move |dir| remove_names(dir, &id).and_then(|()| unlink(&dir.join(id)))).await;
+    }
+}
+
+/// Removes the links of an earlier boot, whose devices may belong to other disks by now.
+pub(crate) async fn forget_earlier_boot(env: &NodeEnv) {
+    if !directory(env).exists() {
+        return;
+    }
+    let boot = boot_id(env).await.ok().map(|boot| boot.to_string());
+    change(env, move |dir| match std::fs::read_to_string(dir.join(BOOT_FILE)) {
+        Ok(made_in) if Some(&made_in) == boot.as_ref() => Ok(()),
+        _ => std::fs::remove_dir_all(dir),
+    })
+    .await;
+}
+
+fn directory(env: &NodeEnv) -> PathBuf {
+    env.state_dir.join("run/instance-disks")
+}
+
+async fn change(env: &NodeEnv, work: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
+    let dir = directory(env);
+    let done = env.quick("change links to disks", move || work(&dir)).await;
+    if let Err(error) = done.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        tracing::warn!(%error, "cannot change the links in run/instance-disks");
+    }
+}
+
+fn replace(link: &Path, target: &Path) -> io::Result<()> {
+    unlink(link)?;
+    std::os::unix::fs::symlink(target, link)
+}
+
+fn remove_names(dir: &Path, id: &str) -> io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let link = entry?.path();
+        if link.read_link().is_ok_and(|target| target == Path::new(id)) {
+            unlink(&link)?;
+        }
+    }
+    Ok(())
+}
+
+fn unlink(link: &Path) -> io::Result<()> {
+    match std::fs::remove_file(link) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
