@@ -2,8 +2,11 @@
 //!
 //! A capability that a hypervisor lacks is refused with [`HvError::Unsupported`], never imitated.
 
+use std::net::IpAddr;
+
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid};
+use gantry_model::messages::DisplayTicket;
 use gantry_model::objects::{GuestSpec, Nic, Volume};
 use gantry_model::units::MiB;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -35,6 +38,12 @@ pub struct Capabilities<'a> {
     pub hold: Option<&'a dyn Hold>,
     /// The disks of a running guest can be copied.
     pub live_copy: Option<&'a dyn LiveCopy>,
+    /// A running guest can get more CPUs and memory than it was started with.
+    pub enlarge: Option<&'a dyn Enlarge>,
+    /// Displays can have one-time passwords.
+    pub display: Option<&'a dyn GraphicalConsole>,
+    /// An agent inside a guest can be asked.
+    pub agent: Option<&'a dyn GuestAgent>,
 }
 
 /// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if it is missing.
@@ -67,6 +76,31 @@ impl dyn Hypervisor {
     pub fn copies(&self) -> Result<&dyn LiveCopy, HvError> {
         let what = "copy the disks of a running guest; shut the instance down first";
         self.needs(self.capabilities().live_copy, what)
+    }
+
+    /// See [`Hotplug`].
+    pub fn hotplug(&self) -> Result<&dyn Hotplug, HvError> {
+        self.needs(self.capabilities().hotplug, "hotplug")
+    }
+
+    /// See [`Balloon`].
+    pub fn balloon(&self) -> Result<&dyn Balloon, HvError> {
+        self.needs(self.capabilities().balloon, "change the memory of a running guest")
+    }
+
+    /// See [`Enlarge`].
+    pub fn enlarge(&self) -> Result<&dyn Enlarge, HvError> {
+        self.needs(self.capabilities().enlarge, "add CPUs or memory to a running guest")
+    }
+
+    /// See [`GraphicalConsole`].
+    pub fn display(&self) -> Result<&dyn GraphicalConsole, HvError> {
+        self.needs(self.capabilities().display, "make passwords for displays")
+    }
+
+    /// See [`GuestAgent`].
+    pub fn agent(&self) -> Result<&dyn GuestAgent, HvError> {
+        self.needs(self.capabilities().agent, "talk to guest agents")
     }
 
     fn needs<T>(&self, capability: Option<T>, what: &'static str) -> Result<T, HvError> {
@@ -126,9 +160,38 @@ pub trait Balloon: Send + Sync {
     /// Returns when the guest has `memory`; its report shows that from then on.
     ///
     /// # Errors
-    /// When the guest does not run, or `memory` is zero or more than it was started with.
+    /// When the guest does not run or does not cooperate, or `memory` is zero or more than its
+    /// machine has.
     fn set_memory(&self, instance: InstanceUuid, memory: MiB)
     -> BoxFuture<'_, Result<(), HvError>>;
+}
+
+/// Adds CPUs and memory to running guests. Both methods take the new total, so a repetition is
+/// harmless. They fail if the guest does not run, has more already, or has no room for that many.
+pub trait Enlarge: Send + Sync {
+    /// Adds virtual CPUs. The guest has to bring them online.
+    fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Adds memory. The guest has to bring it online.
+    fn add_memory(&self, instance: InstanceUuid, total: MiB) -> BoxFuture<'_, Result<(), HvError>>;
+}
+
+/// Opens the displays of running guests.
+pub trait GraphicalConsole: Send + Sync {
+    /// Makes a password for one connection. An earlier one stops working; viewers stay connected.
+    ///
+    /// # Errors
+    /// When the guest does not run, or was not started for one-time passwords.
+    fn ticket(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<DisplayTicket, HvError>>;
+}
+
+/// Asks the agents in running guests, which may be absent or lie.
+pub trait GuestAgent: Send + Sync {
+    /// The guest's IP addresses, without loopback and link-local ones.
+    ///
+    /// # Errors
+    /// When the guest does not run, or no agent answers.
+    fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>>;
 }
 
 /// A device that is added to a running guest.

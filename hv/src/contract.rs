@@ -105,6 +105,8 @@ pub enum GuestChange {
     Stopped,
     /// It executes again.
     Resumed,
+    /// The memory that it uses has changed.
+    Resized,
     /// Nothing of it is left on this node.
     Exited {
         /// Last words of its hypervisor, for people; may be empty.

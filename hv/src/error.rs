@@ -6,6 +6,7 @@ use gantry_host::{CommandError, ProcessError};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::params::HypervisorKind;
+use gantry_model::units::MiB;
 
 use crate::kvm::QmpError;
 
@@ -262,6 +263,18 @@ pub enum HvError {
     /// The guest has no console.
     #[error("instance {instance} has no serial console: its parameter serial_console is off")]
     NoConsole { instance: InstanceUuid },
+    /// The guest lacks something that is only made at its start.
+    #[error("the guest was started without {what}; reboot it with the type hard or full")]
+    StartedWithout { what: &'static str },
+    /// The guest's agent did not do what it was asked.
+    #[error("{why}")]
+    Agent { why: String },
+    /// The guest did not follow its balloon.
+    #[error(
+        "the guest uses {has} instead of {wanted} after {seconds} s; it needs the virtio balloon \
+         driver, and cannot give up memory that it is using"
+    )]
+    NotResized { has: MiB, wanted: MiB, seconds: u64 },
     /// A file could not be used.
     #[error("could not {attempt} {path}")]
     Io {
@@ -318,6 +331,8 @@ impl HvError {
             | Self::MovedOrEnded { .. }
             | Self::NoSuchDisk { .. }
             | Self::WouldShrink { .. }
+            | Self::StartedWithout { .. }
+            | Self::NotResized { .. }
             | Self::NoConsole { .. } => FaultCode::WrongState,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
             Self::MayHaveRun { .. } => FaultCode::OutcomeUnknown,
@@ -339,6 +354,7 @@ impl HvError {
             | Self::NotSent { .. }
             | Self::NotCopied { .. }
             | Self::NotThawed { .. }
+            | Self::Agent { .. }
             | Self::Injected { .. } => FaultCode::EnvironmentError,
         }
     }

@@ -27,8 +27,8 @@ mod registry;
 mod resources;
 
 pub use capabilities::{
-    Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Hotplug, NewDevice, Pause, Reset,
-    SerialConsole,
+    Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
+    GuestAgent, Hotplug, NewDevice, Pause, Reset, SerialConsole,
 };
 pub use console::{CONSOLE_KEPT_BYTES, Console, ConsoleHub};
 pub use contract::{

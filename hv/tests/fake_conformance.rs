@@ -47,6 +47,7 @@ impl Bench for FakeBench {
             size: MiB(1),
             mode: DiskMode::Rw,
             replica: None,
+            is_firmware: false,
             location: DiskLocation::Fake,
         };
         let spec = GuestSpec {
@@ -63,6 +64,8 @@ impl Bench for FakeBench {
             uid_pool: Vec::new(),
             networks: Default::default(),
             places: Default::default(),
+            dimms: Vec::new(),
+            balloon: None,
         };
         (spec, vec![Device::Record])
     }

@@ -34,6 +34,8 @@ fn spec(epoch: u64) -> GuestSpec {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     }
 }
 

@@ -30,6 +30,8 @@ fn guest(epoch: u64) -> GuestSpec {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     }
 }
 

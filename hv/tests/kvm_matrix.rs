@@ -112,6 +112,8 @@ impl Matrix {
             (ParamKind::Number(..), "cpu_sockets" | "cpu_cores" | "cpu_threads") => {
                 &["0", "1", "2"]
             }
+            // The guests here have two disks.
+            (ParamKind::Number(..), "kvm_pci_reservations") => &["12", "26"],
             (ParamKind::Number(least, most), _) => {
                 return vec![least.to_string(), most.to_string()];
             }
@@ -127,12 +129,16 @@ impl Matrix {
             (_, "kvm_path") => &["/usr/bin/qemu-system-x86_64"],
             (_, "machine_version") => &["", "pc", "q35"],
             (_, "mem_path") => &["", &media.directory],
+            (_, "migration_caps") => &["", "auto-converge:xbzrle"],
+            (_, "numa_nodes") => &["", "0", "0:0:0"],
             (_, "root_path") => &["/dev/vda1"],
+            (_, "spice_bind") => &["", "127.0.0.1", "lo", &media.directory],
+            (_, "spice_tls_ciphers") => &["HIGH"],
             (_, "security_domain") => &["", "nobody"],
             (_, "soundhw") => {
                 &["", "ac97", "adlib", "cs4231a", "es1370", "hda", "sb16", "ac97,hda"]
             }
-            (_, "vnc_password_file") => &["", &media.password],
+            (_, "vnc_password_file" | "spice_password_file") => &["", &media.password],
             (_, "usb_devices") => {
                 &["", "mouse", "tablet,keyboard,usb-ccid", "usb-hub,usb-wacom-tablet"]
             }
@@ -140,7 +146,7 @@ impl Matrix {
                 &["", "127.0.0.1", "lo", &media.directory]
             }
             (_, "vnc_bind_address") => &["", "127.0.0.1", "::1", "lo", &media.directory],
-            (_, "vnc_x509_path") => &["", &media.certificates],
+            (_, "vnc_x509_path" | "spice_x509_path") => &["", &media.certificates],
             (kind, name) => panic!("say which values of {name} ({kind:?}) are to be tried"),
         };
         some.iter().map(|value| (*value).to_owned()).collect()
@@ -176,6 +182,11 @@ impl Matrix {
         if p.vnc_tls || !p.vnc_password_file.is_empty() || !p.keymap.is_empty() {
             fill(&mut p.vnc_bind_address, "127.0.0.1");
         }
+        if values.iter().any(|(name, _)| name.starts_with("spice_") && *name != "spice_bind") {
+            fill(&mut p.spice_bind, if p.spice_ip_version == 6 { "::1" } else { "127.0.0.1" });
+            p.spice_use_tls |= values.iter().any(|(name, _)| *name == "spice_tls_ciphers");
+            fill(&mut p.spice_x509_path, &self.media.certificates);
+        }
         if p.security_model == "user" {
             fill(&mut p.security_domain, "nobody");
         } else if !p.security_domain.is_empty() {
@@ -194,6 +205,7 @@ impl Matrix {
             spec.disks.push(Volume {
                 uuid: DiskUuid(Uuid::from_u128((u128::from(index) << 96) + 0xd15c)),
                 index,
+                is_firmware: params.has_uefi() && index == 1,
                 location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
                 ..first.clone()
             });
@@ -251,15 +263,17 @@ impl Matrix {
 #[tokio::test]
 async fn a_guest_starts_with_every_value_that_is_accepted() {
     let Some(mut matrix) = Matrix::new() else { return };
-    // The others are not told to QEMU yet.
-    for spec in KvmParams::SPECS.iter().filter(|spec| spec.later.is_none()) {
+    for spec in KvmParams::SPECS {
         for value in matrix.values(spec) {
             matrix.try_values(&[(spec.name, &value)]).await;
         }
     }
     matrix.say();
-    // Only root can run a guest as somebody else, and not every QEMU has the QXL card.
-    matrix.refused.retain(|what| !what.starts_with("security_") && what != "vga=qxl");
+    // Only root can isolate a guest, and not every QEMU has SPICE and its QXL card.
+    let varies =
+        |what: &str| what.starts_with("security_") || matches!(what, "use_chroot=true" | "vga=qxl");
+    let lacks_spice = matrix.refused.contains("vga=qxl");
+    matrix.refused.retain(|what| !(varies(what) || lacks_spice && what.starts_with("spice_")));
     assert_eq!(matrix.refused, REFUSED.map(str::to_owned).into());
 }
 

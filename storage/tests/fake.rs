@@ -75,6 +75,7 @@ impl Bench for FakeBench {
             size,
             mode: DiskMode::Rw,
             replica: self.mirrored.then_some(Replica::Primary),
+            is_firmware: false,
             location: match self.mirrored {
                 true => DiskLocation::FakeMirrored,
                 false => DiskLocation::Fake,

@@ -45,6 +45,7 @@ impl Bench {
             size,
             mode: DiskMode::Rw,
             replica: None,
+            is_firmware: false,
             location: DiskLocation::File { path },
         };
         storage.create(&new_disk(&disk)).await.expect("has room");

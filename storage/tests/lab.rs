@@ -109,7 +109,16 @@ impl Bench for LabBench {
         let (uuid, instance) = (DiskUuid(Uuid::new_v4()), InstanceUuid(Uuid::nil()));
         let (mode, replica) =
             (DiskMode::Rw, self.template.is_mirrored().then_some(Replica::Primary));
-        Volume { uuid, instance, index: 0, size, mode, replica, location: self.locate(uuid.0) }
+        Volume {
+            uuid,
+            instance,
+            index: 0,
+            size,
+            mode,
+            replica,
+            is_firmware: false,
+            location: self.locate(uuid.0),
+        }
     }
 
     fn too_large(&mut self) -> Volume {

@@ -3,7 +3,9 @@
 //!
 //! What an instance may use is not free from the moment on in which it is to run. Whether its guest
 //! has touched the memory does not matter, nor whether there is a guest yet. Each node says what
-//! its guests may use ([`NodeInfo`]); the configuration knows who will be there.
+//! its guests may use ([`NodeInfo`]); the configuration knows who will be there. An instance
+//! without a guest is owed its `maxmem`. One whose guest runs with less is only owed its `minmem`,
+//! because the point of a balloon is that others get the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,14 @@ use crate::state::ClusterState;
 
 /// Memory that instances which are to run may use, by their primary nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Promises(BTreeMap<NodeUuid, Vec<(InstanceUuid, MiB)>>);
+pub struct Promises(BTreeMap<NodeUuid, Vec<Promise>>);
+
+#[derive(Clone, Copy, Debug)]
+struct Promise {
+    instance: InstanceUuid,
+    least: MiB,
+    most: MiB,
+}
 
 impl Promises {
     /// Of all nodes.
@@ -31,21 +40,22 @@ impl Promises {
         let mut promises = Self::default();
         for instance in state.instances.values().filter(|one| is_wanted(one.primary)) {
             if instance.admin_state == AdminState::Up {
-                let promise = (instance.uuid, may_use(state, instance));
+                let (least, most) = (least(state, instance), may_use(state, instance));
+                let promise = Promise { instance: instance.uuid, least, most };
                 promises.0.entry(instance.primary).or_default().push(promise);
             }
         }
         promises
     }
 
-    fn of(&self, node: NodeUuid) -> impl Iterator<Item = (InstanceUuid, MiB)> + '_ {
+    fn of(&self, node: NodeUuid) -> impl Iterator<Item = Promise> + '_ {
         self.0.get(&node).into_iter().flatten().copied()
     }
 
     /// What was promised on a node.
     #[must_use]
     pub fn total(&self, node: NodeUuid) -> MiB {
-        MiB(self.of(node).map(|(_, memory)| memory.0).sum())
+        MiB(self.of(node).map(|promise| promise.most.0).sum())
     }
 
     /// What a node has left for one more instance.
@@ -84,21 +94,33 @@ pub fn free_for(
     let promises = Promises::on(state, |other| other == node);
     // What is left of an earlier run of it goes before it starts.
     let left = info.memory_guests.get(&instance).copied().unwrap_or_default();
-    let has_promise = promises.of(node).any(|one| one.0 == instance && one.1 >= needed);
-    let others = promises.of(node).filter(|one| one.0 != instance);
+    let has_promise = promises.of(node).any(|one| one.instance == instance && one.most >= needed);
+    let others = promises.of(node).filter(|one| one.instance != instance);
     let owed = if has_promise { 0 } else { owed(others, info) };
     MiB((info.memory_free.0 + left.0).saturating_sub(owed))
 }
 
 /// What was promised and no guest has yet.
-fn owed(promises: impl Iterator<Item = (InstanceUuid, MiB)>, info: &NodeInfo) -> u64 {
+fn owed(promises: impl Iterator<Item = Promise>, info: &NodeInfo) -> u64 {
     // Both are ordered by id, so one pass replaces a search for each of thousands of guests.
     let mut guests = info.memory_guests.iter().peekable();
     let mut has = |instance| {
         while guests.next_if(|(guest, _)| **guest < instance).is_some() {}
-        guests.next_if(|(guest, _)| **guest == instance).map_or(0, |(_, memory)| memory.0)
+        guests.next_if(|(guest, _)| **guest == instance).map(|(_, memory)| memory.0)
     };
-    promises.map(|(instance, memory)| memory.0.saturating_sub(has(instance))).sum()
+    let owed = |Promise { instance, least, most }| match has(instance) {
+        Some(memory) => least.0.saturating_sub(memory),
+        None => most.0,
+    };
+    promises.map(owed).sum()
+}
+
+/// The least memory that the guest of an instance runs with: its `minmem`.
+#[must_use]
+pub fn least(state: &ClusterState, instance: &Instance) -> MiB {
+    let inherited = || state.cluster.as_ref().map(|cluster| cluster.beparams.minmem);
+    let minmem = instance.beparams.minmem.or_else(inherited);
+    MiB(u64::from(minmem.unwrap_or_else(|| BackendParams::default().minmem)))
 }
 
 fn may_use(state: &ClusterState, instance: &Instance) -> MiB {
@@ -114,13 +136,13 @@ mod tests {
     use super::*;
     use crate::state::tests::sample::{Log, instance, instance_id, node_id};
 
-    /// Node 1 with instances of 1,000 MiB: those with these numbers are to run, and the ones in
-    /// `guests` do.
+    /// Node 1 with instances of 700 to 1,000 MiB: those with these numbers are to run, and the ones
+    /// in `guests` do.
     fn node_with(up: &[u8], guests: &[(u8, u64)], memory_free: u64) -> (ClusterState, NodeInfo) {
         let mut log = Log::new();
         for number in 1..=4 {
             let mut one = instance(number);
-            one.beparams.maxmem = Some(1_000);
+            (one.beparams.minmem, one.beparams.maxmem) = (Some(700), Some(1_000));
             one.admin_state = if up.contains(&number) { AdminState::Up } else { AdminState::Down };
             log.config(vec![ConfigDelta::InstanceAdd(Box::new(one))]);
         }
@@ -143,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_runs_with_less_than_its_instance_may_use_gets_the_rest() {
+    fn a_running_guest_is_only_owed_its_minimum() {
         let (state, info) = node_with(&[1], &[(1, 600)], 5_000);
-        assert_eq!(free(&state, node_id(1), &info), MiB(4_600));
-        let (state, info) = node_with(&[1], &[(1, 1_600)], 5_000);
+        assert_eq!(free(&state, node_id(1), &info), MiB(4_900));
+        let (state, info) = node_with(&[1], &[(1, 800)], 5_000);
         assert_eq!(free(&state, node_id(1), &info), MiB(5_000));
     }
 

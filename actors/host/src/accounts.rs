@@ -26,6 +26,32 @@ pub fn own_uid() -> u32 {
     geteuid().as_raw()
 }
 
+/// Whether the user namespace of this process has these user and group ids, both ends included. A
+/// container often has only the first 65,536.
+///
+/// # Errors
+/// When /proc cannot be read.
+pub fn has_ids(ids: (u32, u32)) -> io::Result<bool> {
+    for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
+        match std::fs::read_to_string(map) {
+            Ok(text) if !maps(&text, ids) => return Ok(false),
+            // A kernel without user namespaces has no such file, and all ids.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(true)
+}
+
+/// Each line has the first id inside, the first id outside, and their number.
+fn maps(text: &str, (first, last): (u32, u32)) -> bool {
+    text.lines().any(|line| {
+        let numbers: Vec<u64> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+        let [from, _, count] = numbers[..] else { return false };
+        from <= first.into() && from + count > last.into()
+    })
+}
+
 /// The user of that number, if there is one.
 ///
 /// # Errors
@@ -69,6 +95,13 @@ mod tests {
         assert!(root.groups.contains(&0), "{root:?}");
         assert_eq!(account_named("root").expect("looked up"), Some(root));
         assert_eq!(group_named("root").expect("looked up"), Some(0));
+    }
+
+    #[test]
+    fn a_container_has_only_the_ids_of_its_map() {
+        assert!(maps("         0          0 4294967295\n", (1 << 30, 1 << 31)));
+        assert!(maps("0 1000 1\n1 100000 65536\n", (2, 65_536)));
+        assert!(!maps("0 1000 1\n1 100000 65536\n", (2, 65_537)));
     }
 
     #[test]

@@ -271,6 +271,8 @@ pub struct MovableGuest {
     pub fits: FittingVersions,
     /// Its [`GuestSpec::places`], which the other node must use too.
     pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
+    /// See [`GuestSpec::dimms`].
+    pub dimms: Vec<MiB>,
 }
 
 /// The versions of a hypervisor that can take a running guest.

@@ -104,6 +104,8 @@ mod tests {
             uid_pool: Vec::new(),
             networks: Default::default(),
             places: Default::default(),
+            dimms: Vec::new(),
+            balloon: None,
         }
     }
 

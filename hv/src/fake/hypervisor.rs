@@ -326,8 +326,7 @@ impl Hypervisor for FakeHypervisor {
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),
-            hold: None,
-            live_copy: None,
+            ..Capabilities::default()
         }
     }
 

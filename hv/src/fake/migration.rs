@@ -125,6 +125,7 @@ impl LiveMigration for FakeHypervisor {
             }
             Ok(guest.map(|guest| MovableGuest {
                 places: Default::default(),
+                dimms: Vec::new(),
                 report: report(&guest),
                 machine: None,
                 version: VERSION.to_owned(),

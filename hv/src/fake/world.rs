@@ -92,7 +92,7 @@ impl FakeGuest {
             began: false,
             deaf: false,
             asked: false,
-            balloon: None,
+            balloon: spec.balloon,
             reset_mark: None,
             unreadable: false,
             incoming: false,

@@ -1,13 +1,33 @@
 //! QEMU's guest agent. It runs inside the guest, so it may be absent, slow or hostile: every
 //! answer has a deadline and a size limit.
 
-use std::path::Path;
-use std::time::Duration;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;
 use uuid::Uuid;
+
+use super::command_line::kvm_params;
+use super::hypervisor::KvmHypervisor;
+use super::watch::Attached;
+use crate::capabilities::GuestAgent;
+use crate::error::HvError;
+
+/// How long a question may take that nothing depends on. It keeps others from the agent meanwhile,
+/// so it must stay well below [`GREETING_TIME_MAX`].
+const QUESTION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How far a guest's clock may be off after a pause. Less is left to its own time service, because
+/// a step disturbs programs.
+const DRIFT_MAX: Duration = Duration::from_secs(1);
+
+/// Most addresses that are passed on. A host of containers has hundreds that nobody reads.
+const ADDRESSES_MAX: usize = 32;
 
 /// How long an agent may take to show that it is there. Higher delays every snapshot of a guest
 /// without one; lower misses that of a busy guest.
@@ -45,13 +65,17 @@ impl Agent {
     }
 
     pub(super) async fn execute(&mut self, command: &str) -> Result<(), String> {
+        self.ask(json!({ "execute": command })).await.map(drop)
+    }
+
+    async fn ask(&mut self, question: Value) -> Result<Value, String> {
         let ask = async {
-            self.send(json!({ "execute": command })).await?;
+            self.send(question).await?;
             self.receive().await
         };
         let answer = within(COMMAND_TIME_MAX, ask).await?;
-        if answer.get("return").is_some() {
-            return Ok(());
+        if let Some(returned) = answer.get("return") {
+            return Ok(returned.clone());
         }
         let said = answer["error"]["desc"].as_str().unwrap_or("no reason").chars();
         let said: String = said.filter(|c| !c.is_control()).take(SAID_CHARS_MAX).collect();
@@ -70,6 +94,60 @@ impl Agent {
         }
         let last = line.rsplit(|byte| *byte == SEPARATOR).next().unwrap_or_default();
         Ok(serde_json::from_slice(last).unwrap_or_default())
+    }
+}
+
+async fn briefly<T>(
+    socket: &Path,
+    talk: impl AsyncFnOnce(Agent) -> Result<T, String>,
+) -> Result<T, String> {
+    let talk = async { talk(Agent::connect(socket).await?).await };
+    within(QUESTION_TIME_MAX, async { Ok(talk.await) }).await?
+}
+
+/// Sets the guest's clock to the node's, if they differ.
+pub(super) async fn correct_clock(socket: PathBuf) {
+    let correct = async |mut agent: Agent| {
+        let theirs = agent.ask(json!({ "execute": "guest-get-time" })).await?.as_u64();
+        #[expect(clippy::disallowed_methods, reason = "a real guest needs the machine's real time")]
+        let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        if theirs.is_some_and(|theirs| Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX) {
+            return Ok(Value::Null);
+        }
+        let time = u64::try_from(ours.as_nanos()).unwrap_or_default();
+        agent.ask(json!({ "execute": "guest-set-time", "arguments": { "time": time } })).await
+    };
+    if let Err(why) = briefly(&socket, correct).await {
+        tracing::info!(why, socket = %socket.display(), "the clock of a guest may be behind");
+    }
+}
+
+/// The addresses in an answer to `guest-network-get-interfaces` that others can reach.
+fn addresses_in(interfaces: &Value) -> Vec<IpAddr> {
+    let all = interfaces.as_array().into_iter().flatten();
+    let all = all.filter_map(|interface| interface["ip-addresses"].as_array()).flatten();
+    let is_reachable = |address: &IpAddr| match address {
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+    };
+    let all = all.filter_map(|it| it["ip-address"].as_str()?.parse().ok());
+    all.filter(is_reachable).take(ADDRESSES_MAX).collect()
+}
+
+impl GuestAgent for KvmHypervisor {
+    fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>> {
+        Box::pin(async move {
+            let has_agent =
+                async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
+            if !self.on_guest(instance, has_agent).await? {
+                return Err(HvError::StartedWithout { what: "use_guest_agent" });
+            }
+            let ask = async |mut agent: Agent| {
+                agent.ask(json!({ "execute": "guest-network-get-interfaces" })).await
+            };
+            let answer = briefly(&self.dir(instance).guest_agent(), ask).await;
+            answer.map(|all| addresses_in(&all)).map_err(|why| HvError::Agent { why })
+        })
     }
 }
 
@@ -111,6 +189,14 @@ mod tests {
         let refusal = br#"{"error": {"desc": "busy\u001b"}}"#.to_vec();
         assert_eq!(freeze_with(refusal).await, Err("the guest agent refused: busy".to_owned()));
         assert_eq!(freeze_with(b"{\"return\": 1}\n".to_vec()).await, Ok(()));
+    }
+
+    #[test]
+    fn only_real_addresses_of_a_guest_are_passed_on() {
+        let said = ["127.0.0.1", "192.0.2.7", "fe80::1", "\u{1b}[2J", "2001:db8::7", "169.254.0.1"];
+        let answer = json!([{ "ip-addresses": said.map(|it| json!({ "ip-address": it })) }, 7]);
+        let found: Vec<_> = addresses_in(&answer).iter().map(IpAddr::to_string).collect();
+        assert_eq!(found, ["192.0.2.7", "2001:db8::7"]);
     }
 
     #[tokio::test]

@@ -8,7 +8,10 @@ use gantry_model::params::{HvParams, HypervisorKind, HypervisorParams, KvmParams
 
 use super::devices::{self, with_devices};
 use super::display::{self, Display, with_display};
+use super::firmware::with_firmware;
+use super::memory::{self, with_memory};
 use super::network::{self, Cable, with_nics};
+use super::processors::smp;
 use super::shell_words;
 use crate::error::HvError;
 use crate::kvm::probe::Accelerator;
@@ -85,7 +88,16 @@ fn is_pc(machine_version: &str) -> bool {
 
 /// Whether its chipset is ICH9, which has another disk controller and takes other slots.
 pub(super) fn is_q35(params: &KvmParams) -> bool {
-    params.machine_version.contains("q35")
+    machine_type(params).contains("q35")
+}
+
+/// Secure boot needs the system management mode of q35.
+fn machine_type(params: &KvmParams) -> &str {
+    match (params.machine_version.as_str(), params.firmware.as_str()) {
+        ("", "uefi-secure") => "q35",
+        ("", _) => "pc",
+        (named, _) => named,
+    }
 }
 
 /// Whether all values are ones that [`command`] knows what to do with; gives warnings.
@@ -95,16 +107,14 @@ pub(super) fn is_q35(params: &KvmParams) -> bool {
 pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     let params = kvm_params(spec)?;
     let mut warnings = Vec::new();
-    if spec.memory.0 == 0 {
-        return Err(invalid("memory", spec.memory, "at least 1 MiB"));
-    }
+    memory::check(spec, params)?;
     if !(1..=VCPUS_MAX).contains(&spec.vcpus) {
         return Err(invalid("vcpus", spec.vcpus, &format!("between 1 and {VCPUS_MAX}")));
     }
     params.check(Some(spec.vcpus)).map_err(refused)?;
     if params.security_model == "pool" && spec.uid_pool.is_empty() {
-        let accepted = "none or user, because the cluster has no pool of user ids (`cluster \
-                        init --uid-pool`)";
+        let accepted = "auto, none or user, because the cluster has no pool of user ids \
+                        (`cluster init --uid-pool`)";
         return Err(invalid("security_model", "pool", accepted));
     }
     if !is_pc(&params.machine_version) {
@@ -138,7 +148,6 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .args(["-no-user-config", "-nodefaults"])
         .args(["-machine", &machine(params)])
         .args(["-accel", plan.accelerator.as_str()])
-        .args(["-m", &memory(plan)])
         .args(["-smp", &smp(spec, params)])
         .args(["-rtc", rtc])
         .args(["-display", "none"])
@@ -154,14 +163,17 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     if !params.cpu_type.is_empty() {
         command = command.args(["-cpu", &params.cpu_type]);
     }
-    if !params.mem_path.is_empty() {
-        command = command.args(["-mem-path", &params.mem_path]);
-    }
+
     if params.serial_console {
         command = command
             .args(["-chardev", &socket("serial0", &dir.serial())])
             .args(["-device", "isa-serial,chardev=serial0"]);
     }
+    if params.use_localtime {
+        // The C library then keeps the zone, which it could not read again in an empty directory.
+        command = command.env("TZ", ":/etc/localtime");
+    }
+    command = with_firmware(with_memory(command, plan), plan);
     command = with_display(boot(command, params), plan);
     command = with_nics(with_devices(command, plan), plan);
     if params.use_guest_agent {
@@ -174,39 +186,10 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 
-/// An emulated guest gets 8 KiB more than it is due. QEMU before 9.0 misses its writes during a
-/// migration if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`).
-/// Later versions get the same size, because both ends of a migration must agree on it.
-fn memory(plan: &LaunchPlan<'_>) -> String {
-    let mebibytes = plan.spec.memory.0;
-    // Huge pages cannot be divided.
-    if plan.accelerator == Accelerator::Tcg && plan.params.mem_path.is_empty() {
-        return format!("size={}K", mebibytes.saturating_mul(1024).saturating_add(8));
-    }
-    format!("size={mebibytes}M")
-}
-
 pub(super) fn machine(params: &KvmParams) -> String {
     // As a property of the machine: the option -no-acpi is gone from newer versions.
     let acpi = if params.acpi { "acpi=on" } else { "acpi=off" };
-    if params.machine_version.is_empty() {
-        format!("type=pc,{acpi}")
-    } else {
-        format!("type={},{acpi}", params.machine_version)
-    }
-}
-
-pub(super) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
-    let mut smp = format!("cpus={}", spec.vcpus);
-    let topology = [
-        ("sockets", params.cpu_sockets),
-        ("cores", params.cpu_cores),
-        ("threads", params.cpu_threads),
-    ];
-    for (what, number) in topology.into_iter().filter(|(_, number)| *number > 0) {
-        smp.push_str(&format!(",{what}={number}"));
-    }
-    smp
+    format!("type={},{acpi}", machine_type(params))
 }
 
 /// A listening socket.

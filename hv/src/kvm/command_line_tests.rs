@@ -21,6 +21,7 @@ fn disk(index: u32) -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: None,
+        is_firmware: false,
         location: DiskLocation::Fake,
     }
 }
@@ -51,6 +52,8 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     }
 }
 
@@ -81,15 +84,34 @@ fn the_whole_line_of_a_plain_guest() {
     let expected = format!(
         "/usr/bin/qemu-system-x86_64 -name web1.example \
          -uuid 00000000-0000-0000-0000-000000000007 -no-user-config -nodefaults \
-         -machine type=pc,acpi=on -accel tcg -m size=131080K -smp cpus=2 -rtc base=utc \
+         -machine type=pc,acpi=on -accel tcg -smp cpus=2 -rtc base=utc \
          -display none -action reboot=reset,shutdown=poweroff -S -daemonize \
          -pidfile {dir}/pid -d strace -D {dir}/log \
          -chardev socket,id=monitor0,path={escaped}/qmp,server=on,wait=off \
          -mon chardev=monitor0,mode=control \
          -chardev socket,id=serial0,path={escaped}/serial,server=on,wait=off \
-         -device isa-serial,chardev=serial0"
+         -device isa-serial,chardev=serial0 \
+         -m size=131080K -device virtio-balloon-pci,id=balloon0"
     );
     assert_eq!(line_of(&spec(0, KvmParams::default())), expected);
+}
+
+#[test]
+fn numa_nodes_share_memory_and_cpus_including_those_that_can_be_added() {
+    let params = KvmParams { numa_nodes: "1:3:1".into(), max_vcpus: 4, ..KvmParams::default() };
+    let line = line_of(&spec(0, params));
+    has(&line, &["memdev=ram0,cpus=0-1", "memdev=ram1,cpus=2-2", "memdev=ram2,cpus=3-3"]);
+    has(&line, &[r#""host-nodes":[3]"#, r#""policy":"bind""#, "cpus=2,maxcpus=4"]);
+    let count = |mebibytes: u64| line.matches(&format!("\"size\":{}", mebibytes << 20)).count();
+    assert_eq!((count(42), count(44)), (2, 1), "{line}");
+}
+
+// covers: H15
+#[test]
+fn reserved_slots_move_the_disks_and_leave_fewer() {
+    let params = KvmParams { kvm_pci_reservations: 26, ..KvmParams::default() };
+    has(&line_of(&spec(2, params.clone())), &["addr=0x1a", "addr=0x1b"]);
+    assert!(check_error(&spec(3, params)).contains("at most 2"));
 }
 
 #[test]
@@ -336,7 +358,7 @@ fn taps_have_queues_and_headers_as_the_parameters_say() {
     );
     let params = KvmParams { nic_type: "e1000".into(), vnet_hdr: false, ..KvmParams::default() };
     spec.hvparams = params.into();
-    has(&line(&spec), &["vnet_hdr=off", "-device e1000,addr=0x1c,netdev="]);
+    has(&line(&spec), &["vnet_hdr=off", "-device e1000,addr=0x1c,romfile=,netdev="]);
 }
 
 // covers: H146

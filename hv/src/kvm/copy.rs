@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 use super::command_line::kvm_params;
 use super::devices::{blockdev, disk_node, placed_disks};
+use super::firmware::{STORE_BYTES, is_store_of};
 use super::hotplug::{close_image, with_fixed_places};
 use super::hypervisor::KvmHypervisor;
 use super::migration::until_loaded;
@@ -171,12 +172,12 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> 
             let server = json!({ "type": "fd", "str": SOCKET });
             json!({ "driver": "nbd", "server": server, "export": copy.id, "discard": "unmap" })
         }
-        _ if params.security_model != "none" => {
-            return Err(failure(
-                "QEMU runs as another user and cannot open a copy; shut the instance down first",
-            ));
-        }
+
         CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
+        CopyTarget::File(path) if is_store_of(&record.spec, params, copy.from) => {
+            let file = json!({ "driver": "file", "filename": path });
+            json!({ "driver": "raw", "size": STORE_BYTES, "file": file })
+        }
         CopyTarget::File(path) => {
             json!({
                 "driver": "file", "filename": path, "discard": "unmap", "detect-zeroes": "unmap",
@@ -185,13 +186,17 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> 
     })
 }
 
-async fn begin_one(guest: &Attached, copy: &DiskCopy<'_>) -> Result<(), HvError> {
+async fn begin_one(
+    kvm: &KvmHypervisor,
+    guest: &Attached,
+    copy: &DiskCopy<'_>,
+) -> Result<(), HvError> {
     let (from, to) = (node_of(&guest.record(), copy.from)?, copy_node(copy.id));
     // An earlier attempt may have got this far.
     close_image(guest, &to).await?;
     let mut image = image(guest, copy).await?;
     image["node-name"] = json!(to);
-    guest.tell_slow("blockdev-add", Some(image)).await?;
+    kvm.open_image(guest, image).await?;
     let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
     if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
         && old != new
@@ -239,7 +244,7 @@ impl KvmHypervisor {
         }
         for copy in all {
             if job(guest, copy.id).await?.is_none() {
-                begin_one(guest, copy).await?;
+                begin_one(self, guest, copy).await?;
             }
         }
         Ok(())

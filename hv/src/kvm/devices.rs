@@ -7,14 +7,31 @@ use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
 
 use super::command_line::{DiskPath, LaunchPlan, device_id, escaped, invalid, is_q35};
+use super::firmware::{STORE_BYTES, is_store};
 use crate::error::HvError;
 
 /// Most disks of a guest (row H146).
 pub(super) const DISKS_MAX: usize = 16;
 
-/// First PCI slot that is ours; those below belong to the machine and to later devices (row H155:
-/// 12 reserved). Slots are fixed by index, so that they do not move when a device is added.
-pub(super) const FIRST_SLOT: usize = 12;
+/// The first PCI slot after those of disks. They begin at `kvm_pci_reservations` (row H155), and
+/// are fixed by index, so that they do not move when a device is added.
+pub(super) const DISK_SLOTS_END: usize = 28;
+
+/// The root bus of q35 has no hotplug, so disks and interfaces are behind this bridge.
+const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
+
+/// Where a disk or an interface with this slot is.
+pub(super) fn pci_place(params: &KvmParams, slot: usize) -> String {
+    format!("{}addr={slot:#x}", if is_q35(params) { "bus=pci.1," } else { "" })
+}
+
+/// How many PCI slots there are for disks, and for interfaces that need more than their own.
+pub(super) fn n_disk_slots(params: &KvmParams) -> usize {
+    DISK_SLOTS_END.saturating_sub(params.kvm_pci_reservations as usize)
+}
+
+/// Most queues of a disk whose guest can get more CPUs. Each costs an interrupt and a descriptor.
+const QUEUES_MAX: u32 = 16;
 
 /// Most drives on the two IDE channels of the default machine.
 const IDE_DRIVES_MAX: usize = 4;
@@ -90,7 +107,8 @@ pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
         Bus::Ide => IDE_DRIVES_MAX - n_cdroms,
         Bus::Scsi(_) if is_narrow(params) && cdrom_is_scsi(params) => LSI_DISKS_MAX - n_cdroms,
         Bus::Scsi(_) if is_narrow(params) => LSI_DISKS_MAX,
-        Bus::Virtio | Bus::Scsi(_) => DISKS_MAX,
+        Bus::Scsi(_) => DISKS_MAX,
+        Bus::Virtio => n_disk_slots(params),
     };
     if disks.len() > n_disks_max {
         let accepted = format!("at most {n_disks_max} with disk_type={}", params.disk_type);
@@ -105,6 +123,13 @@ pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
         let accepted = "another type: this one needs SCSI devices of the node, not files";
         return Err(invalid("disk_type", &params.disk_type, accepted));
     }
+    if params.disk_type == "scsi-generic" && params.disk_error != "enospc" {
+        return Err(invalid(
+            "disk_error",
+            &params.disk_error,
+            "enospc with disk_type=scsi-generic",
+        ));
+    }
     usb_devices(params)?;
     sound_cards(params).map(|_| ())
 }
@@ -112,20 +137,22 @@ pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
 /// Adds all of them.
 pub(super) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
-    let any_scsi_disk =
-        matches!(bus(&params.disk_type), Bus::Scsi(_)) && !plan.spec.disks.is_empty();
-    if any_scsi_disk || (cdrom_is_scsi(params) && cdroms(params).next().is_some()) {
-        command = command.args([
-            "-device",
-            &format!("{},id=scsi", scsi_controller(&params.scsi_controller_type)),
-        ]);
+    if is_q35(params) {
+        command = command.args(["-device", Q35_BRIDGE]);
+    }
+    // Also without disks, because some may be added.
+    if matches!(bus(&params.disk_type), Bus::Scsi(_))
+        || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
+    {
+        command = command.args(["-device", &format!("{},id=scsi", scsi_controller(params))]);
     }
     let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
     disks.sort_by_key(|((place, _), _)| *place);
     for ((place, disk), path) in disks {
-        command = command
-            .args(["-blockdev", &blockdev(params, disk, path, place).to_string()])
-            .args(["-device", &disk_device(params, disk, place)]);
+        command = command.args(["-blockdev", &blockdev(params, disk, path, place).to_string()]);
+        if !is_store(params, disk) {
+            command = command.args(["-device", &disk_device(params, disk, place)]);
+        }
     }
     command = with_cdroms(command, params);
     if !params.floppy_image_path.is_empty() {
@@ -149,10 +176,20 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
         .args(["-device", "floppy,drive=fd0"])
 }
 
-fn scsi_controller(name: &str) -> &str {
-    match name {
-        "lsi" => "lsi53c895a",
-        other => other,
+fn scsi_controller(params: &KvmParams) -> String {
+    match params.scsi_controller_type.as_str() {
+        "lsi" => "lsi53c895a".to_owned(),
+        "virtio-scsi-pci" => format!("virtio-scsi-pci{}", queues(params, "num_queues")),
+        other => other.to_owned(),
+    }
+}
+
+/// QEMU gives a virtio disk one queue for each CPU that the guest starts with. After a hotplug of
+/// CPUs the target of a migration would choose another number, and refuse the guest.
+fn queues(params: &KvmParams, property: &str) -> String {
+    match params.max_vcpus {
+        0 => String::new(),
+        most => format!(",{property}={}", most.min(QUEUES_MAX)),
     }
 }
 
@@ -170,7 +207,7 @@ pub(super) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Vo
 
 /// The PCI slot of the disk at a place; `None` if it is on a controller.
 pub(super) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
-    (bus(&params.disk_type) == Bus::Virtio).then_some(FIRST_SLOT + place)
+    (bus(&params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
 }
 
 /// What QEMU calls the image of the disk at a place.
@@ -192,7 +229,12 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
             // QEMU would ask Gluster to zero a range, which it confirms without doing it.
             let is_gluster = disk.template() == DiskTemplate::Gluster;
             let zeroes = if is_gluster { ",write-zeroes=off" } else { "" };
-            format!("virtio-blk-pci,addr={:#x}{zeroes}", FIRST_SLOT + disk_idx)
+            let slot = disk_slot(params, disk_idx).unwrap_or_default();
+            format!(
+                "virtio-blk-pci,{}{}{zeroes}",
+                pci_place(params, slot),
+                queues(params, "num-queues")
+            )
         }
     };
     let boot = boot_index(params, "disk", disk_idx == 0);
@@ -201,7 +243,11 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
         "none" | "writeback" => ",write-cache=on",
         _ => "",
     };
-    format!("{place},drive={node},id={id}{write_cache}{boot}")
+    let errors = match params.disk_error.as_str() {
+        "enospc" => String::new(),
+        action => format!(",rerror={action},werror={action}"),
+    };
+    format!("{place},drive={node},id={id}{write_cache}{errors}{boot}")
 }
 
 /// Its image, as `-blockdev` and `blockdev-add` take it.
@@ -245,6 +291,9 @@ pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
     if params.disk_discard == "unmap" {
         file["discard"] = json!("unmap");
         format["discard"] = json!("unmap");
+    }
+    if is_store(params, disk) {
+        format["size"] = json!(STORE_BYTES);
     }
     format["file"] = file;
     format
@@ -301,7 +350,7 @@ fn with_usb(mut command: Command, params: &KvmParams) -> Command {
     let mut devices = usb_devices(params).unwrap_or_default();
     match params.usb_mouse.as_str() {
         // A pointer that is where the viewer's is (H35).
-        "" if !params.vnc_bind_address.is_empty() => devices.insert(0, "usb-tablet".to_owned()),
+        "" if params.has_display() => devices.insert(0, "usb-tablet".to_owned()),
         "" => {}
         pointer => devices.insert(0, format!("usb-{pointer}")),
     }
@@ -329,8 +378,9 @@ fn with_sound(mut command: Command, params: &KvmParams) -> Command {
     if devices.is_empty() {
         return command;
     }
-    // Nobody hears it on the node.
-    command = command.args(["-audiodev", "none,id=audio0"]);
+    // Only a SPICE viewer can play it.
+    let driver = if params.spice_bind.is_empty() { "none" } else { "spice" };
+    command = command.args(["-audiodev", &format!("{driver},id=audio0")]);
     for device in devices {
         let with = if device == "intel-hda" { "" } else { ",audiodev=audio0" };
         command = command.args(["-device", &format!("{device}{with}")]);

@@ -1,26 +1,46 @@
-//! The display of a guest: VNC, graphics card, keyboard.
+//! The display of a guest: VNC or SPICE, graphics card, keyboard, passwords.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use gantry_host::Command;
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, run_blocking};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::DisplayTicket;
+use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
+use gantry_model::units::Millis;
+use serde_json::json;
+use uuid::Uuid;
 
-use super::command_line::{LaunchPlan, escaped, invalid};
+use super::command_line::{LaunchPlan, escaped, invalid, kvm_params};
+use super::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
+use super::places::display_password;
+use super::qmp::QmpClient;
+use super::watch::Attached;
+use crate::capabilities::GraphicalConsole;
 use crate::error::HvError;
 
 /// The port of VNC's display 0.
 const VNC_BASE_PORT: u16 = 5_900;
+
+/// How long a one-time password is valid. Lower is too short to start a viewer and type it; higher
+/// gives more time to guess it.
+const TICKET_TIME: Duration = Duration::from_secs(60);
+
+/// The characters of such a password: 32, without those that look alike.
+const TICKET_LETTERS: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
 
 /// Where the display of a guest is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Display {
     /// There is none.
     None,
-    /// VNC on this address and port.
-    Vnc(IpAddr, u16),
-    /// VNC on a socket.
-    VncSocket(PathBuf),
+    /// On this address and port.
+    Tcp(IpAddr, u16),
+    /// On a socket.
+    Socket(PathBuf),
 }
 
 /// What the parameters say of the display before an interface has become an address.
@@ -28,8 +48,16 @@ pub enum Display {
 pub(super) enum Wanted<'a> {
     /// As it is.
     Known(Display),
-    /// VNC on the address of this interface.
+    /// On the address of this interface.
     Interface(&'a str, u16),
+}
+
+/// QEMU's word for the protocol, the parameter that says where it listens, and its value.
+fn server(params: &KvmParams) -> (&'static str, &'static str, &str) {
+    match params.spice_bind.as_str() {
+        "" => ("vnc", "vnc_bind_address", &params.vnc_bind_address),
+        bind => ("spice", "spice_bind", bind),
+    }
 }
 
 /// Where the display shall be.
@@ -38,20 +66,20 @@ pub(super) fn wanted<'a>(
     guest: &str,
     port: Option<u16>,
 ) -> Result<Wanted<'a>, HvError> {
-    let bind = params.vnc_bind_address.as_str();
+    let (protocol, field, bind) = server(params);
     if bind.is_empty() {
         return Ok(Wanted::Known(Display::None));
     }
     if bind.starts_with('/') {
-        let socket = PathBuf::from(bind).join(format!("{guest}.vnc"));
-        return Ok(Wanted::Known(Display::VncSocket(socket)));
+        let socket = PathBuf::from(bind).join(format!("{guest}.{protocol}"));
+        return Ok(Wanted::Known(Display::Socket(socket)));
     }
     let Some(port) = port.filter(|port| *port >= VNC_BASE_PORT) else {
         let accepted = "empty, because no network port is reserved for this instance";
-        return Err(invalid("vnc_bind_address", bind, accepted));
+        return Err(invalid(field, bind, accepted));
     };
     Ok(match bind.parse() {
-        Ok(address) => Wanted::Known(Display::Vnc(address, port)),
+        Ok(address) => Wanted::Known(Display::Tcp(address, port)),
         Err(_) => Wanted::Interface(bind, port),
     })
 }
@@ -59,34 +87,36 @@ pub(super) fn wanted<'a>(
 /// Adds the display.
 pub(super) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
-    let at = match plan.display {
-        Display::None => None,
-        Display::Vnc(IpAddr::V4(address), port) => {
-            Some(format!("{address}:{}", port.saturating_sub(VNC_BASE_PORT)))
-        }
-        Display::Vnc(IpAddr::V6(address), port) => {
-            Some(format!("[{address}]:{}", port.saturating_sub(VNC_BASE_PORT)))
-        }
-        Display::VncSocket(path) => Some(format!("unix:{}", escaped(&path.to_string_lossy()))),
+    command = match params.spice_bind.is_empty() {
+        true => with_vnc(command, params, plan.display),
+        false => with_spice(command, params, plan.display),
     };
-    if let Some(at) = at {
-        let mut vnc = at;
-        if !params.vnc_password_file.is_empty() {
-            vnc.push_str(",password=on");
-        }
-        if params.vnc_tls {
-            command = command.args(["-object", &vnc_credentials(params)]);
-            vnc.push_str(",tls-creds=vnctls0");
-        }
-        command = command.args(["-vnc", &vnc]);
-    }
-    match (params.vga.as_str(), plan.display) {
-        ("", Display::None) => {}
+    match params.vga.as_str() {
         // A display without a card shows nothing.
-        ("", _) => command = command.args(["-vga", "std"]),
-        (card, _) => command = command.args(["-vga", card]),
+        "" if params.has_display() => command = command.args(["-vga", "std"]),
+        "" => {}
+        card => command = command.args(["-vga", card]),
     }
     if params.keymap.is_empty() { command } else { command.args(["-k", &params.keymap]) }
+}
+
+fn with_vnc(mut command: Command, params: &KvmParams, display: &Display) -> Command {
+    let mut vnc = match display {
+        Display::None => return command,
+        Display::Tcp(address, port) => {
+            std::net::SocketAddr::new(*address, port.saturating_sub(VNC_BASE_PORT)).to_string()
+        }
+        Display::Socket(path) => format!("unix:{}", escaped(&path.to_string_lossy())),
+    };
+    // QEMU then refuses everybody until a password is set.
+    if params.one_time_password || !params.vnc_password_file.is_empty() {
+        vnc.push_str(",password=on");
+    }
+    if params.vnc_tls {
+        command = command.args(["-object", &vnc_credentials(params)]);
+        vnc.push_str(",tls-creds=vnctls0");
+    }
+    command.args(["-vnc", &vnc])
 }
 
 fn vnc_credentials(params: &KvmParams) -> String {
@@ -96,4 +126,110 @@ fn vnc_credentials(params: &KvmParams) -> String {
     let verify = if params.vnc_x509_verify { "on" } else { "off" };
     let dir = escaped(&params.vnc_x509_path);
     format!("tls-creds-x509,id=vnctls0,endpoint=server,verify-peer={verify},dir={dir}")
+}
+
+fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Command {
+    if params.spice_use_vdagent {
+        command = command
+            .args(["-device", "virtio-serial-pci,id=spice-bus0"])
+            .args(["-chardev", "spicevmc,id=vdagent0,name=vdagent"])
+            .args([
+                "-device",
+                "virtserialport,bus=spice-bus0.0,chardev=vdagent0,name=com.redhat.spice.0",
+            ]);
+    }
+    let place = match display {
+        Display::None => return command,
+        Display::Socket(path) => format!("unix=on,addr={}", escaped(&path.to_string_lossy())),
+        Display::Tcp(address, port) if params.spice_use_tls => {
+            let [dir, ciphers] =
+                [&params.spice_x509_path, &params.spice_tls_ciphers].map(|it| escaped(it));
+            format!("addr={address},tls-port={port},x509-dir={dir},tls-ciphers={ciphers}")
+        }
+        Display::Tcp(address, port) => format!("addr={address},port={port}"),
+    };
+    let is_open = !params.one_time_password && params.spice_password_file.is_empty();
+    let switch = |is_on| if is_on { "on" } else { "off" };
+    let options = [
+        ("disable-ticketing", switch(is_open)),
+        ("agent-mouse", switch(params.spice_use_vdagent)),
+        ("playback-compression", switch(params.spice_playback_compression)),
+        ("image-compression", &params.spice_image_compression),
+        ("jpeg-wan-compression", &params.spice_jpeg_wan_compression),
+        ("zlib-glz-wan-compression", &params.spice_zlib_glz_wan_compression),
+        ("streaming-video", &params.spice_streaming_video),
+    ];
+    let given = options.into_iter().filter(|(_, value)| !value.is_empty());
+    command
+        .arg("-spice")
+        .arg(given.fold(place, |all, (name, value)| format!("{all},{name}={value}")))
+}
+
+/// Ends a one-time password that a viewer has used. A SPICE viewer still needs it for a moment,
+/// because it opens one connection for each channel.
+pub(super) async fn use_up_ticket(monitor: QmpClient, protocol: &'static str) {
+    let time = if protocol == "vnc" { "now" } else { "+5" };
+    let arguments = json!({ "protocol": protocol, "time": time });
+    if let Err(error) = monitor.execute("expire_password", Some(arguments), MONITOR_TIME_MAX).await
+    {
+        tracing::warn!(%error, "a one-time password stays valid until it expires");
+    }
+}
+
+async fn ticket(guest: &Attached) -> Result<DisplayTicket, HvError> {
+    let record = guest.record();
+    let params = kvm_params(&record.spec)?;
+    if !params.one_time_password || !params.has_display() {
+        return Err(HvError::StartedWithout { what: "a display with one_time_password" });
+    }
+    let protocol = server(params).0;
+    // VNC ignores everything after eight letters. The low bits of these bytes are all random.
+    let random = Uuid::new_v4().into_bytes();
+    let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
+    let password: String = random[8..].iter().map(letter).collect();
+    let expire = |time: String| {
+        guest.tell("expire_password", Some(json!({ "protocol": protocol, "time": time })))
+    };
+    // First, so that a crash cannot leave a password that is valid for ever.
+    expire("now".to_owned()).await?;
+    guest.tell("set_password", Some(json!({ "protocol": protocol, "password": password }))).await?;
+    expire(format!("+{}", TICKET_TIME.as_secs())).await?;
+    Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
+}
+
+impl KvmHypervisor {
+    /// Where the display of a guest will be.
+    pub(super) async fn place_of_display(
+        &self,
+        spec: &GuestSpec,
+        params: &KvmParams,
+    ) -> Result<Display, HvError> {
+        match wanted(params, spec.name.as_str(), spec.network_port)? {
+            Wanted::Known(display) => Ok(display),
+            Wanted::Interface(interface, port) => {
+                let (field, version) = (server(params).1, params.spice_ip_version);
+                Ok(Display::Tcp(self.taps().address_of(field, interface, version).await?, port))
+            }
+        }
+    }
+
+    /// Through the monitor, because a command line is read by everybody on the node.
+    pub(super) async fn set_password(
+        &self,
+        guest: &Attached,
+        params: &KvmParams,
+    ) -> Result<(), HvError> {
+        let (protocol, params) = (server(params).0, params.clone());
+        let read = run_blocking(&*self.config.blocking, move || display_password(&params));
+        let password = read.await.map_err(|source| HvError::NoThread { source })??;
+        let Some(password) = password else { return Ok(()) };
+        let arguments = json!({ "protocol": protocol, "password": password });
+        guest.tell("set_password", Some(arguments)).await.map(drop)
+    }
+}
+
+impl GraphicalConsole for KvmHypervisor {
+    fn ticket(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<DisplayTicket, HvError>> {
+        Box::pin(self.on_guest(instance, ticket))
+    }
 }

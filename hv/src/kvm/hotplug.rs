@@ -15,9 +15,10 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::command_line::{check, device_id, is_q35, kvm_params};
+use super::command_line::{check, device_id, kvm_params};
 use super::copy::node_of;
 use super::devices::{blockdev, disk_device, disk_slot, placed_disks};
+use super::firmware::is_store_of;
 use super::hypervisor::KvmHypervisor;
 use super::network::{Cable, netdev, nic_device, nic_slot, placed_nics};
 use super::run_dir::GuestRecord;
@@ -63,24 +64,27 @@ fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
 fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> {
     match device {
         DeviceId::Disk(_) => disk_slot(params, place),
-        DeviceId::Nic(_) => Some(nic_slot(params, place)),
+        DeviceId::Nic(_) => Some(nic_slot(place)),
     }
 }
 
 /// Refuses what QEMU cannot do, or what would leave a machine that no other node can build.
-fn check_possible(spec: &GuestSpec, device: DeviceId, adds: bool) -> Result<(), HvError> {
+fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
+    let (spec, isolation) = (&record.spec, record.isolation);
     let params = kvm_params(spec)?;
     let (is_disk, on_pci) =
         (matches!(device, DeviceId::Disk(_)), slot_of(params, device, 0).is_some());
     let why = match () {
         () if is_disk && params.disk_type == "ide" => "with disk_type=ide",
         () if !is_disk && params.nic_type == "ne2k_isa" => "with nic_type=ne2k_isa",
-        () if on_pci && is_q35(params) => "for PCI devices of a q35 machine",
+
         () if on_pci && !params.acpi => "with acpi=false",
-        () if !on_pci && spec.disks.len() < 2 - usize::from(adds) => "for the only SCSI disk",
         // An interface that is only being changed could not come back.
-        () if (adds || !is_disk) && params.security_model != "none" => {
-            "if QEMU runs as another user"
+        () if !is_disk && isolation.uid.is_some() && !isolation.is_jailed => {
+            "for interfaces if QEMU runs as another user without use_chroot"
+        }
+        () if !is_disk && isolation.is_jailed && params.boot_order == "network" => {
+            "for interfaces of an isolated guest that boots from the network"
         }
         () => return Ok(()),
     };
@@ -108,9 +112,10 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
 }
 
 /// The guest with one more device, and the place of that.
-fn with_device(spec: &GuestSpec, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
+fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
+    let spec = &record.spec;
     let (id, mut after) = (id_of(new), with_fixed_places(spec));
-    check_possible(spec, id, true)?;
+    check_possible(record, id)?;
     let place = free_place(spec, kvm_params(spec)?, id);
     let place = place.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
     after.places.insert(uuid_of(id), u32::try_from(place).unwrap_or(u32::MAX));
@@ -138,7 +143,7 @@ fn arguments(first: &str, option: &str) -> Value {
         let (key, text) = part.split_once('=').unwrap_or((first, part));
         let value = match key {
             "vhost" | "vnet_hdr" | "mq" => json!(text == "on"),
-            "queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
+            "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
                 json!(text.parse::<u32>().ok())
             }
             _ => json!(text),
@@ -149,7 +154,7 @@ fn arguments(first: &str, option: &str) -> Value {
 }
 
 /// The names of the devices that QEMU has.
-async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
+pub(super) async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
     let listed = guest.tell("qom-list", Some(json!({ "path": "/machine/peripheral" }))).await?;
     let names = listed.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
     Ok(names.map(str::to_owned).collect())
@@ -180,10 +185,10 @@ impl KvmHypervisor {
         }
         // An earlier attempt may have left the half that belongs to the node.
         self.forget_device(guest, id).await?;
-        let (spec, place) = with_device(&guest.record().spec, &new)?;
+        let (spec, place) = with_device(&guest.record(), &new)?;
         self.remember(guest, |record| record.spec = spec).await?;
         let added = match &new {
-            NewDevice::Disk(disk, device) => add_disk(guest, disk, device, place).await,
+            NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, place).await,
             NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
         };
         // QEMU may have added it although its answer came too late.
@@ -200,9 +205,9 @@ impl KvmHypervisor {
         let params = kvm_params(spec)?;
         let alone = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
         let cable = self.taps().plan(&alone, params)?.cables.pop().unwrap_or(Cable::Nowhere);
-        self.taps().make_one(spec, params, (place, nic), cable).await?;
+        self.taps().make_one(&guest.record(), params, (place, nic), cable).await?;
         let backend = arguments("type", &netdev(params, nic, cable, place));
-        guest.tell("netdev_add", Some(backend)).await?;
+        self.open_tap(guest, backend).await?;
         let device = arguments("driver", &nic_device(params, nic, cable, place));
         guest.tell("device_add", Some(device)).await.map(drop)
     }
@@ -241,12 +246,16 @@ impl KvmHypervisor {
             let mut slot = slot.lock().await;
             let guest = self.current(&self.dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
-            let name = name_of(guest, device);
+            let (name, spec) = (name_of(guest, device), &guest.record().spec);
+            let params = kvm_params(spec)?;
+            if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {
+                return Err(HvError::NoHotplug { why: "for UEFI's variables".to_owned() });
+            }
             if !present(guest).await?.contains(&name) {
                 return self.forget_device(guest, device).await;
             }
             if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
-                check_possible(&guest.record().spec, device, false)?;
+                check_possible(&guest.record(), device)?;
                 // Some versions refuse while an earlier request is pending.
                 if let Err(error) = guest.tell("device_del", Some(json!({ "id": name }))).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
@@ -259,19 +268,20 @@ impl KvmHypervisor {
         }
         Err(HvError::NotReleased { seconds: RELEASE_TIME_MAX.as_secs() })
     }
-}
 
-async fn add_disk(
-    guest: &Attached,
-    disk: &Volume,
-    device: &Device,
-    place: usize,
-) -> Result<(), HvError> {
-    let spec = &guest.record().spec;
-    let params = kvm_params(spec)?;
-    guest.tell("blockdev-add", Some(blockdev(params, disk, &disk_path(device)?, place))).await?;
-    let device = arguments("driver", &disk_device(params, disk, place));
-    guest.tell("device_add", Some(device)).await.map(drop)
+    async fn add_disk(
+        &self,
+        guest: &Attached,
+        disk: &Volume,
+        device: &Device,
+        place: usize,
+    ) -> Result<(), HvError> {
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        self.open_image(guest, blockdev(params, disk, &disk_path(device)?, place)).await?;
+        let device = arguments("driver", &disk_device(params, disk, place));
+        guest.tell("device_add", Some(device)).await.map(drop)
+    }
 }
 
 /// Closes an image, if it is open. QEMU keeps it busy for a moment after its device is gone.

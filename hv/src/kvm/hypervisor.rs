@@ -239,7 +239,9 @@ impl KvmHypervisor {
 
     /// The report of a guest that is attached to; `None` if it ended meanwhile.
     pub(super) async fn report(&self, attached: &Attached) -> Result<Option<GuestReport>, HvError> {
-        let state = match attached.run_state().await {
+        let answer = attached.run_state().await;
+        let is_silent = answer.is_err();
+        let state = match answer {
             Ok(state) if state != "running" && self.is_arriving(attached).await? => {
                 GuestState::Arriving
             }
@@ -252,7 +254,14 @@ impl KvmHypervisor {
                 GuestState::Running
             }
         };
-        Ok(Some(attached.report(state)))
+        let mut report = attached.report(state);
+        report.memory = match state {
+            GuestState::Arriving => attached.record().spec.balloon,
+            _ if is_silent => None,
+            _ => super::memory::used(attached).await.ok(),
+        }
+        .unwrap_or(report.memory);
+        Ok(Some(report))
     }
 
     async fn query_one(&self, instance: InstanceUuid) -> Result<Option<GuestReport>, HvError> {
@@ -406,12 +415,7 @@ impl KvmHypervisor {
         &self,
         instance: InstanceUuid,
     ) -> Result<Box<dyn ConsoleStream>, HvError> {
-        let slot = self.slot(instance);
-        let mut slot = slot.lock().await;
-        match self.current(&self.dir(instance), &mut slot).await? {
-            Some(attached) => Ok(Box::new(attached.console()?)),
-            None => Err(HvError::NotRunning { instance }),
-        }
+        Ok(Box::new(self.on_guest(instance, async |guest| guest.console()).await?))
     }
 }
 
@@ -493,7 +497,10 @@ impl Hypervisor for KvmHypervisor {
             console: Some(self),
             reset: Some(self),
             pause: Some(self),
-            balloon: None,
+            balloon: Some(self),
+            enlarge: Some(self),
+            display: Some(self),
+            agent: Some(self),
             hotplug: Some(self),
             disk_resize: Some(self),
             live_migration: Some(self),

@@ -24,6 +24,8 @@ fn record(n: u128) -> GuestRecord {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     };
     GuestRecord {
         spec,
@@ -33,6 +35,7 @@ fn record(n: u128) -> GuestRecord {
         incoming: false,
         work: crate::kvm::DiskWork::default(),
         mark: Uuid::nil(),
+        isolation: Default::default(),
     }
 }
 

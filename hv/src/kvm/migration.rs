@@ -25,6 +25,7 @@ use crate::kvm::command_line::{DiskPath, LaunchPlan, command, kvm_params};
 use crate::kvm::display::Display;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::network::Cable;
+use crate::kvm::probe::Accelerator;
 use crate::kvm::qmp::QmpError;
 use crate::kvm::run_dir::{GuestRecord, RunDir};
 use crate::kvm::versions::{fitting, misses_writes};
@@ -79,10 +80,10 @@ impl KvmHypervisor {
         let number = |part: &str| version["qemu"][part].as_u64().unwrap_or_default();
         let version = format!("{}.{}.{}", number("major"), number("minor"), number("micro"));
         let spec = &attached.record().spec;
-        let fits = fitting(&version, spec, kvm_params(spec)?);
+        let (fits, places, dimms) = (fitting(&version), spec.places.clone(), spec.dimms.clone());
         let machine = machine.map(str::to_owned);
         let Some(report) = self.report(attached).await? else { return Ok(None) };
-        Ok(Some(MovableGuest { report, machine, version, fits, places: spec.places.clone() }))
+        Ok(Some(MovableGuest { report, machine, version, fits, places, dimms }))
     }
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
@@ -173,6 +174,11 @@ impl KvmHypervisor {
             self.abandon_copies(attached, &[]).await?;
         }
         tell_changes(attached, departure.with_disks).await?;
+        let wanted = json!({ "capabilities": [
+            { "capability": "auto-converge", "state": departure.limits.throttles },
+            { "capability": "xbzrle", "state": departure.limits.sends_differences },
+        ]});
+        attached.tell("migrate-set-capabilities", Some(wanted)).await?;
         let limits = json!({
             "downtime-limit": departure.limits.downtime.0,
             "max-bandwidth": departure.limits.bandwidth.bytes(),
@@ -273,12 +279,7 @@ impl KvmHypervisor {
         instance: InstanceUuid,
         command: &'static str,
     ) -> Result<Value, HvError> {
-        let slot = self.slot(instance);
-        let mut slot = slot.lock().await;
-        match self.current(&self.dir(instance), &mut slot).await? {
-            Some(attached) => attached.ask(command).await,
-            None => Err(HvError::NotRunning { instance }),
-        }
+        self.on_guest(instance, async |guest| guest.ask(command).await).await
     }
 
     async fn run_state_of(&self, instance: InstanceUuid) -> Result<String, HvError> {
@@ -418,6 +419,7 @@ fn is_same_machine(
         disk_aio: started.disk_aio.clone(),
         disk_cache: started.disk_cache.clone(),
         disk_discard: started.disk_discard.clone(),
+        disk_error: started.disk_error.clone(),
         ..params.clone()
     };
     let line = |spec: &GuestSpec, params: &KvmParams| {
@@ -433,7 +435,8 @@ fn is_same_machine(
         };
         command(&plan).line()
     };
-    let configured = GuestSpec { places: record.spec.places.clone(), ..configured.clone() };
+    let (places, dimms) = (record.spec.places.clone(), record.spec.dimms.clone());
+    let configured = GuestSpec { places, dimms, ..configured.clone() };
     Ok(line(&record.spec, started) == line(&configured, &params))
 }
 
@@ -451,10 +454,11 @@ async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
 async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
     let record = attached.record();
     let major = attached.ask("query-version").await?["qemu"]["major"].as_u64().unwrap_or_default();
-    if misses_writes(major, record.accelerator, kvm_params(&record.spec)?) {
+    let is_plain = super::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
+    if record.accelerator == Accelerator::Tcg && misses_writes(major, record.spec.vcpus, is_plain) {
         let why = format!(
-            "QEMU {major} would corrupt the memory of an emulated guest with mem_path; use \
-             --non-live"
+            "QEMU {major} would corrupt the memory of an emulated guest with mem_path, numa_nodes \
+             or added memory; use --non-live"
         );
         return Err(HvError::NotSent { instance: attached.instance(), why });
     }

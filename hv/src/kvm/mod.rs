@@ -7,22 +7,28 @@
 //!
 //! Interfaces are taps on the node, or networks of QEMU's own where the daemon may not make taps.
 //!
-//! Deliberately absent, until built: SPICE, ballooning.
+//! QEMU starts as root and then gives up everything (`run_as.rs`). What it needs later, such as a
+//! new disk, is opened by the daemon and passed through the monitor (`files.rs`).
 
 mod agent;
 mod command_line;
 mod copy;
 mod devices;
 mod display;
+mod files;
+mod firmware;
 mod hold;
 mod hotplug;
 mod hypervisor;
+mod memory;
 mod migration;
 mod network;
 mod pinning;
 mod places;
 mod probe;
+mod processors;
 mod qmp;
+mod quiet;
 mod recover;
 mod resize;
 mod run_as;
@@ -42,6 +48,7 @@ pub use hypervisor::{KvmConfig, KvmHypervisor};
 pub use network::Cable;
 pub use probe::{Accelerator, AcceleratorChoice, try_kvm};
 pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpError, QmpEvent};
+pub use run_as::Isolation;
 pub use run_dir::{DiskWork, GuestRecord, RunDir};
 pub use scope::GuestScopes;
 pub use taps::SCRIPTS;

@@ -5,8 +5,8 @@ use gantry_model::objects::{GuestSpec, Nic, NicMode};
 use gantry_model::params::KvmParams;
 use serde::{Deserialize, Serialize};
 
-use super::command_line::{LaunchPlan, device_id, invalid, is_q35};
-use super::devices::{DISKS_MAX, FIRST_SLOT, boot_index};
+use super::command_line::{LaunchPlan, device_id, invalid};
+use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_place};
 use crate::error::HvError;
 
 /// Most interfaces of a guest (row H146).
@@ -15,9 +15,6 @@ pub(super) const NICS_MAX: usize = 8;
 /// Slots of the first interfaces, beside 16 disks; the others take slots from the end of those of
 /// the disks.
 const SLOTS: [usize; 4] = [28, 29, 30, 31];
-
-/// The same on q35, which has its chipset in slot 31 and its USB controllers in slot 29.
-const SLOTS_Q35: [usize; 4] = [28, 30, 11, 10];
 
 /// Ports and interrupts of cards on the ISA bus, where each needs its own. The serial console has
 /// interrupt 4.
@@ -78,9 +75,12 @@ pub(super) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
         }
     }
     let more = nics.len().saturating_sub(SLOTS.len());
-    if params.disk_type == "paravirtual" && n_disks + more > DISKS_MAX {
-        let accepted =
-            format!("at most {} together with {n_disks} disks", NICS_MAX.min(nics.len() - 1));
+    let n_on_pci = if params.disk_type == "paravirtual" { n_disks } else { 0 };
+    if n_on_pci + more > n_disk_slots(params) {
+        let accepted = format!(
+            "at most {} together with {n_disks} disks",
+            (SLOTS.len() + n_disk_slots(params)).saturating_sub(n_on_pci)
+        );
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
     for nic in nics {
@@ -104,14 +104,15 @@ fn place(params: &KvmParams, nic_idx: usize) -> String {
         let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
         return format!("iobase={port:#x},irq={interrupt}");
     }
-    format!("addr={:#x}", nic_slot(params, nic_idx))
+    pci_place(params, nic_slot(nic_idx))
 }
 
 /// The PCI slot of the interface at a place.
-pub(super) fn nic_slot(params: &KvmParams, place: usize) -> usize {
-    let slots = if is_q35(params) { SLOTS_Q35 } else { SLOTS };
-    let last_of_disks = FIRST_SLOT + DISKS_MAX - 1;
-    slots.get(place).copied().unwrap_or_else(|| last_of_disks.saturating_sub(place - slots.len()))
+pub(super) fn nic_slot(place: usize) -> usize {
+    SLOTS
+        .get(place)
+        .copied()
+        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(place - SLOTS.len()))
 }
 
 /// The interfaces of a guest, each with its place.
@@ -143,6 +144,10 @@ pub(super) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: u
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
     let boot = boot_index(params, "network", nic_idx == 0);
+    // An isolated QEMU could not read the boot ROM of a card that is added later.
+    if boot.is_empty() && params.nic_type != "ne2k_isa" {
+        card.push_str(",romfile=");
+    }
     format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)
 }
 

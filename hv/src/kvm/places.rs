@@ -24,6 +24,7 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         ("cdrom2_image_path", &params.cdrom2_image_path),
         ("floppy_image_path", &params.floppy_image_path),
         ("vnc_password_file", &params.vnc_password_file),
+        ("spice_password_file", &params.spice_password_file),
     ];
     for (field, path) in files.into_iter().filter(|(_, path)| !path.is_empty() && !is_url(path)) {
         // Where CDs come from may be a device, too.
@@ -31,7 +32,7 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
             return Err(invalid(field, path, "a file on this node"));
         }
         // Who may open a file of passwords is a matter of that file.
-        if field != "vnc_password_file" {
+        if !field.ends_with("_password_file") {
             let allowed = images.check(Path::new(path));
             allowed.map_err(|accepted| invalid(field, path, &accepted))?;
         }
@@ -40,31 +41,37 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         ("mem_path", params.mem_path.as_str()),
         ("vnc_x509_path", params.vnc_x509_path.as_str()),
     ];
-    if params.vnc_bind_address.starts_with('/') {
-        directories.push(("vnc_bind_address", &params.vnc_bind_address));
-    }
+    let binds =
+        [("vnc_bind_address", &*params.vnc_bind_address), ("spice_bind", &params.spice_bind)];
+    directories.extend(binds.into_iter().filter(|(_, bind)| bind.starts_with('/')));
     for (field, path) in directories {
         if !path.is_empty() && !is_dir(path) {
             return Err(invalid(field, path, "a directory on this node"));
         }
     }
+    let is_missing = |node: &u16| !is_dir(&format!("/sys/devices/system/node/node{node}"));
+    if let Some(node) = params.host_nodes().into_iter().flatten().find(is_missing) {
+        return Err(invalid("numa_nodes", node, "a NUMA node of this machine; see `lscpu`"));
+    }
+    super::firmware::check_installed(params)?;
     check_display(params)
 }
 
 fn check_display(params: &KvmParams) -> Result<(), HvError> {
-    vnc_password(params)?;
-    if params.vnc_bind_address.is_empty() {
-        return Ok(());
-    }
-    let certificates = Path::new(&params.vnc_x509_path);
-    let is_missing = |file: &&&str| !certificates.join(file).is_file();
-    if params.vnc_tls
-        && !params.vnc_x509_path.is_empty()
+    display_password(params)?;
+    let (field, certificates, uses_tls) = match params.spice_bind.is_empty() {
+        true if params.vnc_bind_address.is_empty() => return Ok(()),
+        true => ("vnc_x509_path", &params.vnc_x509_path, params.vnc_tls),
+        false => ("spice_x509_path", &params.spice_x509_path, params.spice_use_tls),
+    };
+    let is_missing = |file: &&&str| !Path::new(certificates).join(file).is_file();
+    if uses_tls
+        && !certificates.is_empty()
         && let Some(missing) = CERTIFICATES.iter().find(is_missing)
     {
         let accepted =
             format!("a directory with {}, but {missing} is missing", CERTIFICATES.join(", "));
-        return Err(invalid("vnc_x509_path", &params.vnc_x509_path, &accepted));
+        return Err(invalid(field, certificates, &accepted));
     }
     if !params.keymap.is_empty()
         && is_dir(KEYMAPS)
@@ -78,8 +85,11 @@ fn check_display(params: &KvmParams) -> Result<(), HvError> {
 
 /// The password of the display: as in Ganeti, the first line of its file. An empty one would let in
 /// everybody who sends an empty one.
-pub(super) fn vnc_password(params: &KvmParams) -> Result<Option<String>, HvError> {
-    let file = &params.vnc_password_file;
+pub(super) fn display_password(params: &KvmParams) -> Result<Option<String>, HvError> {
+    let (field, file) = match params.spice_bind.is_empty() {
+        true => ("vnc_password_file", &params.vnc_password_file),
+        false => ("spice_password_file", &params.spice_password_file),
+    };
     if file.is_empty() {
         return Ok(None);
     }
@@ -88,7 +98,7 @@ pub(super) fn vnc_password(params: &KvmParams) -> Result<Option<String>, HvError
         Some(password) => Ok(Some(password.to_owned())),
         None => {
             let accepted = "a file with a password in its first line, but this line is empty";
-            Err(invalid("vnc_password_file", file, accepted))
+            Err(invalid(field, file, accepted))
         }
     }
 }

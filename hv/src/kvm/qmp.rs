@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
@@ -27,9 +27,6 @@ const REQUESTS_MAX: usize = 16;
 
 /// Most events that wait to be taken; then reading pauses, so that QEMU waits, not our memory.
 const EVENTS_MAX: usize = 256;
-
-/// Bytes read at once.
-const READ_BYTES: usize = 4096;
 
 /// Why QEMU did not do what it was told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -172,6 +169,17 @@ impl QmpClient {
         self.send("getfd", Some(arguments), Some(file), timeout).await.map(|_| ())
     }
 
+    /// Gives QEMU an open file, which it knows as `/dev/fdset/<the number that this returns>`.
+    ///
+    /// # Errors
+    /// As [`QmpClient::execute`].
+    pub async fn add_file(&self, file: OwnedFd, timeout: Duration) -> Result<u64, QmpError> {
+        let added = self.send("add-fd", None, Some(file), timeout).await?;
+        added["fdset-id"]
+            .as_u64()
+            .ok_or_else(|| QmpError::Garbage { reason: "add-fd without a set".into() })
+    }
+
     async fn send(
         &self,
         command: &'static str,
@@ -228,12 +236,10 @@ impl Wire {
             if let Some(line) = self.lines.take()? {
                 return Ok(line);
             }
-            let mut piece = [0; READ_BYTES];
-            let n_bytes = self.socket.read(&mut piece).await.map_err(closed)?;
-            if n_bytes == 0 {
+            let keep = |piece: &[u8]| self.lines.received.extend_from_slice(piece);
+            if !super::quiet::read(&mut self.socket, keep).await.map_err(closed)? {
                 return Err(QmpError::Closed { reason: "qemu closed it".into() });
             }
-            self.lines.received.extend_from_slice(&piece[..n_bytes]);
         }
     }
 

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 
 use crate::capabilities::DiskResize;
 use crate::error::HvError;
+use crate::kvm::command_line::kvm_params;
 use crate::kvm::copy::node_of;
+use crate::kvm::firmware::is_store;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::qmp::QmpError;
 use crate::kvm::watch::Attached;
@@ -23,16 +25,16 @@ impl DiskResize for KvmHypervisor {
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
-            let instance = disk.instance;
-            let slot = self.slot(instance);
-            let mut slot = slot.lock().await;
-            let attached = self.current(&self.dir(instance), &mut slot).await?;
-            resize(attached.ok_or(HvError::NotRunning { instance })?, disk, size_bytes).await
+            self.on_guest(disk.instance, async |guest| resize(guest, disk, size_bytes).await).await
         })
     }
 }
 
 async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvError> {
+    if is_store(kvm_params(&guest.record().spec)?, disk) {
+        // The flash memory has a fixed size.
+        return Ok(());
+    }
     let (instance, disk) = (disk.instance, disk.uuid);
     let node = node_of(&guest.record(), disk)?;
     let nodes = guest.tell(QUERY, Some(json!({ "flat": true }))).await?;

@@ -1,34 +1,62 @@
-//! As which user a guest runs (rows H45, H46).
+//! What QEMU may do once its guest runs (rows H45, H46, H50, H158).
 //!
-//! QEMU opens disks, sockets and devices as the daemon's user, and becomes the other one before the
-//! guest executes; so nothing has to belong to that user, and a guest that breaks out of its
-//! emulator finds nothing of the node's that is not open to everybody.
+//! QEMU opens disks, sockets and devices as root. Before the guest executes, it changes its root to
+//! an empty directory, becomes another user and so loses all capabilities. Nothing has to belong to
+//! that user, and a guest that breaks out of its emulator finds no files and may signal nobody.
 //!
-//! With a pool each guest has a user of its own on its node. Nothing is written down for that: a
-//! user as whom a process runs is taken, whoever started it, whatever became of the daemon since.
+//! With the models `auto` and `pool` each guest has a user of its own on its node. Nothing is
+//! written down for that: a user as whom a process runs is taken, whoever started it, whatever
+//! became of the daemon since.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use gantry_host::accounts::Account;
-use gantry_host::{Command, accounts};
+use gantry_host::accounts::{self, Account};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
+use gantry_model::params::is_url;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::error::HvError;
-use crate::kvm::command_line::invalid;
+use crate::kvm::command_line::{escaped, invalid};
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::probe::Program;
+
 use crate::kvm::run_dir::{RunDir, io_error};
 
-/// From this version on the user is a property of `-run-with`; `-runas` is on its way out.
-const RUN_WITH_USER_SINCE: (u32, u32) = (9, 1);
+/// From this version on the user and the directory are properties of `-run-with`.
+const RUN_WITH_SINCE: (u32, u32) = (9, 1);
 
-/// How long QEMU may take to say its version; it only loads its libraries.
-const VERSION_TIME_MAX: Duration = Duration::from_secs(10);
+/// The ids of model `auto`. They need no accounts. systemd leaves this range unused, and the usual
+/// ranges of containers end below it.
+const OWN_IDS: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
+
+/// The system calls that QEMU never needs. It cannot deny those that change the user or start
+/// processes, because it applies the filter before it daemonizes itself. The filter also keeps
+/// programs from gaining privileges.
+const SANDBOX: &str = "on,obsolete=deny,resourcecontrol=deny";
+
+/// What a running QEMU has given up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Isolation {
+    /// The user that it has become, if it is not the daemon's.
+    pub(super) uid: Option<u32>,
+    /// Whether its root is [`RunDir::jail`].
+    pub(super) is_jailed: bool,
+}
+
+impl Isolation {
+    /// Whether QEMU can open everything that the daemon can.
+    pub(super) fn is_none(self) -> bool {
+        self == Self::default()
+    }
+
+    pub(super) fn user(self) -> u32 {
+        self.uid.unwrap_or_else(accounts::own_uid)
+    }
+}
 
 /// Accounts of a pool that are looked up for one start. Each may be a question to a directory
 /// server; lower would not find the free ones of a pool in which many ids have no account, higher
@@ -43,6 +71,9 @@ pub(super) type Reserved = Arc<Mutex<BTreeSet<u32>>>;
 pub(super) struct RunAs {
     /// For QEMU.
     pub(super) options: Vec<String>,
+    pub(super) isolation: Isolation,
+    /// For the job's log, if the guest is less isolated than usual.
+    pub(super) note: Option<&'static str>,
     /// Held until the guest runs as that user, or has failed to.
     _reservation: Option<Reservation>,
 }
@@ -64,43 +95,82 @@ fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
 }
 
 impl KvmHypervisor {
-    /// The options by which QEMU becomes the user that the parameters want.
+    /// The isolation that the parameters want. `version` is what QEMU calls its own.
     pub(super) async fn run_as(
         &self,
         dir: &RunDir,
         spec: &GuestSpec,
         params: &KvmParams,
-        program: &Program,
+        version: &str,
     ) -> Result<RunAs, HvError> {
-        let model = params.security_model.as_str();
-        if model == "none" {
-            return Ok(RunAs::default());
-        }
-        if accounts::own_uid() != 0 {
-            let accepted = "none, because the daemon does not run as root";
+        let (model, is_root) = (params.security_model.as_str(), accounts::own_uid() == 0);
+        if !is_root && matches!(model, "pool" | "user") {
+            let accepted = "auto or none, because the daemon does not run as root";
             return Err(invalid("security_model", model, accepted));
         }
+        if !is_root && params.use_chroot {
+            let accepted = "false, because the daemon does not run as root";
+            return Err(invalid("use_chroot", "true", accepted));
+        }
+        let (mut note, mut is_jailed) = (None, params.use_chroot);
         let (user, reservation) = match model {
-            "pool" => {
-                let (user, reservation) = self.of_pool(dir, &spec.uid_pool).await?;
-                (user, Some(reservation))
+            "pool" => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
+            "user" => (Some(self.known_user(dir, &params.security_domain).await?), None),
+            "auto" if is_root => {
+                let own = self.of_its_own(dir).await?;
+                let reads_url =
+                    is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
+                note = match own {
+                    None => Some("QEMU runs as root: this container has no spare user ids"),
+                    Some(_) if reads_url && !is_jailed => Some(
+                        "QEMU can read the node's public files: it needs them for a CD from a URL",
+                    ),
+                    Some(_) => None,
+                };
+                is_jailed |= note.is_none();
+                own.unzip()
             }
-            _ => (self.known_user(dir, &params.security_domain).await?, None),
+            _ => (None, None),
         };
-        let ask = Command::new(program.path()).args(["--version"]).timeout(VERSION_TIME_MAX);
-        let version = match self.config.runner.run(ask).await {
-            Ok(output) => version_in(&output.text()),
-            // The older form is understood by far more of them.
-            Err(_) => None,
-        };
-        Ok(RunAs { options: options(&user, version), _reservation: reservation })
+        let jail = is_jailed.then(|| dir.jail());
+        let name = user.as_ref().map(|user| user.name.as_str());
+        let mut options = options(name, jail.as_deref(), version_in(version));
+        if model != "none" {
+            options.extend(["-sandbox", SANDBOX].map(str::to_owned));
+        }
+        let isolation = Isolation { uid: user.map(|user| user.uid), is_jailed };
+        Ok(RunAs { options, isolation, note, _reservation: reservation })
     }
 
-    async fn known_user(&self, dir: &RunDir, user: &str) -> Result<String, HvError> {
+    /// An id of [`OWN_IDS`], unless the daemon's user namespace lacks them. The search begins at
+    /// random, because other daemons on this machine do not see our reservations.
+    async fn of_its_own(&self, dir: &RunDir) -> Result<Option<(Account, Reservation)>, HvError> {
+        let reserved = Arc::clone(&self.reserved_uids);
+        let take = move |dir: &RunDir| {
+            if !accounts::has_ids(OWN_IDS)
+                .map_err(io_error("read", Path::new("the map of user ids")))?
+            {
+                return Ok(None);
+            }
+            let first = OWN_IDS.0 + Uuid::new_v4().as_fields().0 % (OWN_IDS.1 - OWN_IDS.0);
+            let bare = |uid| {
+                Ok(Some(Account {
+                    name: format!("{uid}:{uid}"),
+                    uid,
+                    gid: uid,
+                    groups: Vec::new(),
+                }))
+            };
+            take_from(dir.instance(), &[(first, OWN_IDS.1), OWN_IDS], &reserved, bare)
+        };
+        self.on_disk(dir, take).await
+    }
+
+    async fn known_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
         let wanted = user.to_owned();
         let found = self.on_disk(dir, move |_| Ok(accounts::account_named(&wanted))).await?;
         match found.map_err(io_error("look up the user", Path::new(user)))? {
-            Some(account) => Ok(account.name),
+            Some(account) => Ok(account),
             None => Err(invalid("security_domain", user, "a user of the node")),
         }
     }
@@ -110,11 +180,17 @@ impl KvmHypervisor {
         &self,
         dir: &RunDir,
         pool: &[(u32, u32)],
-    ) -> Result<(String, Reservation), HvError> {
+    ) -> Result<(Account, Reservation), HvError> {
         let (pool, reserved) = (pool.to_vec(), Arc::clone(&self.reserved_uids));
-        let found = self.on_disk(dir, move |dir| take_from(dir.instance(), &pool, &reserved));
+        let look_up = |uid: u32| {
+            let found = accounts::account(uid);
+            found.map_err(io_error("look up the user", Path::new(&uid.to_string())))
+        };
+        let found =
+            self.on_disk(dir, move |dir| take_from(dir.instance(), &pool, &reserved, look_up));
         found.await?.ok_or_else(|| {
-            let accepted = "none or user, because no account of the pool is free on this node";
+            let accepted =
+                "auto, none or user, because no account of the pool is free on this node";
             invalid("security_model", "pool", accepted)
         })
     }
@@ -124,7 +200,8 @@ fn take_from(
     instance: InstanceUuid,
     pool: &[(u32, u32)],
     reserved: &Reserved,
-) -> Result<Option<(String, Reservation)>, HvError> {
+    look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
+) -> Result<Option<(Account, Reservation)>, HvError> {
     // Held all the while: two starts must not look at the same processes.
     let mut taken = lock(reserved);
     let attempt = "find a user for";
@@ -134,14 +211,11 @@ fn take_from(
         source,
     })?;
     let busy = taken.union(&at_work).copied().collect();
-    let look_up = |uid| {
-        let found = accounts::account(uid);
-        found.map_err(io_error("look up the user", Path::new(&uid.to_string())))
-    };
+
     let Some(account) = first_free(pool, &busy, look_up)? else { return Ok(None) };
     taken.insert(account.uid);
     let reservation = Reservation { reserved: Arc::clone(reserved), uid: account.uid };
-    Ok(Some((account.name, reservation)))
+    Ok(Some((account, reservation)))
 }
 
 /// The first id of the pool that is not busy and has an account. Root's is nobody's.
@@ -159,12 +233,18 @@ fn first_free(
     Ok(None)
 }
 
-fn options(user: &str, version: Option<(u32, u32)>) -> Vec<String> {
-    let is_new = version.is_some_and(|version| version >= RUN_WITH_USER_SINCE);
-    match is_new {
-        true => vec!["-run-with".to_owned(), format!("user={}", user.replace(',', ",,"))],
-        false => vec!["-runas".to_owned(), user.to_owned()],
-    }
+/// An unknown version gets the older form, which far more of them understand.
+fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>) -> Vec<String> {
+    let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
+    let jail = jail.map(Path::to_string_lossy);
+    let wanted = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
+    let option = |(property, old, value): (&str, &str, Option<&str>)| {
+        Some(match is_new {
+            true => ["-run-with".to_owned(), format!("{property}={}", escaped(value?))],
+            false => [old.to_owned(), value?.to_owned()],
+        })
+    };
+    wanted.into_iter().filter_map(option).flatten().collect()
 }
 
 /// Major and minor number out of `QEMU emulator version 7.2.15 (Debian …)`.
@@ -220,7 +300,11 @@ mod tests {
             ("QEMU emulator version 10.0.2 (v10.0.2)", "-run-with user=guests"),
             ("something else", "-runas guests"),
         ] {
-            assert_eq!(options("guests", version_in(text)).join(" "), expected, "{text}");
+            assert_eq!(
+                options(Some("guests"), None, version_in(text)).join(" "),
+                expected,
+                "{text}"
+            );
         }
     }
 }

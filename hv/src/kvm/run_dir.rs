@@ -7,6 +7,7 @@
 //!   reset     the last reset: written before QEMU is told, and again when it has done it
 //!   ended     written when the guest is gone; it stays until the next start
 //!   console   its last output; written and kept like `ended`
+//!   root      the empty root directory of an isolated QEMU
 //!   pid log qmp serial qga in nbd  QEMU's own
 //! ```
 //!
@@ -33,6 +34,7 @@ use uuid::Uuid;
 use crate::error::HvError;
 use crate::kvm::command_line::kvm_params;
 use crate::kvm::probe::Accelerator;
+use crate::kvm::run_as::Isolation;
 
 /// Longest path of a unix socket: `sun_path` has 108 bytes, the last is zero (unix(7)).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -62,6 +64,8 @@ pub struct GuestRecord {
     pub incoming: bool,
     /// Known to QEMU's process and to nobody else: any user can start one with the same arguments.
     pub mark: Uuid,
+    /// What QEMU has given up.
+    pub isolation: Isolation,
     /// What has happened to its disks since the start.
     pub work: DiskWork,
 }
@@ -215,6 +219,16 @@ impl RunDir {
         self.path.join("nbd")
     }
 
+    /// The root directory of an isolated QEMU. Only root can write to it.
+    pub(super) fn jail(&self) -> PathBuf {
+        self.path.join("root")
+    }
+
+    /// Removes the devices that QEMU was lent.
+    pub(super) fn empty_jail(&self) -> Result<(), HvError> {
+        remove_all(&self.jail().join("dev"))
+    }
+
     fn spec(&self) -> PathBuf {
         self.path.join("spec")
     }
@@ -268,6 +282,10 @@ impl RunDir {
         // Its end is forgotten last: until the new record is there, the old start counts.
         self.remove_volatile()?;
         durable::remove(&self.console()).map_err(io_error("remove", &self.console()))?;
+        if record.isolation.is_jailed {
+            std::fs::create_dir(self.jail()).map_err(io_error("create", &self.jail()))?;
+            super::files::open_to_all(&self.jail())?;
+        }
         self.write(&self.spec(), record)?;
         let ended = self.ended_path();
         durable::remove(&ended).map_err(io_error("remove", &ended))
@@ -384,12 +402,7 @@ impl RunDir {
 
     /// Removes all of it.
     pub(super) fn remove(&self) -> Result<(), HvError> {
-        match std::fs::remove_dir_all(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(io_error("remove", &self.path)(error))
-            }
-            _ => Ok(()),
-        }
+        remove_all(&self.path)
     }
 
     fn remove_volatile(&self) -> Result<(), HvError> {
@@ -398,7 +411,7 @@ impl RunDir {
         for path in files.into_iter().chain(sockets) {
             durable::remove(&path).map_err(io_error("remove", &path))?;
         }
-        Ok(())
+        remove_all(&self.jail())
     }
 
     fn write<T: Serialize>(&self, path: &Path, value: &T) -> Result<(), HvError> {
@@ -414,6 +427,15 @@ impl RunDir {
         gantry_wire::decode(&bytes)
             .map(Some)
             .map_err(|error| io_error("decode", path)(io::Error::other(error)))
+    }
+}
+
+fn remove_all(path: &Path) -> Result<(), HvError> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("remove", path)(error))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -3,22 +3,23 @@
 use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
-use gantry_host::{CommandError, ProcessIdentity, run_blocking};
+use gantry_host::{CommandError, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
-use serde_json::json;
+
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
 use crate::contract::{Device, Started};
 use crate::error::HvError;
 use crate::kvm::command_line::{DiskPath, LaunchPlan, check, command, invalid, kvm_params};
-use crate::kvm::display::{Display, Wanted, wanted};
+use crate::kvm::display::Display;
+use crate::kvm::firmware::prepare_store;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
 use crate::kvm::network::Cable;
-use crate::kvm::places::{check_places, vnc_password};
-use crate::kvm::probe::{Accelerator, Probed, Program, QEMU_PACKAGE};
+use crate::kvm::places::check_places;
+use crate::kvm::probe::{Accelerator, Probed, QEMU_PACKAGE};
 use crate::kvm::qmp::QmpClient;
 use crate::kvm::run_as::RunAs;
 use crate::kvm::run_dir::{GuestRecord, MARK, RunDir, io_error};
@@ -47,7 +48,12 @@ impl KvmHypervisor {
             return self.already_running(running, spec, paused).await;
         }
         self.refuse_stale(&dir, spec).await?;
-        let record = GuestRecord { paused, ..prepared.record(spec) };
+        let mut record = GuestRecord { paused, ..prepared.record(spec) };
+        if kvm_params(spec)?.has_uefi() {
+            let (spec, disks) = (spec.clone(), prepared.disks.clone());
+            let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
+            record.notes.extend(self.on_disk(&dir, prepare).await?);
+        }
         let error = match self.launch(&dir, &record, prepared.outside()).await {
             Ok(attached) => match self.begin(&dir, slot.insert(attached), paused).await {
                 Ok(started) => return Ok(started),
@@ -68,7 +74,7 @@ impl KvmHypervisor {
         let ready = self.ready(spec).await?;
         // Before anything happens: a guest must not run as anybody else.
         let (dir, params) = (self.dir(spec.instance), kvm_params(spec)?);
-        let run_as = self.run_as(&dir, spec, params, &ready.program).await?;
+        let run_as = self.run_as(&dir, spec, params, &ready.probed.version).await?;
         Ok(Prepared { ready, run_as, disks: disk_paths(spec, disks)? })
     }
 
@@ -88,11 +94,12 @@ impl KvmHypervisor {
 
     /// Whether a start would succeed, as far as that can be found out without one.
     pub(super) async fn check_here(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
-        let Ready { program, probed, mut warnings, .. } = self.ready(spec).await?;
+        let Ready { probed, mut warnings, .. } = self.ready(spec).await?;
         let params = kvm_params(spec)?;
         // Of a pool a guest that is to be restarted may hold the last one.
-        if params.security_model == "user" {
-            self.run_as(&self.dir(spec.instance), spec, params, &program).await?;
+        if params.security_model == "user" || (params.use_chroot && params.security_model != "pool")
+        {
+            self.run_as(&self.dir(spec.instance), spec, params, &probed.version).await?;
         }
         warnings.extend(probed.note);
         Ok(warnings)
@@ -108,8 +115,8 @@ impl KvmHypervisor {
         let probed = accelerated(params, self.probed(&program).await?)?;
         self.try_machine(program.path(), probed.accelerator, spec, params).await?;
         let planned = self.taps().plan(spec, params)?;
-        let display = self.display(spec, params).await?;
-        Ok(Ready { program, probed, planned, display, warnings })
+        let display = self.place_of_display(spec, params).await?;
+        Ok(Ready { probed, planned, display, warnings })
     }
 
     /// The same start again is no start; another one must not be.
@@ -165,7 +172,7 @@ impl KvmHypervisor {
         let to_write = record.clone();
         self.on_disk(dir, move |dir| dir.begin(&to_write)).await?;
 
-        self.taps().make(spec, params, cables).await?;
+        self.taps().make(record, params, cables).await?;
         let accelerator = record.accelerator;
         let plan = LaunchPlan { spec, params, disks, cables, display, dir, accelerator };
         let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIME_MAX);
@@ -193,34 +200,14 @@ impl KvmHypervisor {
         };
         let attached = self.attach(dir, record.clone(), process, Some(monitor), serial, false);
         if *display != Display::None {
-            self.set_vnc_password(&attached, params).await?;
+            self.set_password(&attached, params).await?;
+        }
+        // The balloon of an incoming guest arrives with it.
+        if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
+            super::memory::aim_at(&attached, memory).await?;
         }
         self.pin(&attached, params).await?;
         Ok(attached)
-    }
-
-    /// Where the display of a guest will be.
-    async fn display(&self, spec: &GuestSpec, params: &KvmParams) -> Result<Display, HvError> {
-        match wanted(params, spec.name.as_str(), spec.network_port)? {
-            Wanted::Known(display) => Ok(display),
-            Wanted::Interface(interface, port) => {
-                Ok(Display::Vnc(self.taps().address_of(interface).await?, port))
-            }
-        }
-    }
-
-    /// Through the monitor, because a command line is read by everybody on the node.
-    async fn set_vnc_password(
-        &self,
-        attached: &Attached,
-        params: &KvmParams,
-    ) -> Result<(), HvError> {
-        let params = params.clone();
-        let read = run_blocking(&*self.config.blocking, move || vnc_password(&params));
-        let password = read.await.map_err(|source| HvError::NoThread { source })??;
-        let Some(password) = password else { return Ok(()) };
-        let arguments = json!({ "protocol": "vnc", "password": password });
-        attached.tell("set_password", Some(arguments)).await.map(|_| ())
     }
 
     /// Lets the guest execute, unless it shall stay paused.
@@ -295,7 +282,6 @@ async fn connect_monitor(dir: &RunDir) -> Result<Monitor, HvError> {
 
 /// What a start depends on.
 pub(super) struct Ready {
-    program: Program,
     probed: Probed,
     planned: Cables,
     display: Display,
@@ -316,7 +302,14 @@ impl Prepared {
         GuestRecord {
             spec: spec.clone(),
             accelerator: probed.accelerator,
-            notes: probed.note.iter().chain(&planned.notes).cloned().collect(),
+            notes: probed
+                .note
+                .iter()
+                .chain(&planned.notes)
+                .cloned()
+                .chain(self.run_as.note.map(str::to_owned))
+                .collect(),
+            isolation: self.run_as.isolation,
             paused: false,
             incoming: false,
             mark: Uuid::new_v4(),

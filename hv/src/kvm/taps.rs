@@ -15,6 +15,7 @@ use gantry_model::params::KvmParams;
 
 use super::command_line::invalid;
 use super::network::{Cable, n_queues, script_environment, tap_name};
+use super::run_dir::GuestRecord;
 use crate::error::HvError;
 
 /// Where network scripts are looked for: the first that is there connects every interface.
@@ -127,12 +128,12 @@ impl Taps<'_> {
     /// has left goes first.
     pub(super) async fn make(
         &self,
-        spec: &GuestSpec,
+        guest: &GuestRecord,
         params: &KvmParams,
         cables: &[Cable],
     ) -> Result<(), HvError> {
-        for (nic, cable) in spec.nics.iter().enumerate().zip(cables) {
-            self.make_one(spec, params, nic, *cable).await?;
+        for (nic, cable) in guest.spec.nics.iter().enumerate().zip(cables) {
+            self.make_one(guest, params, nic, *cable).await?;
         }
         Ok(())
     }
@@ -140,7 +141,7 @@ impl Taps<'_> {
     /// The same for one interface.
     pub(super) async fn make_one(
         &self,
-        spec: &GuestSpec,
+        guest: &GuestRecord,
         params: &KvmParams,
         (nic_idx, nic): (usize, &Nic),
         cable: Cable,
@@ -149,9 +150,9 @@ impl Taps<'_> {
             return Ok(());
         }
         self.remove_one(nic).await?;
-        self.add(nic, params).await?;
+        self.add(nic, params, guest.isolation.user()).await?;
         match self.script {
-            Some(script) => self.run_script(script, spec, nic_idx, nic).await,
+            Some(script) => self.run_script(script, &guest.spec, nic_idx, nic).await,
             None => self.connect(nic).await,
         }
     }
@@ -172,9 +173,10 @@ impl Taps<'_> {
         self.ip(["link", "del", "dev", &tap]).await?.map_err(failed("remove", nic))
     }
 
-    async fn add(&self, nic: &Nic, params: &KvmParams) -> Result<(), HvError> {
-        let tap = tap_name(nic);
-        let mut words = vec!["tuntap", "add", "dev", &tap, "mode", "tap"];
+    /// Every user could open a tap that has no owner.
+    async fn add(&self, nic: &Nic, params: &KvmParams, owner: u32) -> Result<(), HvError> {
+        let (tap, owner) = (tap_name(nic), owner.to_string());
+        let mut words = vec!["tuntap", "add", "dev", &tap, "mode", "tap", "user", &owner];
         if n_queues(params) > 1 {
             words.push("multi_queue");
         }
@@ -248,13 +250,22 @@ impl Taps<'_> {
         Ok(self.runner.run(command).await.map(|_| ()))
     }
 
-    /// The first address of an interface of this node.
-    pub(super) async fn address_of(&self, interface: &str) -> Result<IpAddr, HvError> {
+    /// The first address of an interface of this node that the parameter `field` names. `version`
+    /// is 4, 6, or 0 for any.
+    pub(super) async fn address_of(
+        &self,
+        field: &'static str,
+        interface: &str,
+        version: u32,
+    ) -> Result<IpAddr, HvError> {
         let refuse = || {
-            let accepted = "an IP address, a directory, or an interface that has an address";
-            invalid("vnc_bind_address", interface, accepted)
+            let kind = if version == 0 { "IP".to_owned() } else { format!("IPv{version}") };
+            let accepted =
+                format!("an IP address, a directory, or an interface that has an {kind} address");
+            invalid(field, interface, &accepted)
         };
         let command = Command::new(program(&IP_PROGRAMS, "iproute2")?)
+            .args((version > 0).then(|| format!("-{version}")))
             .args(["-o", "addr", "show", "dev", interface])
             .timeout(NETWORK_TIME_MAX);
         let output = self.runner.run(command).await.map_err(|_| refuse())?;

@@ -9,9 +9,10 @@ use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 
 use crate::error::HvError;
-use crate::kvm::command_line::{machine, smp};
+use crate::kvm::command_line::machine;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::probe::Accelerator;
+use crate::kvm::processors::smp;
 
 /// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -32,9 +33,10 @@ impl KvmHypervisor {
         spec: &GuestSpec,
         params: &KvmParams,
     ) -> Result<(), HvError> {
-        // Since Debian 13 this card is in a package of its own.
-        let has_qxl = params.vga == "qxl";
-        if params.machine_version.is_empty() && params.cpu_type.is_empty() && !has_qxl {
+        // Since Debian 13 these are in a package of their own.
+        let (has_qxl, has_spice) = (params.vga == "qxl", !params.spice_bind.is_empty());
+        if params.machine_version.is_empty() && params.cpu_type.is_empty() && !has_qxl && !has_spice
+        {
             return Ok(());
         }
         let mut command = Command::new("/bin/sh").args(["-c", SCRIPT]).arg(program);
@@ -48,6 +50,9 @@ impl KvmHypervisor {
         }
         if has_qxl {
             command = command.args(["-vga", "qxl"]);
+        }
+        if has_spice {
+            command = command.args(["-spice", "port=0,disable-ticketing=on"]);
         }
         let line = command.line();
         if self.good_machines.lock().await.contains(&line) {
@@ -77,6 +82,7 @@ impl KvmHypervisor {
 fn refused(params: &KvmParams, said: &str) -> HvError {
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
+        _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),
         _ if why.contains("VGA") => ("vga", params.vga.clone()),
         (machine, "") => ("machine_version", machine.to_owned()),
         ("", cpu) => ("cpu_type", cpu.to_owned()),

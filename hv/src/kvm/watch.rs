@@ -10,7 +10,7 @@ use gantry_host::{Blocking, CommandRunner, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::report::{GuestReport, GuestState};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -18,6 +18,7 @@ use tokio::task::AbortHandle;
 use crate::console::{Console, ConsoleHub};
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
+use crate::kvm::command_line::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
 use crate::kvm::qmp::{QmpClient, QmpError, QmpEvent};
 use crate::kvm::run_dir::{GuestRecord, RunDir};
@@ -39,9 +40,6 @@ const NOTED_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long QEMU may take for a command that waits for disks. Lower fails a snapshot of a guest
 /// that has much in the node's cache; higher keeps a guest paused for a storage that hangs.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(120);
-
-/// Bytes of console output taken at once.
-const CONSOLE_READ_BYTES: usize = 4096;
 
 /// The monitor of a guest with its events.
 pub(super) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
@@ -126,8 +124,7 @@ impl KvmHypervisor {
         serial: Option<UnixStream>,
         began: bool,
     ) -> Attached {
-        let has_console =
-            super::command_line::kvm_params(&record.spec).is_ok_and(|params| params.serial_console);
+        let has_console = kvm_params(&record.spec).is_ok_and(|params| params.serial_console);
         let (client, monitor_events) = monitor.unzip();
         let shared = Arc::new(Shared {
             record: Mutex::new(Arc::new(record)),
@@ -258,6 +255,16 @@ impl Attached {
         })
     }
 
+    /// Gives QEMU an open file, and returns the number of its set.
+    pub(super) async fn add_file(&self, file: OwnedFd) -> Result<u64, HvError> {
+        let added = async { self.monitor()?.add_file(file, MONITOR_TIME_MAX).await };
+        added.await.map_err(|source| HvError::Qmp {
+            instance: self.instance(),
+            command: "add-fd".to_owned(),
+            source,
+        })
+    }
+
     /// Told when its migration reaches another state.
     pub(super) fn migration(&self) -> Arc<Notify> {
         Arc::clone(&self.shared.migration)
@@ -348,7 +355,29 @@ impl Watcher {
         *self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner) = client;
     }
 
+    /// A guest's clock stands still while it is paused or between two nodes.
+    fn correct_clock(&self) {
+        let record = self.shared.record();
+        // A frozen guest refuses, and its agent is needed to thaw it.
+        let was_stopped = (self.began || record.incoming) && !record.work.is_frozen;
+        if was_stopped && kvm_params(&record.spec).is_ok_and(|params| params.use_guest_agent) {
+            tokio::spawn(super::agent::correct_clock(self.shared.dir.guest_agent()));
+        }
+    }
+
+    fn viewer_connected(&self, protocol: &'static str) {
+        let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if kvm_params(&self.shared.record().spec).is_ok_and(|params| params.one_time_password)
+            && let Some(monitor) = monitor
+        {
+            tokio::spawn(super::display::use_up_ticket(monitor, protocol));
+        }
+    }
+
     fn take(&mut self, event: &QmpEvent) {
+        if event.name == "RESUME" {
+            self.correct_clock();
+        }
         let change = match event.name.as_str() {
             "RESUME" if !self.began => {
                 self.began = true;
@@ -359,6 +388,9 @@ impl Watcher {
             "STOP" if self.shut_down => return,
             "STOP" => GuestChange::Stopped,
             "RESET" => GuestChange::Reset,
+            "BALLOON_CHANGE" => GuestChange::Resized,
+            "VNC_INITIALIZED" => return self.viewer_connected("vnc"),
+            "SPICE_INITIALIZED" => return self.viewer_connected("spice"),
             "SHUTDOWN" => {
                 self.shut_down = true;
                 let requested = self.shared.asked.load(Ordering::Relaxed);
@@ -434,15 +466,9 @@ async fn pump_console(
         };
         if let Ok(socket) = socket {
             let (mut from_guest, mut to_guest) = socket.into_split();
-            let mut piece = [0; CONSOLE_READ_BYTES];
-            let reading = async {
-                while let Ok(n_bytes) = from_guest.read(&mut piece).await {
-                    if n_bytes == 0 {
-                        break;
-                    }
-                    hub.push_output(&piece[..n_bytes]);
-                }
-            };
+            let keep = |piece: &[u8]| hub.push_output(piece);
+            let reading =
+                async { while let Ok(true) = super::quiet::read(&mut from_guest, keep).await {} };
             let writing = async {
                 loop {
                     let input = hub.take_input().await;

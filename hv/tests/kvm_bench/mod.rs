@@ -78,6 +78,7 @@ impl Bench for KvmBench {
             size: MiB(1),
             mode: DiskMode::Rw,
             replica: None,
+            is_firmware: false,
             location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
         };
         let spec = GuestSpec {
@@ -94,6 +95,8 @@ impl Bench for KvmBench {
             uid_pool: Vec::new(),
             networks: Default::default(),
             places: Default::default(),
+            dimms: Vec::new(),
+            balloon: None,
         };
         (spec, vec![Device::Path(path)])
     }

@@ -66,6 +66,7 @@ pub(crate) fn certificates(place: &Path) -> PathBuf {
     std::fs::create_dir(&directory).expect("makes a directory");
     let (ca_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
     let mut ca = CertificateParams::default();
+    ca.distinguished_name.push(rcgen::DnType::CommonName, "authority");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca_cert = ca.self_signed(&ca_key).expect("signs itself");
     let server = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");

@@ -16,7 +16,7 @@ const SECOND: MachineNumber = MachineNumber(2);
 /// Each node has 48 GiB free, and room for two of these.
 fn large(name: &str) -> InstanceCreate {
     let mut op = ops::create(name, SECOND);
-    op.beparams.maxmem = Some(20 * 1024);
+    (op.beparams.minmem, op.beparams.maxmem) = (Some(20 * 1024), Some(20 * 1024));
     op
 }
 

@@ -15,12 +15,13 @@ use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
     CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
     ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp,
-    InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, PauseWatcher, PlanJob,
-    PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight,
-    QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryNews, QueryTable,
-    QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report, ReportLocal,
-    RunShell, SearchTags, StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole,
-    WriteLocalConsole, cluster_path, job_path, local_path, locks_path, master_ip_path,
+    InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, OpenDisplay, PauseWatcher,
+    PlanJob, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields,
+    QueryFlight, QueryGuestAddresses, QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests,
+    QueryLocks, QueryNews, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks,
+    ReleaseMasterIp, Report, ReportLocal, RunShell, SearchTags, StartLocally, StopLocally,
+    SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path, job_path,
+    local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -114,6 +115,8 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryNews>(&to),
         entry::<ReadConsole>(&guest),
         entry::<WriteConsole>(&guest),
+        entry::<OpenDisplay>(&guest),
+        entry::<QueryGuestAddresses>(&guest),
         entry::<QueryLocalGuests>(&local_path()),
         entry::<StopLocally>(&local_path()),
         entry::<StartLocally>(&local_path()),

@@ -21,6 +21,7 @@ mod client;
 mod distrust;
 mod endpoint;
 mod error;
+mod guest;
 mod in_process;
 mod issue;
 mod local;

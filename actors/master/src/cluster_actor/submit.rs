@@ -193,13 +193,14 @@ async fn end_silent(context: MasterContext, late: Vec<JobId>, due: Vec<JobId>) -
 }
 
 /// Completes the names of objects (C208), so that the job means them whatever is made later. A name
-/// that is nothing's stays: an earlier job may make what it names.
+/// that is nothing's stays: an earlier job may make what it names. Creations get implied disks.
 pub(super) fn complete_names(job: &mut NewJob, state: &ClusterState) -> Result<(), Fault> {
     let known = |fault: Fault| match fault.code {
         FaultCode::UnknownEntity => Ok(()),
         _ => Err(fault),
     };
     for request in &mut job.ops {
+        crate::lu::firmware::add_disk(&mut request.op, state);
         let named = request.op.named();
         for name in named.nodes {
             match state.find_node(name.as_str()) {

@@ -15,7 +15,8 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{InstanceStart, InstanceStop};
 use gantry_model::objects::{
-    AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
+    AdminState, Cluster, Defaults, Disk, FIRMWARE_DISK, FIRMWARE_DISK_SIZE, GuestSpec, Instance,
+    Node, Volume,
 };
 use gantry_model::params::{HvParams, ParamError};
 use gantry_model::report::{GuestReport, GuestState};
@@ -178,6 +179,8 @@ fn spec_at(
         nics: instance.nics.iter().map(|nic| defaults.filled(nic)).collect(),
         networks: networks.map(|network| (network.uuid, network.variables())).collect(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),
@@ -385,39 +388,53 @@ pub(super) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
     Step::new(name, Act::call(stray.node, stop))
 }
 
-/// The node has enough memory for the guest; returns what is left then.
+/// The node has all the memory of the guest; returns what is left then.
 pub(super) fn has_memory(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
 ) -> Result<MiB, Fault> {
+    Ok(MiB(free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
+}
+
+/// What the node has for the guest, if that is at least `least`.
+pub(super) fn free_memory(
+    state: &ClusterState,
+    facts: &Facts,
+    node: &Node,
+    spec: &GuestSpec,
+    least: MiB,
+) -> Result<MiB, Fault> {
     let info = need(facts, node, &Question::node())?;
     let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
-    if let Some(left) = free.0.checked_sub(spec.memory.0) {
-        return Ok(MiB(left));
+    if free >= least {
+        return Ok(free);
     }
     let text = format!(
         "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \
          for other instances does not count as free",
-        node.name, spec.name, spec.memory
+        node.name, spec.name, least
     );
     Err(Fault::new(FaultCode::InsufficientResources, text))
 }
 
-/// A node that can run the guest, with enough memory; returns warnings.
+/// The node can run the guest with at least `least` memory. Returns the guest's balloon: the free
+/// memory, if that is less than the guest could use (row S58).
 pub(super) fn can_run(
     state: &ClusterState,
     facts: &Facts,
     node: &Node,
     spec: &GuestSpec,
-) -> Result<Vec<String>, Fault> {
+    least: MiB,
+) -> Result<Option<MiB>, Fault> {
     state
         .instances
         .get(&spec.instance)
         .map_or(Ok(()), |it| super::instance::check_not_reverting(it))?;
-    has_memory(state, facts, node, spec)?;
-    need(facts, node, &Question::can_run(spec.clone())).cloned()
+    let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;
+    need(facts, node, &Question::can_run(spec.clone()))?;
+    Ok(Some(free).filter(|free| *free < spec.memory))
 }
 
 /// A parameter that cannot be as it is wanted.
@@ -430,6 +447,15 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = instance.hvparams.over(&cluster.hvparams);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
+    if has_uefi(&hvparams) && !instance.disks.iter().any(Disk::is_firmware) {
+        let text = format!(
+            "UEFI keeps its variables on a disk named {FIRMWARE_DISK}, which instance {} does not \
+             have; `gnt-instance modify` adds it with `--disk \
+             add:size={}M,name={FIRMWARE_DISK}`",
+            instance.name, FIRMWARE_DISK_SIZE.0
+        );
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
     if beparams.minmem <= beparams.maxmem {
         return Ok(());
     }
@@ -438,6 +464,11 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
         beparams.minmem, beparams.maxmem
     );
     Err(Fault::new(FaultCode::WrongInput, text))
+}
+
+/// Whether the guest needs a [`FIRMWARE_DISK`].
+pub(super) fn has_uefi(hvparams: &HvParams) -> bool {
+    matches!(hvparams, HvParams::Kvm(params) if params.has_uefi())
 }
 
 /// Not marked offline.
@@ -464,6 +495,7 @@ pub(super) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
         disks: spec.disks.clone(),
     };
     let start = InstanceStart { spec: spec.clone(), paused };
+
     Step::new(format!("start instance {}", spec.name), Act::call(node.uuid, start))
         .undone_by(Act::call(node.uuid, stop))
 }

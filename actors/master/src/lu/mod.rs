@@ -10,6 +10,7 @@ mod allocator;
 mod cluster;
 mod evacuation;
 mod exclusive;
+pub(crate) mod firmware;
 mod follow_ups;
 pub(crate) mod foresight;
 #[cfg(test)]

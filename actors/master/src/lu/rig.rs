@@ -362,6 +362,7 @@ impl Rig {
                         version,
                         fits,
                         places: BTreeMap::new(),
+                        dimms: Vec::new(),
                     })
                 }))
             }

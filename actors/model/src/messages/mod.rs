@@ -31,9 +31,9 @@ pub use local::{
 };
 pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use node::{
-    ActorRow, CallNode, ConsoleChunk, Depart, FollowMaster, GatherFacts, Haste, HastenStop,
-    HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, ReadConsole, ReignInstalled,
-    ReleaseMasterIp, StallRow, WriteConsole,
+    ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,
+    HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay,
+    QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, WriteConsole,
 };
 pub use shell::{FILE_PIECE_BYTES, PutFile, RunShell};
 pub use trust::{

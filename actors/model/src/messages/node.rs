@@ -169,6 +169,28 @@ pub struct WriteConsole {
     pub bytes: Vec<u8>,
 }
 
+/// Makes a password for the display of a guest with `one_time_password`. It replaces the last one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenDisplay {}
+
+/// A password that opens a display once.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DisplayTicket {
+    pub password: String,
+    /// How long it can be used.
+    pub valid_for: Millis,
+}
+
+impl std::fmt::Debug for DisplayTicket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DisplayTicket").field("valid_for", &self.valid_for).finish_non_exhaustive()
+    }
+}
+
+/// Asks the agent in a guest for its IP addresses. A guest can claim any.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryGuestAddresses {}
+
 /// A live actor, for people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActorRow {
@@ -211,4 +233,6 @@ super::messages! {
     HastenStop = "instance.hasten-stop", Consensus, bool;
     ReadConsole = "instance.read-console", ReadConsole, Result<ConsoleChunk, Fault>;
     WriteConsole = "instance.write-console", Operate, Result<(), Fault>;
+    OpenDisplay = "instance.open-display", Operate, Result<DisplayTicket, Fault>;
+    QueryGuestAddresses = "instance.addresses", Read, Result<Vec<std::net::IpAddr>, Fault>;
 }

@@ -91,6 +91,10 @@ pub struct MigrationLimits {
     pub downtime: Millis,
     /// How much it may send per second.
     pub bandwidth: MiB,
+    /// Whether it may slow down a guest that writes faster than that.
+    pub throttles: bool,
+    /// Whether it may spend memory and CPU time to send only the changes of a page.
+    pub sends_differences: bool,
 }
 
 /// Lets a guest execute after a migration: on the new node one that has arrived, on the old node
@@ -119,6 +123,8 @@ impl MigrationLimits {
         Self {
             downtime: Millis(params.migration_downtime.into()),
             bandwidth: MiB(params.migration_bandwidth.into()),
+            throttles: params.migration_caps().any(|cap| cap == "auto-converge"),
+            sends_differences: params.migration_caps().any(|cap| cap == "xbzrle"),
         }
     }
 }
@@ -164,4 +170,10 @@ pub enum Hotplug {
     },
     /// The guest loses an interface.
     RemoveNic(NicUuid),
+    /// The guest gets virtual CPUs until it has this many.
+    Vcpus(u32),
+    /// Its machine gets memory until it has this much.
+    Memory(MiB),
+    /// The guest gives up or takes back memory until it uses this much.
+    Balloon(MiB),
 }

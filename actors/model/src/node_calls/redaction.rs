@@ -37,6 +37,7 @@ impl NodeCall {
             Self::InstanceHotplug(call) => match &mut call.change {
                 Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
                 Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),
+                Hotplug::Vcpus(_) | Hotplug::Memory(_) | Hotplug::Balloon(_) => Vec::new(),
             },
             Self::InstanceReboot(_)
             | Self::InstanceMigrate(_)

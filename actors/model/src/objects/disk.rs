@@ -130,7 +130,20 @@ pub struct Growth {
     pub epoch: RunEpoch,
 }
 
+/// The name of the disk on which UEFI keeps its variables, such as the boot order and keys. As a
+/// disk they are replicated, moved and captured with the others.
+pub const FIRMWARE_DISK: &str = "efivars";
+
+/// The size of a new one: the smallest that every template has.
+pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
+
 impl Disk {
+    /// Whether this is the [`FIRMWARE_DISK`].
+    #[must_use]
+    pub fn is_firmware(&self) -> bool {
+        self.name.as_deref() == Some(FIRMWARE_DISK)
+    }
+
     /// How it is stored.
     #[must_use]
     pub fn template(&self) -> DiskTemplate {
@@ -153,6 +166,8 @@ pub struct Volume {
     pub mode: DiskMode,
     /// `None` if the disk is not replicated.
     pub replica: Option<Replica>,
+    /// Whether this is the [`FIRMWARE_DISK`]. A guest with UEFI does not see it as a disk.
+    pub is_firmware: bool,
     pub location: DiskLocation,
 }
 

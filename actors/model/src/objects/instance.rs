@@ -122,7 +122,16 @@ impl Instance {
         if let crate::disks::DiskLocation::Ext { label, .. } = &mut location {
             label.clone_from(&disk.name);
         }
-        Volume { uuid, instance, index, size, mode, replica, location }
+        Volume {
+            uuid,
+            instance,
+            index,
+            size,
+            mode,
+            replica,
+            is_firmware: disk.is_firmware(),
+            location,
+        }
     }
 
     /// What `node` is told about all disks, in order.
@@ -164,7 +173,7 @@ pub struct GuestSpec {
     pub name: InstanceName,
     /// Filled parameters.
     pub hvparams: HvParams,
-    /// Memory at start.
+    /// The memory of its machine, including `dimms`.
     pub memory: MiB,
     pub vcpus: u32,
     /// Its disks, in order.
@@ -184,4 +193,8 @@ pub struct GuestSpec {
     /// The places of disks and interfaces on their buses, by id. Empty until hotplug has changed
     /// the guest: the order of the devices decides then.
     pub places: BTreeMap<Uuid, u32>,
+    /// The parts of `memory` that hotplug has added, in order.
+    pub dimms: Vec<MiB>,
+    /// The memory that it may use at first, if that is less than `memory`.
+    pub balloon: Option<MiB>,
 }

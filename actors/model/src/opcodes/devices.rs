@@ -50,6 +50,14 @@ pub struct DiskRequest {
     pub ext_params: BTreeMap<String, String>,
 }
 
+impl DiskRequest {
+    /// Whether this is the [`FIRMWARE_DISK`](crate::objects::FIRMWARE_DISK).
+    #[must_use]
+    pub fn is_firmware(&self) -> bool {
+        self.name.as_deref() == Some(crate::objects::FIRMWARE_DISK)
+    }
+}
+
 /// The values of a disk that is added to an instance, or those that change of an existing one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

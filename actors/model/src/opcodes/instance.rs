@@ -217,9 +217,8 @@ opcode! {
         ignore_ipolicy: bool,
         /// Do it also between different versions of the hypervisor.
         ignore_hvversions: bool,
-    }
-    either {
-        allow_runtime_changes: true,
+        /// Reduce the guest's memory, down to `minmem`, if the new node has too little.
+        allow_runtime_changes: bool = true,
     }
 }
 
@@ -277,6 +276,7 @@ impl InstanceMigrate {
             allow_failover: false,
             ignore_ipolicy: false,
             ignore_hvversions: false,
+            allow_runtime_changes: true,
         }
     }
 }
@@ -416,15 +416,17 @@ opcode! {
         conflicts_check: bool = true,
         /// Wait until the replicas of new disks are in sync.
         wait_for_sync: bool = true,
-        /// Change the disks and interfaces of the running guest, too.
+        /// Change the devices, CPUs and memory of the running guest, too.
         hotplug: bool = true,
+        /// The memory that the running guest uses from now on, between `minmem` and `maxmem`.
+        runtime_mem: Option<MiB>,
     }
     only {
         file_driver: (),
         file_storage_dir: (),
         iallocator: (),
         instance_communication: (),
-        runtime_mem: (),
+
     }
     either {
         force_variant: false,
@@ -454,6 +456,7 @@ impl InstanceSetParams {
             conflicts_check: true,
             wait_for_sync: true,
             hotplug: true,
+            runtime_mem: None,
         }
     }
 

@@ -174,9 +174,8 @@ opcode! {
         /// Chooses that node if it is not named; `None` is the cluster's default.
         iallocator: Option<String>,
         ignore_ipolicy: bool,
-    }
-    either {
-        allow_runtime_changes: true,
+        /// Reduce the memory of guests, down to `minmem`, if their new nodes have too little.
+        allow_runtime_changes: bool = true,
     }
 }
 

@@ -24,7 +24,7 @@ macro_rules! backend_parameters {
                 name: stringify!($field),
                 default: ParamRef::$variant($default),
                 kind: $kind,
-                later: None,
+
             },)*];
 
             fn values(&self) -> Vec<ParamRef<'_>> { vec![$(self.$field.as_param(),)*] }

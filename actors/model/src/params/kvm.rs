@@ -41,8 +41,9 @@ const SERIAL_SPEEDS: &[u32] = &[
 /// How much of pictures SPICE may lose (H20, H21).
 const SPICE_COMPRESSION: &[&str] = &["", "always", "auto", "never"];
 
-/// With what SPICE parameters will have an effect.
-const SPICE: &str = "SPICE";
+/// The most that `max_memory` can be, in MiB. The address space of QEMU's processors has 1 TiB, of
+/// which devices need a part.
+const MEMORY_SPACE_MAX: u32 = 896 * 1_024;
 
 /// Parameters that no instance may have of its own, under whatever hypervisor: two nodes must agree
 /// on them before either has heard of the instance.
@@ -93,6 +94,11 @@ parameter_set! {
             Word(&["default", "none", "writeback", "writethrough"]);
         /// Whether what guests discard is given back to the storage.
         disk_discard: String = Text("ignore"), Word(&["default", "ignore", "unmap"]);
+        /// Which errors of a disk pause the guest instead of reaching it: `enospc` (a full
+        /// storage), `stop` (all) or `report` (none).
+        disk_error: String = Text("enospc"), Word(&["enospc", "report", "stop"]);
+        /// What boots the guest. UEFI keeps its variables on a disk named `efivars`.
+        firmware: String = Text("bios"), Word(&["bios", "uefi", "uefi-secure"]);
         /// Image in the floppy drive.
         floppy_image_path: String = Text(""), Path;
         /// Layout of the keyboard of a display.
@@ -101,14 +107,18 @@ parameter_set! {
         kvm_extra: String = Text(""), Text;
         /// `enabled` insists on KVM, `disabled` emulates; nothing takes what works.
         kvm_flag: String = Text(""), Word(&["", "disabled", "enabled"]);
-        /// PCI slots that are left to QEMU.
-        kvm_pci_reservations: u32 = Number(12), Number(0, 32), later "hotplug";
+        /// PCI slots below those of disks and interfaces. Other parameters may need twelve.
+        kvm_pci_reservations: u32 = Number(12), Number(12, 27);
+        /// MiB up to which a running guest can get more memory; 0 for no hotplug.
+        max_memory: u32 = Number(0), Number(0, MEMORY_SPACE_MAX);
+        /// Number up to which a running guest can get more virtual CPUs; 0 for no hotplug.
+        max_vcpus: u32 = Number(0), Number(0, 255);
         /// Directory of huge pages that the memory comes from.
         mem_path: String = Text(""), Path;
         /// MiB per second of a migration.
         migration_bandwidth: u32 = Number(32), ANY_NUMBER;
-        /// Abilities of QEMU to be used by a migration, with colons between them.
-        migration_caps: String = Text(""), Token, later "migration";
+        /// `auto-converge` and `xbzrle`, separated by a colon, for guests that write quickly.
+        migration_caps: String = Text(""), Token;
         /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
         migration_downtime: u32 = Number(30), Number(0, 2_000_000);
         /// Whether a guest goes on while it migrates.
@@ -117,6 +127,10 @@ parameter_set! {
         migration_port: u32 = Number(8_102), Number(1, 65_534);
         /// How network cards appear in the guest: `paravirtual` is virtio.
         nic_type: String = Text("paravirtual"), Word(NIC_TYPES);
+        /// NUMA nodes of the machine, separated by colons. The guest gets one node on each.
+        numa_nodes: String = Text(""), Token;
+        /// The display only accepts passwords from `gnt-instance console --graphical`.
+        one_time_password: bool = Flag(false), Flag;
         /// `exit`: a guest that reboots ends.
         reboot_behavior: String = Text("reboot"), Word(&["exit", "reboot"]);
         /// The root file system of the kernel at `kernel_path`.
@@ -126,52 +140,49 @@ parameter_set! {
             Word(&["dc390", "lsi", "megasas", "virtio-scsi-pci"]);
         /// The user of model `user`.
         security_domain: String = Text(""), Token;
-        /// As whom QEMU runs.
-        security_model: String = Text("none"), Word(&["none", "pool", "user"]);
+        /// As whom QEMU runs. `auto` is a user id of its own, in an empty directory.
+        security_model: String = Text("auto"), Word(&["auto", "none", "pool", "user"]);
         /// Bits per second of the serial console.
         serial_speed: u32 = Number(38_400), NumberOf(SERIAL_SPEEDS);
         /// Sound devices.
         soundhw: String = Text(""), Token;
         /// Where SPICE listens.
-        spice_bind: String = Text(""), Listen, later SPICE;
+        spice_bind: String = Text(""), Listen;
         /// Lossless compression of pictures.
         spice_image_compression: String = Text(""),
-            Word(&["", "auto_glz", "auto_lz", "glz", "lz", "off", "quic"]), later SPICE;
+            Word(&["", "auto_glz", "auto_lz", "glz", "lz", "off", "quic"]);
         /// 4, 6, or 0 for any.
-        spice_ip_version: u32 = Number(0), NumberOf(&[0, 4, 6]), later SPICE;
+        spice_ip_version: u32 = Number(0), NumberOf(&[0, 4, 6]);
         /// JPEG compression on slow links.
-        spice_jpeg_wan_compression: String = Text(""), Word(SPICE_COMPRESSION),
-            later SPICE;
+        spice_jpeg_wan_compression: String = Text(""), Word(SPICE_COMPRESSION);
         /// File with its password.
-        spice_password_file: String = Text(""), Path, later SPICE;
+        spice_password_file: String = Text(""), Path;
         /// Compression of sound.
-        spice_playback_compression: bool = Flag(true), Flag, later SPICE;
+        spice_playback_compression: bool = Flag(true), Flag;
         /// Detection of films.
-        spice_streaming_video: String = Text(""), Word(&["", "all", "filter", "off"]),
-            later SPICE;
+        spice_streaming_video: String = Text(""), Word(&["", "all", "filter", "off"]);
         /// Its ciphers, as OpenSSL writes them.
-        spice_tls_ciphers: String = Text("HIGH:-DES:-3DES:-EXPORT:-DH"), Token,
-            later SPICE;
-        /// TLS with the cluster's certificate.
-        spice_use_tls: bool = Flag(false), Flag, later SPICE;
+        spice_tls_ciphers: String = Text("HIGH:-DES:-3DES:-EXPORT:-DH"), Token;
+        /// SPICE over TLS, with the certificates in `spice_x509_path`.
+        spice_use_tls: bool = Flag(false), Flag;
         /// The agent in the guest.
-        spice_use_vdagent: bool = Flag(true), Flag, later SPICE;
+        spice_use_vdagent: bool = Flag(true), Flag;
+        /// Directory with SPICE's certificates.
+        spice_x509_path: String = Text(""), Path;
         /// zlib compression on slow links.
-        spice_zlib_glz_wan_compression: String = Text(""), Word(SPICE_COMPRESSION),
-            later SPICE;
+        spice_zlib_glz_wan_compression: String = Text(""), Word(SPICE_COMPRESSION);
         /// USB devices, with commas between them.
         usb_devices: String = Text(""), Text;
         /// The pointer: `mouse` or `tablet`.
         usb_mouse: String = Text(""), Word(&["", "mouse", "tablet"]);
         /// QEMU in an empty directory.
-        use_chroot: bool = Flag(false), Flag, later "chroot";
+        use_chroot: bool = Flag(false), Flag;
         /// A channel for the agent in the guest, on a socket.
         use_guest_agent: bool = Flag(false), Flag;
         /// The guest's clock has the node's local time.
         use_localtime: bool = Flag(false), Flag;
         /// Whether a guest may be shut down from inside.
-        user_shutdown: bool = Flag(false), Flag,
-            later "shutdown by users";
+        user_shutdown: bool = Flag(false), Flag;
         /// The graphics card.
         vga: String = Text(""), Word(GRAPHICS_CARDS);
         /// Virtio network cards are served by the kernel.
@@ -194,8 +205,26 @@ parameter_set! {
 }
 
 impl KvmParams {
-    /// The parameters that are stored and have no effect yet, with what will give them one.
-    pub fn later() -> impl Iterator<Item = (&'static str, &'static str)> {
-        Self::SPECS.iter().filter_map(|spec| Some((spec.name, spec.later?)))
+    /// Whether the guest has VNC or SPICE.
+    #[must_use]
+    pub fn has_display(&self) -> bool {
+        !self.vnc_bind_address.is_empty() || !self.spice_bind.is_empty()
+    }
+
+    /// Whether the guest boots with UEFI, with or without secure boot.
+    #[must_use]
+    pub fn has_uefi(&self) -> bool {
+        self.firmware != "bios"
+    }
+
+    /// The numbers in `numa_nodes`; `None` if one is not a number.
+    #[must_use]
+    pub fn host_nodes(&self) -> Option<Vec<u16>> {
+        self.numa_nodes.split_terminator(':').map(|node| node.parse().ok()).collect()
+    }
+
+    /// The words in `migration_caps`.
+    pub fn migration_caps(&self) -> impl Iterator<Item = &str> {
+        self.migration_caps.split_terminator(':')
     }
 }

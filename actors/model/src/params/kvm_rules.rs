@@ -21,12 +21,51 @@ impl HypervisorParams for KvmParams {
         self.check_spice()?;
         self.check_disks()?;
         self.check_cpus(vcpus)?;
+        self.check_memory()?;
+        self.check_migration()?;
         self.check_security()
     }
 }
 
+/// Most NUMA nodes of a guest. No machine that we know has more; QEMU takes 128.
+const NUMA_NODES_MAX: usize = 32;
+
 impl KvmParams {
+    fn check_memory(&self) -> Result<(), ParamError> {
+        if self.host_nodes().is_none_or(|nodes| nodes.len() > NUMA_NODES_MAX) {
+            let why = format!("must be up to {NUMA_NODES_MAX} numbers separated by colons");
+            return Err(conflict("numa_nodes", &self.numa_nodes, why));
+        }
+        if self.max_memory > 0 && !self.mem_path.is_empty() {
+            let max = self.max_memory.to_string();
+            return Err(conflict("max_memory", &max, "cannot be used with mem_path"));
+        }
+        let hotplug = [("max_memory", self.max_memory), ("max_vcpus", self.max_vcpus)];
+        match hotplug.into_iter().find(|(_, max)| *max > 0 && !self.acpi) {
+            Some((name, max)) => Err(conflict(name, &max.to_string(), "needs acpi")),
+            None => Ok(()),
+        }
+    }
+
+    fn check_migration(&self) -> Result<(), ParamError> {
+        match self.migration_caps().find(|cap| !matches!(*cap, "auto-converge" | "xbzrle")) {
+            Some(cap) => {
+                let why = "is not supported; the choices are auto-converge and xbzrle";
+                Err(conflict("migration_caps", cap, why))
+            }
+            None => Ok(()),
+        }
+    }
+
     fn check_boot(&self) -> Result<(), ParamError> {
+        let is_q35 = self.machine_version.is_empty() || self.machine_version.contains("q35");
+        if self.firmware == "uefi-secure" && !is_q35 {
+            let why = format!("needs a q35 machine, not {}", self.machine_version);
+            return Err(conflict("firmware", &self.firmware, why));
+        }
+        if self.has_uefi() && self.boot_order == "floppy" {
+            return Err(conflict("boot_order", "floppy", "needs firmware bios"));
+        }
         if self.kernel_path.is_empty() {
             if !self.initrd_path.is_empty() {
                 let why = "is only used with kernel_path, which is not set";
@@ -54,6 +93,11 @@ impl KvmParams {
         if self.vnc_x509_verify && self.vnc_x509_path.is_empty() {
             return Err(conflict("vnc_x509_verify", "True", "needs vnc_x509_path"));
         }
+        let has_file = !self.vnc_password_file.is_empty() || !self.spice_password_file.is_empty();
+        if self.one_time_password && has_file {
+            let why = "cannot be used with vnc_password_file or spice_password_file";
+            return Err(conflict("one_time_password", "True", why));
+        }
         Ok(())
     }
 
@@ -76,6 +120,12 @@ impl KvmParams {
                 }
                 None => Ok(()),
             };
+        }
+        if self.spice_use_tls && self.spice_x509_path.is_empty() {
+            return Err(conflict("spice_use_tls", "True", "needs spice_x509_path"));
+        }
+        if self.spice_use_tls && self.spice_bind.starts_with('/') {
+            return Err(conflict("spice_use_tls", "True", "needs an address in spice_bind"));
         }
         let family = match self.spice_bind.parse::<IpAddr>() {
             Ok(IpAddr::V4(_)) => 4,
@@ -114,7 +164,8 @@ impl KvmParams {
         ];
         let given: Vec<_> = topology.into_iter().filter(|(_, number)| *number > 0).collect();
         let n_cpus: u64 = given.iter().map(|(_, number)| u64::from(*number)).product();
-        let vcpus = u64::from(vcpus);
+        // The topology includes the CPUs that can be added.
+        let vcpus = u64::from(vcpus.max(self.max_vcpus));
         // QEMU chooses what is not given, so that the product is right.
         let fits = if given.len() < 3 { vcpus.is_multiple_of(n_cpus) } else { vcpus == n_cpus };
         let Some((name, number)) = given.first().filter(|_| !fits) else { return Ok(()) };
@@ -185,6 +236,22 @@ mod tests {
             p.root_path = String::new();
         });
         assert!(rootless.contains("needs root_path"), "{rootless}");
+    }
+
+    // covers: H24 H64
+    #[test]
+    fn firmware_hotplug_and_tickets_name_what_they_need() {
+        let secure_pc =
+            refused(|p| (p.firmware, p.machine_version) = ("uefi-secure".into(), "pc".into()));
+        assert!(secure_pc.contains("needs a q35 machine"), "{secure_pc}");
+        assert!(refused(|p| (p.max_vcpus, p.acpi) = (4, false)).contains("needs acpi"));
+        assert!(refused(|p| (p.max_memory, p.mem_path) = (9, "/h".into())).contains("mem_path"));
+        assert!(refused(|p| p.numa_nodes = "0-1".into()).contains("separated by colons"));
+        assert!(refused(|p| p.migration_caps = "xbzrle:x-colo".into()).contains("\"x-colo\""));
+        let both = refused(|p| (p.one_time_password, p.vnc_password_file) = (true, "/p".into()));
+        assert!(both.starts_with("parameter one_time_password"), "{both}");
+        let tls = refused(|p| (p.spice_use_tls, p.spice_bind) = (true, "::1".into()));
+        assert!(tls.contains("needs spice_x509_path"), "{tls}");
     }
 
     // covers: H54 H56 H57 H58

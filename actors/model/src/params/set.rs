@@ -24,8 +24,6 @@ pub struct ParamSpec {
     pub default: ParamRef<'static>,
     /// What it accepts.
     pub kind: ParamKind,
-    /// With what it will have an effect; nothing where it has one.
-    pub later: Option<&'static str>,
 }
 
 /// A set of parameters, filled.
@@ -276,12 +274,10 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, 
 }
 
 /// Declares a parameter set:
-/// `parameter_set! { /// doc struct { /// doc name: type = Type(default), kind; … } }`, where a row
-/// may go on with `, later "with what it will have an effect"`.
+/// `parameter_set! { /// doc struct { /// doc name: type = Type(default), kind; … } }`.
 macro_rules! parameter_set {
     ($(#[$doc:meta])* $set:ident {
-        $($(#[$fdoc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr
-            $(, later $later:expr)?;)*
+        $($(#[$fdoc:meta])* $field:ident: $ty:ty = $variant:ident($default:expr), $kind:expr;)*
     }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -302,7 +298,7 @@ macro_rules! parameter_set {
                 name: stringify!($field),
                 default: ParamRef::$variant($default),
                 kind: $kind,
-                later: crate::params::set::first(&[$($later)?]),
+
             },)*];
 
             fn values(&self) -> Vec<ParamRef<'_>> { vec![$(self.$field.as_param(),)*] }
@@ -340,14 +336,6 @@ macro_rules! parameter_set {
     };
 }
 pub(super) use parameter_set;
-
-/// The only element, if there is one: what an optional part of a row says.
-pub(super) const fn first(said: &[&'static str]) -> Option<&'static str> {
-    match said {
-        [said, ..] => Some(said),
-        [] => None,
-    }
-}
 
 #[cfg(test)]
 #[path = "set_tests.rs"]

@@ -6,7 +6,7 @@ use super::*;
 // covers: H1 H65 H115
 #[test]
 fn there_are_all_parameters_with_defaults_that_they_accept() {
-    assert_eq!(KvmParams::SPECS.len(), 65);
+    assert_eq!(KvmParams::SPECS.len(), 72);
     for spec in KvmParams::SPECS.iter().chain(FakeParams::SPECS) {
         assert!(spec.kind.takes(spec.default), "{}", spec.name);
         let read = spec.kind.read(&spec.default.to_text());
@@ -15,7 +15,7 @@ fn there_are_all_parameters_with_defaults_that_they_accept() {
     let mut names: Vec<&str> = KvmParams::SPECS.iter().map(|spec| spec.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), 65, "no name twice");
+    assert_eq!(names.len(), 72, "no name twice");
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::{
-    CallNode, ConsoleChunk, HastenStop, ReadConsole, WAIT_MAX, WriteConsole,
+    CallNode, ConsoleChunk, HastenStop, OpenDisplay, QueryGuestAddresses, ReadConsole, WAIT_MAX,
+    WriteConsole,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -47,6 +48,8 @@ pub(crate) struct InstanceActor {
     console: Console,
     guest: Option<Followed>,
     n_readers: usize,
+    /// Whether its agent is being asked.
+    pub(super) asks_agent: bool,
     /// Number of looks begun; only the answer to the last one counts.
     looks: u64,
 }
@@ -69,6 +72,7 @@ impl InstanceActor {
             console: Console::new(),
             guest: None,
             n_readers: 0,
+            asks_agent: false,
             looks: 0,
         }
     }
@@ -180,7 +184,13 @@ impl Actor for InstanceActor {
     const KIND: &'static str = "instance";
 
     fn protocol() -> Protocol<Self> {
-        Protocol::new().on::<CallNode>().on::<HastenStop>().on::<ReadConsole>().on::<WriteConsole>()
+        Protocol::new()
+            .on::<CallNode>()
+            .on::<HastenStop>()
+            .on::<ReadConsole>()
+            .on::<WriteConsole>()
+            .on::<OpenDisplay>()
+            .on::<QueryGuestAddresses>()
     }
 
     fn started(&mut self, ctx: &mut Context<Self>) {

@@ -7,6 +7,7 @@
 
 mod activate;
 mod disk;
+mod guest_questions;
 mod guests;
 mod inspect;
 mod instance;

@@ -1,8 +1,8 @@
-//! The call that changes the devices of a running guest.
+//! The call that changes the devices, CPUs or memory of a running guest.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{DeviceId, HvError, NewDevice};
+use gantry_hv::{DeviceId, NewDevice};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
 
@@ -19,26 +19,39 @@ impl CallHandler for InstanceHotplug {
             let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {
                 return Ok(CallOutcome::default());
             };
-            let unsupported = HvError::Unsupported { kind: self.hypervisor, what: "hotplug" };
-            let hotplug = hypervisor.capabilities().hotplug.ok_or(unsupported).map_err(refused)?;
+            let hotplug = || hypervisor.hotplug().map_err(refused);
             let mut notes = Vec::new();
             let changed = match &self.change {
                 Hotplug::AddDisk(volume) => {
+                    let hotplug = hotplug()?;
                     // It stays attached after a failure, until the guest stops or it is removed.
                     let device = attach(env, volume, Some(&guest.name)).await;
                     let device = device.map_err(|error| disk::fault(&error, attempted))?;
                     hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await
                 }
                 Hotplug::RemoveDisk(volume) => {
-                    hotplug.unplug(instance, DeviceId::Disk(volume.uuid)).await.map_err(refused)?;
+                    hotplug()?
+                        .unplug(instance, DeviceId::Disk(volume.uuid))
+                        .await
+                        .map_err(refused)?;
                     notes = detach_all(env, std::slice::from_ref(volume)).await;
                     Ok(())
                 }
                 Hotplug::AddNic { nic, variables, .. } => {
-                    hotplug.plug(instance, NewDevice::Nic(nic.clone(), variables.clone())).await
+                    hotplug()?.plug(instance, NewDevice::Nic(nic.clone(), variables.clone())).await
                 }
-                Hotplug::RemoveNic(nic) => hotplug.unplug(instance, DeviceId::Nic(*nic)).await,
+                Hotplug::RemoveNic(nic) => hotplug()?.unplug(instance, DeviceId::Nic(*nic)).await,
+                Hotplug::Vcpus(vcpus) => {
+                    hypervisor.enlarge().map_err(refused)?.add_vcpus(instance, *vcpus).await
+                }
+                Hotplug::Memory(memory) => {
+                    hypervisor.enlarge().map_err(refused)?.add_memory(instance, *memory).await
+                }
+                Hotplug::Balloon(memory) => {
+                    hypervisor.balloon().map_err(refused)?.set_memory(instance, *memory).await
+                }
             };
+            env.resources_changed.notify_one();
             changed.map(|()| CallOutcome::with_notes(notes)).map_err(refused)
         }
         .boxed()

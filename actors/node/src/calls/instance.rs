@@ -146,7 +146,15 @@ impl CallHandler for InstanceStart {
             };
             env.resources_changed.notify_one();
             match started {
-                Ok(started) => Ok(CallOutcome::with_notes(started.notes)),
+                Ok(mut started) => {
+                    started.notes.extend(spec.balloon.map(|memory| {
+                        let most = spec.memory;
+                        format!(
+                            "it gets {memory} instead of {most}: the node has no more free memory"
+                        )
+                    }));
+                    Ok(CallOutcome::with_notes(started.notes))
+                }
                 Err(error) => {
                     // A guest that was there before uses them still.
                     if matches!(hypervisor.query(spec.instance).await, Ok(None)) {

@@ -248,7 +248,7 @@ impl LastStart {
     }
 
     fn plug(&mut self, change: &Hotplug) {
-        let GuestSpec { disks, nics, networks, .. } = &mut self.spec;
+        let GuestSpec { disks, nics, networks, vcpus, memory, balloon, .. } = &mut self.spec;
         match change {
             Hotplug::AddDisk(new) => {
                 self.unplugged.retain(|id| *id != new.uuid);
@@ -264,6 +264,9 @@ impl LastStart {
                 networks.extend(nic.network.map(|network| (network, variables.clone())));
             }
             Hotplug::RemoveNic(old) => nics.retain(|nic| nic.uuid != *old),
+            Hotplug::Vcpus(new) => *vcpus = *new,
+            Hotplug::Memory(new) => *memory = *new,
+            Hotplug::Balloon(new) => *balloon = Some(*new),
         }
     }
 }
@@ -308,7 +311,16 @@ mod tests {
     fn a_disk_is_growing_until_the_guest_is_told_its_size() {
         let (uuid, instance) = (DiskUuid(Uuid::nil()), InstanceUuid(Uuid::nil()));
         let (size, mode, location) = (MiB(8), DiskMode::Rw, DiskLocation::Fake);
-        let disk = Volume { uuid, instance, index: 0, size, mode, replica: None, location };
+        let disk = Volume {
+            uuid,
+            instance,
+            index: 0,
+            size,
+            mode,
+            replica: None,
+            is_firmware: false,
+            location,
+        };
         let spec = GuestSpec {
             instance,
             name: "web1".parse().expect("a name"),
@@ -323,6 +335,8 @@ mod tests {
             uid_pool: Vec::new(),
             networks: Default::default(),
             places: Default::default(),
+            dimms: Vec::new(),
+            balloon: None,
         };
         let start = LastStart {
             spec,

@@ -451,6 +451,7 @@ pub(crate) fn disk(bench: &Bench) -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: None,
+        is_firmware: false,
         location,
     }
 }
@@ -469,6 +470,7 @@ pub(crate) fn replica() -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: Some(Replica::Primary),
+        is_firmware: false,
         location: DiskLocation::FakeMirrored,
     }
 }
@@ -488,6 +490,8 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     }
 }
 

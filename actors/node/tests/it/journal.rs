@@ -47,6 +47,8 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         uid_pool: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

@@ -7,16 +7,21 @@ use gantry_model::query::Resource;
 use serde_json::json;
 
 use super::console_io::{End, Line, attach};
+use super::display::Display;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
 use crate::records::records;
 
-/// Connect to the serial console of an instance
+/// Connect to the console of an instance
 ///
 /// Your input goes to the guest; press Ctrl-] to disconnect. If standard input is not a terminal,
 /// its content is sent to the guest, and the output is printed until the guest ends. If the
-/// instance is not running, the command prints its last output and fails.
+/// instance is not running, the command prints its last output and fails. Several people can
+/// be connected at once.
+///
+/// With --graphical, or if the guest has no serial console, the command prints the address of the
+/// VNC or SPICE display, and a new password if the instance has `one_time_password`.
 ///
 /// Example: gantry instance console web1
 #[derive(Clone, Debug, clap::Args)]
@@ -27,6 +32,9 @@ pub(crate) struct Args {
     /// Print the command that connects instead of running it
     #[arg(long)]
     show_cmd: bool,
+    /// Print how to connect a VNC or SPICE viewer
+    #[arg(short = 'g', long, conflicts_with = "show_cmd")]
+    graphical: bool,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
@@ -38,12 +46,13 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.set_document(json!({"command": command}));
         return if ctx.json() { Ok(()) } else { ctx.say(&command.join(" ")) };
     }
-    if ctx.json() {
-        let text = "--json can only be used with --show-cmd";
+    if ctx.json() && !args.graphical {
+        let text = "--json can only be used with --show-cmd or --graphical";
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
-    let (fields, names) = (["hvparams", "pnode", "network_port", "status"], [name.to_string()]);
+    let (fields, names) =
+        (["name", "hvparams", "pnode", "network_port", "status"], [name.to_string()]);
     let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
     let is_cut_off = |status: &str| ["ERROR_nodedown", "ERROR_nodeoffline"].contains(&status);
     if let Some(record) = records(&table).find(|record| is_cut_off(&record.text("status"))) {
@@ -51,11 +60,68 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let fault = Fault::new(FaultCode::WrongState, text);
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault)));
     }
-    if let Some(display) = records(&table).find_map(|record| super::info::display(&record)) {
-        ctx.warn(&format!("This is the serial console. For the screen, use VNC: {display}"))?;
+    let record = records(&table).next();
+    let has_serial = record
+        .as_ref()
+        .and_then(|it| it.value("hvparams"))
+        .is_none_or(|params| params["serial_console"] != false);
+    let start = format!("gantry instance startup {name}");
+    let is_down = record.as_ref().is_some_and(|it| it.text("status").ends_with("_down"));
+    match record.as_ref().and_then(Display::of) {
+        Some(_) if is_down && (args.graphical || !has_serial) => {
+            return Err(not_running(&name, &start));
+        }
+        Some(display) if args.graphical || !has_serial => {
+            return show(ctx, instance, &display).await;
+        }
+        Some(_) => ctx.warn("This is the serial console. For the screen, use --graphical.")?,
+        None if args.graphical => {
+            let fault =
+                Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
+            let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
+            return Err(
+                error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
+            );
+        }
+        None => {}
     }
     let line = Line::anywhere(ctx.client().await?, instance);
-    connect(ctx, &line, &name, &format!("gantry instance startup {name}")).await
+    connect(ctx, &line, &name, &start).await
+}
+
+fn not_running(name: &InstanceName, start: &str) -> CommandError {
+    let fault = Fault::new(FaultCode::WrongState, format!("instance {name} is not running"));
+    let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
+    error.hint(format!("start it with `{start}`"))
+}
+
+/// Prints what a viewer needs.
+async fn show(
+    ctx: &mut Context<'_>,
+    instance: InstanceUuid,
+    display: &Display,
+) -> Result<(), CommandError> {
+    let ticket = match display.needs_ticket {
+        true => Some(ctx.client().await?.open_display(instance).await?),
+        false => None,
+    };
+    let (password, seconds) = ticket.map(|it| (it.password, it.valid_for.0 / 1000)).unzip();
+    ctx.set_document(json!({
+        "url": display.url(), "only_from": display.only_from(), "password": password,
+        "valid_seconds": seconds, "password_file": display.password_file,
+    }));
+    if ctx.json() {
+        return Ok(());
+    }
+    let place = display.only_from().map(|node| format!(" (only from node {node})"));
+    ctx.say(&format!("Display: {}{}", display.url(), place.unwrap_or_default()))?;
+    match (password.zip(seconds), &display.password_file) {
+        (Some((password, seconds)), _) => {
+            ctx.say(&format!("Password: {password} (for one connection within {seconds} s)"))
+        }
+        (None, Some(file)) => ctx.say(&format!("Password: see {file} on the node")),
+        (None, None) => ctx.say("Password: none"),
+    }
 }
 
 /// Connects the terminal, or standard input and output, until one end has enough; `start` is the
@@ -83,12 +149,7 @@ pub(crate) async fn connect(
     match end? {
         End::Escaped => ctx.warn(&format!("\nDisconnected from the console of {name}.")),
         End::Closed => ctx.warn(&format!("\nInstance {name} is not running any more.")),
-        End::NotRunning => {
-            let fault =
-                Fault::new(FaultCode::WrongState, format!("instance {name} is not running"));
-            let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
-            Err(error.hint(format!("start it with `{start}`")))
-        }
+        End::NotRunning => Err(not_running(name, start)),
     }
 }
 

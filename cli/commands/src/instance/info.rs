@@ -1,12 +1,14 @@
 //! `gantry instance info` (C66)
 
-use std::net::Ipv4Addr;
-
+use futures_util::StreamExt;
+use gantry_client::{Client, ClientError};
+use gantry_model::ids::InstanceUuid;
 use gantry_model::query::Resource;
 use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
+use super::display::Display;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
@@ -103,8 +105,41 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(refused());
     }
     let zone = (ctx.io.time_zone)();
-    let instances = records(&table).map(|row| tree(&row, args.is_static, &zone)).collect();
+    let mut questions = Vec::new();
+    for row in records(&table) {
+        questions.push(addresses(client.clone(), agent_of(&row)));
+    }
+    let answers: Vec<_> =
+        futures_util::stream::iter(questions).buffered(AGENTS_AT_ONCE).collect().await;
+    let tree = |(row, addresses)| tree(&row, addresses, args.is_static, &zone);
+    let instances = records(&table).zip(answers).map(tree).collect();
     ctx.print(&args.roman.of(Info::List(instances)).to_text())
+}
+
+/// How many guest agents are asked at once. One that is missing takes two seconds.
+const AGENTS_AT_ONCE: usize = 64;
+
+/// The instance, if it runs and has a channel for an agent.
+fn agent_of(instance: &Record<'_>) -> Option<InstanceUuid> {
+    let has_agent = instance.value("hvparams")?["use_guest_agent"] == true;
+    instance
+        .text("uuid")
+        .parse()
+        .ok()
+        .filter(|_| has_agent && instance.flag("oper_state") == Some(true))
+}
+
+/// What the guest agent says; empty if there is none to ask.
+async fn addresses(client: Client, instance: Option<InstanceUuid>) -> String {
+    let Some(instance) = instance else { return String::new() };
+    match client.guest_addresses(instance).await {
+        Ok(all) if all.is_empty() => "none".to_owned(),
+        Ok(all) => all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        Err(ClientError::Fault(fault)) => {
+            format!("unknown ({})", fault.chain.last().unwrap_or(&fault.message))
+        }
+        Err(error) => format!("unknown ({})", gantry_wire::ErrorChain(&error)),
+    }
 }
 
 /// Ganeti's words for what it cannot take, and its exit code.
@@ -128,7 +163,7 @@ fn refused() -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Declined)
 }
 
-fn tree(instance: &Record<'_>, is_static: bool, zone: &TimeZone) -> Info {
+fn tree(instance: &Record<'_>, addresses: String, is_static: bool, zone: &TimeZone) -> Info {
     let text = |field: &str| Info::text(instance.text(field));
     let time = |field: &str| match instance.number(field) {
         Some(micros) => Info::time(Timestamp(micros), zone),
@@ -158,13 +193,15 @@ fn tree(instance: &Record<'_>, is_static: bool, zone: &TimeZone) -> Info {
         ("Hypervisor parameters", "hvparams", hypervisor_parameters(instance)),
         ("Back-end parameters", "beparams", backend_parameters(instance)),
         ("NICs", "nic.macs", nics(instance)),
+        ("Addresses in the guest", "hvparams", Info::text(addresses)),
         ("Disk template", "disk_template", text("disk_template")),
         ("Disks", "disk.sizes", disks(instance)),
     ];
     let known = entries.into_iter().filter(|(title, field, value)| {
         // Ganeti leaves the console out as well where there is none.
         let is_optional =
-            ["console connection", "Done without the master", "Events"].contains(title);
+            ["Addresses in the guest", "console connection", "Done without the master", "Events"]
+                .contains(title);
         let missing = is_optional && [Info::text(""), Info::List(Vec::new())].contains(value);
         instance.knows(field) && !missing
     });
@@ -236,38 +273,14 @@ fn events(instance: &Record<'_>, zone: &TimeZone) -> Info {
 /// How its console is reached; empty where it has none.
 fn console(instance: &Record<'_>) -> Info {
     let param = |name: &str| instance.value("hvparams").and_then(|params| params.get(name));
-    if let Some(display) = display(instance) {
-        return Info::text(format!("vnc to {display}"));
+    if let Some(display) = Display::of(instance) {
+        return Info::text(display.describe());
     }
     match param("serial_console").and_then(Value::as_bool) {
         Some(true) => {
             Info::text(format!("serial, with `gnt-instance console {}`", instance.text("name")))
         }
         _ => Info::text(""),
-    }
-}
-
-/// Where its VNC display is, if it has one.
-pub(super) fn display(instance: &Record<'_>) -> Option<String> {
-    let bind = instance
-        .value("hvparams")?
-        .get("vnc_bind_address")?
-        .as_str()
-        .filter(|it| !it.is_empty())?;
-    Some(vnc(&instance.text("pnode"), bind, instance.number("network_port")?))
-}
-
-/// Port of the first display.
-const VNC_BASE_PORT: u64 = 5900;
-
-fn vnc(node: &str, bind: &str, port: u64) -> String {
-    match (bind.parse(), port.checked_sub(VNC_BASE_PORT)) {
-        (Ok(Ipv4Addr::UNSPECIFIED), Some(display @ 1..)) => {
-            format!("{node}:{port} (display {display})")
-        }
-        (Ok(_), Some(display @ 1..)) => format!("{bind}:{port} (node {node}) (display {display})"),
-        // A socket in a directory.
-        _ => format!("{node}:{bind}"),
     }
 }
 
@@ -399,16 +412,6 @@ mod tests {
         assert_eq!(path("plain", &id).as_deref(), Some("/dev/xenvg/disk0"));
         let id = serde_json::json!(["file:loop", "/srv/disk0"]);
         assert_eq!(path("file", &id).as_deref(), Some("/srv/disk0"));
-    }
-
-    // covers: C66
-    #[test]
-    fn graphical_consoles_are_said_as_ganeti_says_them() {
-        assert_eq!(vnc("node1", "0.0.0.0", 11000), "node1:11000 (display 5100)");
-        let one = "192.0.2.1:11000 (node node1) (display 5100)";
-        assert_eq!(vnc("node1", "192.0.2.1", 11000), one);
-        assert_eq!(vnc("node1", "/run/vnc", 11000), "node1:/run/vnc");
-        assert_eq!(vnc("node1", "0.0.0.0", 5900), "node1:0.0.0.0");
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub(crate) struct Args {
     /// Migrate even if the nodes have different versions of the hypervisor
     #[arg(long)]
     ignore_hvversions: bool,
-    /// Ignored: the memory size of a running guest never changes
+    /// Fail instead of reducing the guest's memory if the target node has too little
     #[arg(long)]
     no_runtime_changes: bool,
     /// Allocator that chooses the target node: hail (built in) or a program on the master
@@ -95,6 +95,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         allow_failover: args.allow_failover,
         ignore_ipolicy: args.ignore_ipolicy,
         ignore_hvversions: args.ignore_hvversions,
+        allow_runtime_changes: !args.no_runtime_changes,
         ..InstanceMigrate::new(name)
     };
     let request = ctx.request(op, &args.job.op());

@@ -107,9 +107,9 @@ pub(crate) struct Args {
     /// Ignored: hotplug is the default
     #[arg(long, hide = true, conflicts_with = "no_hotplug")]
     hotplug: bool,
-    /// Refused: comes with ballooning
-    #[arg(short = 'm', long, hide = true, value_name = "SIZE")]
-    runtime_memory: Option<String>,
+    /// Memory that the running guest uses from now on, between minmem and maxmem (default unit MiB)
+    #[arg(short = 'm', long, value_name = "SIZE", value_parser = crate::parse::size::parse_size)]
+    runtime_memory: Option<gantry_model::units::MiB>,
     /// Convert the disks to this template; a KVM guest can keep running
     #[arg(short = 't', long, value_name = "NAME", value_parser = parse_template)]
     disk_template: Option<DiskTemplate>,
@@ -134,9 +134,6 @@ fn os_changes(given: Option<&KeyValuesArgument>) -> Result<BTreeMap<String, Stri
 }
 
 fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, CommandError> {
-    if args.runtime_memory.is_some() {
-        return Err(CommandError::argument("--runtime-memory is not available yet"));
-    }
     Ok(InstanceSetParams {
         beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
         hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
@@ -144,6 +141,7 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
         osparams_private: os_changes(args.os_parameters_private.as_ref())?.into_iter().collect(),
         instance_name,
         hotplug: !args.no_hotplug,
+        runtime_mem: args.runtime_memory,
         nics: args.net,
         disks: args.disk,
         os_name: args.os_type,

@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Move instances even if this violates the instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
-    /// Ignored: the memory size of a running guest never changes
+    /// Fail instead of reducing a guest's memory if its target node has too little
     #[arg(long)]
     no_runtime_changes: bool,
     #[command(flatten)]
@@ -64,6 +64,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         target_node: args.target_node,
         iallocator: args.iallocator.and_then(Allocator::named),
         ignore_ipolicy: args.ignore_ipolicy,
+        allow_runtime_changes: !args.no_runtime_changes,
     };
     let request = ctx.request(op, &args.job.op());
     run_with_follow_ups(ctx, request, args.job.submit).await

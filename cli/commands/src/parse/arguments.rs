@@ -1,16 +1,19 @@
 //! Value parsers for clap that commands of several nouns share.
 
+use gantry_model::params::HypervisorKind;
+
 use super::ParseError;
 use super::keyval::{KeyValues, parse_key_values};
-use super::params::later_parameters;
 
 /// A list in a type of its own: clap would take a `Vec` for an option given several times.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyValuesArgument(pub(crate) KeyValues);
 
-/// What `--help` says of hypervisor parameters: with those that have no effect yet.
+/// What `--help` says of hypervisor parameters: with their names.
 pub(crate) fn hypervisor_help(summary: &str) -> String {
-    format!("{summary}\n\n{}", later_parameters())
+    let mut names: Vec<_> = HypervisorKind::Kvm.specs().iter().map(|spec| spec.name).collect();
+    names.sort_unstable();
+    format!("{summary}\n\nParameters of kvm: {}", names.join(", "))
 }
 
 /// Reads a key=value list for clap.

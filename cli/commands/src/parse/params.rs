@@ -184,17 +184,6 @@ fn is_a_place(kind: ParamKind) -> bool {
     matches!(kind, ParamKind::Path | ParamKind::PathOrUrl | ParamKind::Listen)
 }
 
-/// The parameters of kvm that are stored and have no effect yet, for help texts.
-#[must_use]
-pub fn later_parameters() -> String {
-    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (name, reason) in KvmParams::later() {
-        by_reason.entry(reason).or_default().push(name);
-    }
-    let lines = by_reason.iter().map(|(why, names)| format!("{} ({why})", names.join(", ")));
-    format!("Not implemented yet: {}", lines.collect::<Vec<_>>().join("; "))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -269,14 +258,5 @@ mod tests {
         assert_eq!(kvm("cdrom_image_path=none"), Ok(vec![("cdrom_image_path", String::new())]));
         assert_eq!(kvm("vga=none"), Ok(vec![("vga", "none".into())]), "a graphics card");
         assert_eq!(kvm("disk_cache=default"), Ok(Vec::new()));
-    }
-
-    #[test]
-    fn what_has_no_effect_yet_is_named_once() {
-        let later = later_parameters();
-        for name in ["migration_caps", "spice_bind", "kvm_pci_reservations", "user_shutdown"] {
-            assert_eq!(later.matches(name).count(), 1, "{name}: {later}");
-        }
-        assert!(!later.contains("vnc_bind_address"), "{later}");
     }
 }

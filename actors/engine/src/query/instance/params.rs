@@ -127,10 +127,12 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "disk_aio", "hv/disk_aio", Other;
     "disk_cache", "hv/disk_cache", Other;
     "disk_discard", "hv/disk_discard", Other;
+    "disk_error", "hv/disk_error", Other;
     "disk_type", "Disk_type", Other;
     "drop_capabilities", "hv/drop_capabilities", Other;
     "extra_cgroups", "hv/extra_cgroups", Other;
     "extra_config", "hv/extra_config", Other;
+    "firmware", "hv/firmware", Other;
     "floppy_image_path", "hv/floppy_image_path", Other;
     "init_script", "hv/init_script", Other;
     "initrd_path", "Initrd_path", Other;
@@ -142,6 +144,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "kvm_path", "hv/kvm_path", Other;
     "kvm_pci_reservations", "hv/kvm_pci_reservations", Number;
     "machine_version", "hv/machine_version", Other;
+    "max_memory", "hv/max_memory", Number;
+    "max_vcpus", "hv/max_vcpus", Number;
     "mem_path", "hv/mem_path", Other;
     "migration_bandwidth", "hv/migration_bandwidth", Number;
     "migration_caps", "hv/migration_caps", Other;
@@ -150,6 +154,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "migration_port", "hv/migration_port", Number;
     "nic_type", "NIC_type", Other;
     "num_ttys", "hv/num_ttys", Number;
+    "numa_nodes", "hv/numa_nodes", Other;
+    "one_time_password", "hv/one_time_password", Bool;
     "pae", "PAE", Bool;
     "pci_pass", "pci_pass", Other;
     "reboot_behavior", "hv/reboot_behavior", Other;
@@ -170,6 +176,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "spice_tls_ciphers", "hv/spice_tls_ciphers", Other;
     "spice_use_tls", "hv/spice_use_tls", Bool;
     "spice_use_vdagent", "hv/spice_use_vdagent", Bool;
+    "spice_x509_path", "hv/spice_x509_path", Other;
     "spice_zlib_glz_wan_compression", "hv/spice_zlib_glz_wan_compression", Other;
     "startup_timeout", "hv/startup_timeout", Number;
     "usb_devices", "hv/usb_devices", Other;

@@ -69,18 +69,22 @@ fn wrong_nodes(
     others.copied().filter(move |place| online(place) && runs(place))
 }
 
-/// Whether a guest may end by itself in this cluster (X51).
-fn may_end(state: &ClusterState) -> bool {
-    state.cluster.as_ref().is_none_or(|cluster| cluster.settings.user_shutdown)
+/// Whether its user may shut it down: the cluster must allow that (X51), and so must the parameter
+/// of a hypervisor that has one (H51).
+fn may_end(state: &ClusterState, instance: &Instance) -> bool {
+    state.cluster.as_ref().is_none_or(|cluster| {
+        let own = || instance.hvparams.over(&cluster.hvparams);
+        cluster.settings.user_shutdown && own().get("user_shutdown") != Some(ParamRef::Flag(false))
+    })
 }
 
 /// Whether the last that was seen of its present start is that its user shut it down: nothing is
 /// left of such a guest once its node's daemon has restarted.
 fn was_shut_down_inside(state: &ClusterState, instance: &Instance) -> bool {
-    may_end(state)
-        && state.last_transition(instance.uuid).is_some_and(|last| {
-            last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
-        })
+    let is_its_end = state.last_transition(instance.uuid).is_some_and(|last| {
+        last.state == Some(GuestState::Shutdown) && last.epoch == instance.run_epoch
+    });
+    is_its_end && may_end(state, instance)
 }
 
 /// The last that was done to its guest past the master, as long as that says something of the guest
@@ -127,7 +131,7 @@ fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
         Err(_) => "ERROR_nodedown",
         Ok(_) if wrong_nodes(state, live, instance).next().is_some() => "ERROR_wrongnode",
         Ok(Some(report)) if report.state == GuestState::Shutdown => {
-            down_status(instance, may_end(state))
+            down_status(instance, may_end(state, instance))
         }
         // A migration stopped the guest, and no job continues it.
         Ok(Some(report)) if report.state == GuestState::Moved && !is_busy(state, instance) => {

@@ -1,7 +1,8 @@
 //! Ganeti's words for the state of an instance.
 
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::objects::{AdminState, Node};
+use gantry_model::objects::{AdminState, Instance, Node};
+use gantry_model::params::{HvOverrides, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
 use gantry_model::report::GuestState;
 
@@ -59,6 +60,20 @@ fn a_guest_that_ended_by_itself_has_failed_where_guests_may_not_do_that() {
         let cluster = view.log.state.cluster.as_mut().expect("there is one");
         std::sync::Arc::make_mut(cluster).settings.user_shutdown = allowed;
         assert_eq!(view.status(instance_id(1)), word, "{allowed:?}");
+    }
+}
+
+// covers: H51
+#[test]
+fn a_kvm_guest_also_needs_its_own_permission_to_end() {
+    let mut view = view(AdminState::Up);
+    view.reports(node_id(2), vec![guest(1, GuestState::Shutdown)]);
+    for (allowed, word) in [("true", "USER_down"), ("false", "ERROR_down")] {
+        let mut instance = Instance::clone(&view.log.state.instances[&instance_id(1)]);
+        instance.hvparams = HvOverrides::none(HypervisorKind::Kvm);
+        instance.hvparams.set("user_shutdown", allowed).expect("a flag");
+        view.log.state.instances.insert(instance.uuid, instance.into());
+        assert_eq!(view.status(instance_id(1)), word, "{allowed}");
     }
 }
 

@@ -60,7 +60,11 @@ pub(super) fn describe(
     let position = |node: NodeUuid| positions.get(&node).copied().map(NodeIdx::of);
     let instance = |instance: &&Arc<Instance>| {
         let Instance { name, beparams, disks, disk_template, tags, .. } = instance.as_ref();
-        let sizes = disks.iter().map(|disk| (disk.size, disk.location.spindles()));
+        // The firmware's disk is smaller than any policy allows, and too small to matter.
+        let sizes = disks
+            .iter()
+            .filter(|it| !it.is_firmware())
+            .map(|disk| (disk.size, disk.location.spindles()));
         let status = match instance.admin_state {
             AdminState::Up => described::InstanceStatus::Running,
             _ => described::InstanceStatus::AdminDown,

@@ -334,7 +334,8 @@ impl Choice<'_> {
 
     fn described(&self, op: &InstanceCreate, fit: Vec<String>) -> NewInstance {
         let InstanceCreate { instance_name, beparams, disk_template, tags, .. } = op;
-        let sizes = op.disks.iter().map(|disk| (disk.size, disk.spindles));
+        let disks = op.disks.iter().filter(|disk| !disk.is_firmware());
+        let sizes = disks.map(|disk| (disk.size, disk.spindles));
         NewInstance {
             instance: new_instance(
                 self.cluster,

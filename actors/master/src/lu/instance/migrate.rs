@@ -154,8 +154,7 @@ impl LogicalUnit for InstanceMigrate {
         moving::hook_env(states, &plan.of(self))
             .flag("MIGRATE_LIVE", live)
             .flag("MIGRATE_CLEANUP", self.cleanup)
-            // As Ganeti's default: what a guest has while it runs is never changed to fit a node.
-            .flag("ALLOW_RUNTIME_CHANGES", true)
+            .flag("ALLOW_RUNTIME_CHANGES", self.allow_runtime_changes)
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {

@@ -10,6 +10,8 @@ mod failover;
 mod grow_disk;
 mod growth;
 mod live_copy;
+#[cfg(test)]
+mod memory_tests;
 mod migrate;
 mod modify;
 mod r#move;

@@ -3,6 +3,7 @@
 //! New disks are created before the configuration names them, and old ones are removed after it has
 //! forgotten them. A running guest gets its devices at once, and all else at its next start.
 
+mod balloon;
 mod convert;
 mod devices;
 mod disks;
@@ -24,6 +25,7 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(super) use self::balloon::step as balloon_step;
 use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
 use super::live_copy::Copies;
 use super::nics::network_locks;
@@ -233,6 +235,7 @@ impl LogicalUnit for InstanceSetParams {
         for disk in plan.deleted() {
             steps.extend(old.nodes().map(|node| discard("disk", node, old.volume(disk, node))));
         }
+        steps.extend(self.runtime_mem.map(|memory| balloon_step(old, memory)));
         let addresses = address_locks(self.nics.iter().map(|change| &change.values));
         keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
     }
@@ -274,6 +277,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
     links::wire(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
+    balloon::change(op, state, facts, &mut plan)?;
     Ok(plan)
 }
 

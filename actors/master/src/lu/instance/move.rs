@@ -4,6 +4,7 @@
 //! by mistake, and the removal of the original must never hit the copy.
 
 use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::disks::{DiskKind, Reach};
@@ -139,8 +140,10 @@ impl LogicalUnit for InstanceMove {
         guest::not_elsewhere(state, facts, old, None)?;
         let lines =
             Vec::from_iter(check_new_group(state, (source, target), old, self.ignore_ipolicy)?);
+        let mut balloon = None;
         if old.admin_state == AdminState::Up {
-            guest::can_run(state, facts, target, &outline(state, old, target)?)?;
+            let least = memory::least(state, old);
+            balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, least)?;
         }
         let mut new = Instance { primary: target.uuid, ..old.clone() };
         for (disk, volume) in new.disks.iter_mut().zip(old.volumes(source.uuid)) {
@@ -154,7 +157,7 @@ impl LogicalUnit for InstanceMove {
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
             disk.location = disk.location.named_after(disk.uuid, disk.index);
         }
-        let spec = guest::spec_on(state, &new, target)?;
+        let spec = GuestSpec { balloon, ..guest::spec_on(state, &new, target)? };
         let live = || {
             with_disks::check(
                 (state, facts),

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
@@ -238,9 +239,9 @@ pub(super) fn check(
     guest::not_elsewhere(state, facts, instance, Some(target.uuid))?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, ignored.policy)?);
-    let spec = guest::spec_on(state, instance, target)?;
+    let mut spec = guest::spec_on(state, instance, target)?;
     if instance.admin_state == AdminState::Up {
-        guest::can_run(state, facts, target, &spec)?;
+        spec.balloon = guest::can_run(state, facts, target, &spec, memory::least(state, instance))?;
     } else {
         notes.push(NO_MEMORY.to_owned());
     }

@@ -115,7 +115,12 @@ fn violations(policy: &InstancePolicy, cluster: &Cluster, instance: &Instance) -
         cpu_count: beparams.vcpus.into(),
         nic_count: instance.nics.len() as u64,
         spindle_use: spindles.reduce(u32::saturating_add).unwrap_or(beparams.spindle_use).into(),
-        disk_sizes: instance.disks.iter().map(|disk| disk.size.0).collect(),
+        disk_sizes: instance
+            .disks
+            .iter()
+            .filter(|it| !it.is_firmware())
+            .map(|disk| disk.size.0)
+            .collect(),
         template: instance.disk_template,
     })
 }

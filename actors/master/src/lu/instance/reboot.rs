@@ -1,6 +1,7 @@
 //! OP_INSTANCE_REBOOT (rows O38, C76, I7, H134).
 
 use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::Fault;
@@ -99,14 +100,15 @@ impl LogicalUnit for InstanceReboot {
             Some(report) if report.ends_on_reset => Before::Running,
             Some(_) => Before::Resettable,
         };
-        let spec = guest::spec(state, instance, state.next_epoch(instance))?;
+        let mut spec = guest::spec(state, instance, state.next_epoch(instance))?;
         if !is_reset(self, before) {
             // The guest must not be stopped if it could not be started again.
             guest::check_parameters(cluster, instance)?;
             check_finished(instance)?;
             guest::not_elsewhere(state, facts, instance, None)?;
             guest::not_newer(report, instance, node, spec.epoch)?;
-            guest::can_run(state, facts, node, &spec)?;
+            spec.balloon =
+                guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
         }
         Ok(Plan {
             spec,

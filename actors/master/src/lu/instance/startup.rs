@@ -1,6 +1,7 @@
 //! OP_INSTANCE_STARTUP (rows O36, C75, I5).
 
 use gantry_engine::jobs::LockStage;
+use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -122,7 +123,8 @@ impl LogicalUnit for InstanceStartup {
         if runs {
             spec.epoch = instance.run_epoch;
         } else {
-            guest::can_run(state, facts, node, &spec)?;
+            spec.balloon =
+                guest::can_run(state, facts, node, &spec, memory::least(state, &for_now))?;
         }
         Ok(Plan {
             paused: runs && report.is_some_and(|report| report.state == GuestState::Paused),

@@ -42,6 +42,7 @@ impl LogicalUnit for NodeMigrate {
                 target_node: self.target_node.clone().filter(|_| is_free),
                 iallocator: self.iallocator.clone().filter(|_| is_free),
                 ignore_ipolicy: self.ignore_ipolicy,
+                allow_runtime_changes: self.allow_runtime_changes,
                 allow_failover: instance.admin_state != AdminState::Up,
                 ..InstanceMigrate::new(instance.name.clone())
             });

@@ -26,7 +26,7 @@ pub(super) fn candidates(verb: &str, option: &str, typed: &str) -> Vec<String> {
         "hypervisor-parameters" => {
             let kind = typed.split(':').next().and_then(HypervisorKind::from_word);
             let specs = kind.unwrap_or(HypervisorKind::Kvm).specs().iter();
-            all(specs.filter(|spec| spec.later.is_none()).map(|spec| spec.name).collect(), "=")
+            all(specs.map(|spec| spec.name).collect(), "=")
         }
         "disk" | "net" if before.is_empty() => all(vec!["0"], ":"),
         "disk" => all(disk::KEYS.split(", ").collect(), "="),

@@ -105,6 +105,8 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         tags: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
+        dimms: Vec::new(),
+        balloon: None,
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

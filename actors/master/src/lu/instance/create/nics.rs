@@ -60,7 +60,7 @@ pub(super) fn network_port(
     }
     let port = free_ports(state, facts).next();
     match hvparams {
-        HvParams::Kvm(params) if port.is_none() && !params.vnc_bind_address.is_empty() => {
+        HvParams::Kvm(params) if port.is_none() && params.has_display() => {
             let text = format!(
                 "no network port is free for a display: all from {PORT_FIRST} to {PORT_LAST} are \
                  taken by instances"

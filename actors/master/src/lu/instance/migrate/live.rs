@@ -2,6 +2,7 @@
 
 pub(in crate::lu::instance) mod with_disks;
 
+use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
@@ -14,10 +15,11 @@ use gantry_model::node_calls::{
 use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
 use gantry_model::steps::{Act, Step, StepRecord};
-use gantry_model::units::Millis;
+use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::super::live_copy::report_after;
+use super::super::modify::balloon_step;
 use super::super::moving::{Script, give, left_over, stop_old};
 use super::super::policy::check_new_group;
 use crate::lu::mirror::Replicas;
@@ -34,6 +36,8 @@ pub struct Migration {
     spec: GuestSpec,
     /// Whether it executes while its memory moves.
     live: bool,
+    /// The memory that it must shrink to first, because the new node has no more.
+    shrinks_to: Option<MiB>,
     /// What is left on the new node of an old run.
     left: Option<RunEpoch>,
     /// Lines for the job's log, said first.
@@ -73,12 +77,19 @@ pub(super) fn check(
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
-    guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec))?;
+
     let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);
         Fault::new(FaultCode::WrongState, text)
     })?;
+    let used = movable.report.memory;
+    let least =
+        if op.allow_runtime_changes { memory::least(state, instance).min(used) } else { used };
+    let free = guest::can_run(state, facts, target, &with_disks::as_asked(instance, &spec), least)?;
+    let shrinks_to = free.filter(|free| *free < used);
+    let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
+    let (places, dimms) = (movable.places.clone(), movable.dimms.clone());
     notes.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.wanted_mode().unwrap_or_else(|| MigrationMode::of(&spec.hvparams));
     // The default machine type of the new node may differ from that of the running guest.
@@ -93,7 +104,8 @@ pub(super) fn check(
         target: target.clone(),
         live: mode == MigrationMode::Live,
         left: left_over(facts, instance, target)?,
-        spec: GuestSpec { hvparams, places: movable.places.clone(), ..spec },
+        spec: GuestSpec { hvparams, places, dimms, balloon, ..spec },
+        shrinks_to,
         notes,
         chosen: false,
     })
@@ -175,6 +187,10 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
 /// The new node gets a guest that waits for the memory.
 fn prepare(plan: &Migration, script: &mut Script) {
     let Migration { instance, source, target, spec, .. } = plan;
+    if let Some(memory) = plan.shrinks_to {
+        script.say(format!("* setting the instance memory to {}", memory.0));
+        script.add(balloon_step(instance, memory));
+    }
     script.say(format!("* preparing {} to accept the instance", target.name));
     let stays = Act::call(source.uuid, resume(instance, instance.run_epoch));
     script.add(reserve_epoch(plan).undone_by(stays));

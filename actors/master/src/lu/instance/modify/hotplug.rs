@@ -1,4 +1,5 @@
-//! What a running guest gets at once: added, removed and rewired disks and interfaces (row Z24).
+//! What a running guest gets at once: added, removed and rewired disks and interfaces (row Z24),
+//! and more CPUs and memory if it has room for them.
 //!
 //! A disk leaves the guest before the configuration forgets it, and the job fails if the guest
 //! keeps it. All else follows the change of the configuration; a failure there is only a warning,
@@ -8,6 +9,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{Hotplug, InstanceHotplug, NodeCall};
 use gantry_model::objects::{Disk, Nic};
+use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
@@ -40,13 +42,23 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
-    for disk in only_in(&plan.new, &plan.old).filter(|_| !plan.switches) {
+    // A guest that is about to get UEFI would see that disk as an ordinary one.
+    for disk in only_in(&plan.new, &plan.old).filter(|it| !plan.switches && !it.is_firmware()) {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }
     for (index, nic) in new.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &old.nics)) {
         let variables = nic.network.and_then(|id| new.networks.get(&id)).cloned();
         let (nic, variables) = (nic.clone(), variables.unwrap_or_default());
         add("nic", index, Hotplug::AddNic { nic, index, variables });
+    }
+    if let HvParams::Kvm(params) = &old.hvparams {
+        let mut add = |name: &str, change| plugs.push(Plug { device: name.to_owned(), change });
+        if old.vcpus < new.vcpus && new.vcpus <= params.max_vcpus {
+            add("be/vcpus", Hotplug::Vcpus(new.vcpus));
+        }
+        if old.memory < new.memory && new.memory.0 <= params.max_memory.into() {
+            add("be/maxmem", Hotplug::Memory(new.memory));
+        }
     }
     Ok(plugs)
 }
@@ -55,6 +67,8 @@ fn step(plan: &Plan, Plug { device, change }: &Plug) -> Step {
     let name = match change {
         Hotplug::AddDisk(_) | Hotplug::AddNic { .. } => format!("add {device} to the guest"),
         Hotplug::RemoveDisk(_) | Hotplug::RemoveNic(_) => format!("take {device} from the guest"),
+        Hotplug::Vcpus(vcpus) => format!("give the guest {vcpus} virtual CPUs"),
+        Hotplug::Memory(memory) | Hotplug::Balloon(memory) => format!("give the guest {memory}"),
     };
     let (instance, hypervisor) = (plan.old.uuid, plan.old.hypervisor());
     let call = |change| Act::call(plan.node.uuid, InstanceHotplug { instance, hypervisor, change });
@@ -102,7 +116,9 @@ pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
     };
     let is_for_guest = |name: &&String| match name.split_once('/') {
         Some(("hv", _)) => plan.old.hvparams != plan.new.hvparams,
-        Some(("be", "maxmem" | "vcpus")) => plan.old.beparams != plan.new.beparams,
+        Some(("be", _)) if plan.plugs.iter().any(|plug| plug.device == **name) => false,
+        Some(("be", "maxmem")) => plan.old.beparams.maxmem != plan.new.beparams.maxmem,
+        Some(("be", "vcpus")) => plan.old.beparams.vcpus != plan.new.beparams.vcpus,
         Some(("disk", index)) if has_other_mode(index) => true,
         Some(("disk" | "nic", _)) => !plan.hotplugs,
         _ => false,

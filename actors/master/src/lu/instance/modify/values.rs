@@ -1,7 +1,7 @@
 //! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
 
 use gantry_model::errors::Fault;
-use gantry_model::objects::{AdminState, Cluster};
+use gantry_model::objects::{AdminState, Cluster, Disk};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::{CLUSTER_ONLY, SecretParams};
 
@@ -37,7 +37,9 @@ pub(super) fn change(
         }
         plan.show(format!("be/{name}"), value);
     }
-    if op.hvparams.is_some() || op.beparams.is_some() {
+    let loses_firmware = plan.old.disks.iter().any(Disk::is_firmware)
+        && !plan.new.disks.iter().any(Disk::is_firmware);
+    if op.hvparams.is_some() || op.beparams.is_some() || loses_firmware {
         check_sizes(&plan.new.beparams)?;
         guest::check_parameters(cluster, &plan.new)?;
     }

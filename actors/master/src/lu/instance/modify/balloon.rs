@@ -1,0 +1,58 @@
+//! The memory that a running guest uses (rows S70, S71).
+
+use gantry_engine::memory;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::facts::{Facts, Question};
+use gantry_model::node_calls::{Hotplug, InstanceHotplug};
+use gantry_model::objects::Instance;
+use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::steps::{Act, Step};
+use gantry_model::units::MiB;
+
+use super::Plan;
+use crate::lu::{guest, need, wrong_input, wrong_state};
+
+pub(super) fn change(
+    op: &InstanceSetParams,
+    state: &ClusterState,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let Some(wanted) = op.runtime_mem else { return Ok(()) };
+    let node = guest::primary(state, &plan.old)?;
+    let report = guest::running(facts, &plan.old, node)?.filter(|_| plan.runs);
+    let used = report.map(|report| report.memory).ok_or_else(|| {
+        let name = &plan.old.name;
+        wrong_state(format!(
+            "Instance {name} is not running; -B sets its memory for the next start"
+        ))
+    })?;
+    let spec = guest::spec(state, &plan.new, plan.new.run_epoch)?;
+    let (least, most) = (memory::least(state, &plan.new), spec.memory);
+    if wanted.0 == 0 || wanted > most || (wanted < least && !op.force) {
+        return Err(wrong_input(format!(
+            "runtime_mem: instance {} must have between {least} (minmem) and {most} (maxmem), not \
+             {wanted}",
+            plan.old.name
+        )));
+    }
+    if wanted > used && !op.force {
+        // It has no promise of more than it uses, so others keep theirs.
+        let info = need(facts, node, &Question::node())?;
+        let room = MiB(memory::free(state, node.uuid, info).0 + used.max(least).0);
+        if wanted > room {
+            let text = format!("node {} only has {room} for instance {}", node.name, plan.old.name);
+            return Err(Fault::new(FaultCode::InsufficientResources, text));
+        }
+    }
+    plan.show("runtime_memory", wanted.0);
+    Ok(())
+}
+
+/// The step that changes the memory which the guest uses on its primary node.
+pub(in crate::lu::instance) fn step(instance: &Instance, memory: MiB) -> Step {
+    let (hypervisor, change) = (instance.hypervisor(), Hotplug::Balloon(memory));
+    let call = InstanceHotplug { instance: instance.uuid, hypervisor, change };
+    Step::new(format!("set the guest's memory to {memory}"), Act::call(instance.primary, call))
+}

@@ -1,0 +1,115 @@
+//! Where the graphical console of an instance is (row H166).
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::records::Record;
+
+/// The port of VNC's display 0.
+const VNC_BASE_PORT: u16 = 5900;
+
+/// The VNC or SPICE server of an instance, according to its configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Display {
+    /// `vnc` or `spice`.
+    pub(super) protocol: &'static str,
+    node: String,
+    /// An address, an interface, or the path of a socket.
+    bind: String,
+    port: u16,
+    uses_tls: bool,
+    /// Whether it needs a one-time password.
+    pub(super) needs_ticket: bool,
+    /// The file on the node that has its password, if any.
+    pub(super) password_file: Option<String>,
+}
+
+impl Display {
+    /// From the fields `name`, `hvparams`, `pnode` and `network_port`.
+    pub(super) fn of(instance: &Record<'_>) -> Option<Self> {
+        let params = instance.value("hvparams")?;
+        let text =
+            |name: &str| params[name].as_str().filter(|it| !it.is_empty()).map(str::to_owned);
+        let vnc = text("vnc_bind_address").map(|bind| ("vnc", bind));
+        let (protocol, mut bind) = vnc.or_else(|| Some(("spice", text("spice_bind")?)))?;
+        if bind.starts_with('/') {
+            bind = format!("{bind}/{}.{protocol}", instance.text("name"));
+        }
+        Some(Self {
+            protocol,
+            node: instance.text("pnode"),
+            bind,
+            port: instance.number("network_port")?.try_into().ok()?,
+            uses_tls: params["spice_use_tls"] == true,
+            needs_ticket: params["one_time_password"] == true,
+            password_file: text(&format!("{protocol}_password_file")),
+        })
+    }
+
+    fn address(&self) -> Option<IpAddr> {
+        self.bind.parse().ok().filter(|address: &IpAddr| !address.is_unspecified())
+    }
+
+    /// The node, if only programs on it can connect.
+    pub(super) fn only_from(&self) -> Option<&str> {
+        let is_local = self.bind.starts_with('/') || self.bind == "lo";
+        (is_local || self.address().is_some_and(|it| it.is_loopback())).then_some(&self.node)
+    }
+
+    /// As `remote-viewer` takes it.
+    pub(super) fn url(&self) -> String {
+        let Self { protocol, bind, port, .. } = self;
+        let host = match self.address() {
+            _ if bind.starts_with('/') => return format!("{protocol}+unix://{bind}"),
+            Some(IpAddr::V6(address)) => format!("[{address}]"),
+            Some(address) => address.to_string(),
+            None if bind == "lo" => "localhost".to_owned(),
+            None => self.node.clone(),
+        };
+        let before_port = if self.uses_tls { "?tls-port=" } else { ":" };
+        format!("{protocol}://{host}{before_port}{port}")
+    }
+
+    /// As Ganeti's `info` prints it.
+    pub(super) fn describe(&self) -> String {
+        let Self { protocol, node, bind, port, .. } = self;
+        let place = match self.address() {
+            _ if bind.starts_with('/') => return format!("{protocol} to {node}:{bind}"),
+            Some(address) => format!("{} (node {node})", SocketAddr::new(address, *port)),
+            None => format!("{node}:{port}"),
+        };
+        match port.checked_sub(VNC_BASE_PORT).filter(|_| *protocol == "vnc") {
+            Some(display) => format!("vnc to {place} (display {display})"),
+            None => format!("{protocol} to {place}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(protocol: &'static str, bind: &str) -> Display {
+        let (node, bind) = ("n1".to_owned(), bind.to_owned());
+        let (uses_tls, needs_ticket) = (false, false);
+        Display { protocol, node, bind, port: 11_000, uses_tls, needs_ticket, password_file: None }
+    }
+
+    // covers: H166
+    #[test]
+    fn a_viewer_is_sent_to_the_address_that_it_can_reach() {
+        assert_eq!(at("vnc", "0.0.0.0").url(), "vnc://n1:11000");
+        assert_eq!(at("spice", "2001:db8::1").url(), "spice://[2001:db8::1]:11000");
+        assert_eq!(at("spice", "/run/a.spice").url(), "spice+unix:///run/a.spice");
+        let tls = Display { uses_tls: true, ..at("spice", "eth0") };
+        assert_eq!((tls.url().as_str(), tls.only_from()), ("spice://n1?tls-port=11000", None));
+        assert_eq!(at("vnc", "127.0.0.1").only_from(), Some("n1"));
+    }
+
+    #[test]
+    fn info_uses_ganetis_words() {
+        assert_eq!(at("vnc", "0.0.0.0").describe(), "vnc to n1:11000 (display 5100)");
+        let bound = "vnc to 192.0.2.1:11000 (node n1) (display 5100)";
+        assert_eq!(at("vnc", "192.0.2.1").describe(), bound);
+        assert_eq!(at("spice", "::").describe(), "spice to n1:11000");
+    }
+}

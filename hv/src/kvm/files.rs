@@ -1,0 +1,86 @@
+//! Files that a running QEMU needs and may not open itself; see `run_as.rs`.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{Mode, SFlag, mknod};
+use serde_json::{Value, json};
+
+use super::hypervisor::KvmHypervisor;
+use super::run_dir::{RunDir, io_error};
+use super::watch::Attached;
+use crate::error::HvError;
+
+/// What QEMU opens for a new tap.
+const NETWORK_DEVICES: [&str; 2] = ["dev/net/tun", "dev/vhost-net"];
+
+impl KvmHypervisor {
+    /// Opens an image, as `blockdev-add` describes it.
+    pub(super) async fn open_image(
+        &self,
+        guest: &Attached,
+        mut image: Value,
+    ) -> Result<(), HvError> {
+        let file = if image["file"].is_object() { &mut image["file"] } else { &mut image };
+        let Some(path) = file["filename"].as_str().map(PathBuf::from) else {
+            if file["driver"] == "rbd" && !guest.record().isolation.is_none() {
+                let why = "for a disk with access=userspace, because an isolated QEMU cannot read \
+                           Ceph's keys; shut the instance down first";
+                return Err(HvError::NoHotplug { why: why.to_owned() });
+            }
+            return guest.tell_slow("blockdev-add", Some(image)).await.map(drop);
+        };
+        // Since QEMU 9.1 the flags must be those that it would have used itself.
+        let flags = if file["cache"]["direct"] == true { nix::libc::O_DIRECT } else { 0 };
+        let open = move |_: &RunDir| {
+            let opened =
+                std::fs::File::options().read(true).write(true).custom_flags(flags).open(&path);
+            opened.map(OwnedFd::from).map_err(io_error("open", &path))
+        };
+        let set = guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
+        file["filename"] = json!(format!("/dev/fdset/{set}"));
+        let added = guest.tell_slow("blockdev-add", Some(image)).await;
+        // The image has a descriptor of its own. This one would keep the disk open for ever.
+        let removed = guest.tell("remove-fd", Some(json!({ "fdset-id": set }))).await;
+        added.and(removed).map(drop)
+    }
+
+    /// Connects QEMU to a tap. It has the devices for that only during this command, and its user
+    /// owns no other guest's tap.
+    pub(super) async fn open_tap(&self, guest: &Attached, backend: Value) -> Result<(), HvError> {
+        let (isolation, dir) = (guest.record().isolation, self.dir(guest.instance()));
+        if !isolation.is_jailed {
+            return guest.tell("netdev_add", Some(backend)).await.map(drop);
+        }
+        self.on_disk(&dir, move |dir| lend_devices(dir, isolation.user())).await?;
+        let added = guest.tell("netdev_add", Some(backend)).await;
+        added.and(self.on_disk(&dir, RunDir::empty_jail).await)
+    }
+}
+
+fn lend_devices(dir: &RunDir, user: u32) -> Result<(), HvError> {
+    dir.empty_jail()?;
+    let net = dir.jail().join("dev/net");
+    let made = std::fs::create_dir_all(&net);
+    made.map_err(io_error("create", &net))?;
+    for place in ["dev", "dev/net"] {
+        open_to_all(&dir.jail().join(place))?;
+    }
+    for device in NETWORK_DEVICES {
+        let Ok(original) = Path::new("/").join(device).metadata() else { continue };
+        let copy = dir.jail().join(device);
+        let made = mknod(&copy, SFlag::S_IFCHR, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
+        let made = made
+            .map_err(Into::into)
+            .and_then(|()| std::os::unix::fs::chown(&copy, Some(user), None));
+        made.map_err(io_error("create", &copy))?;
+    }
+    Ok(())
+}
+
+/// Lets everybody enter a directory, whatever the daemon's umask is.
+pub(super) fn open_to_all(directory: &Path) -> Result<(), HvError> {
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(directory, mode).map_err(io_error("open up", directory))
+}

@@ -1,0 +1,136 @@
+//! UEFI: OVMF's code comes from the node, and its variables are on a disk of the instance.
+//!
+//! QEMU maps the start of that disk as the firmware's flash memory. So the boot order and the keys
+//! of secure boot are wherever the other disks are: after a failover, a move or a revert.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use gantry_host::Command;
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{FIRMWARE_DISK, GuestSpec, Volume};
+use gantry_model::params::KvmParams;
+use gantry_model::units::MiB;
+use serde_json::json;
+
+use super::command_line::{DiskPath, LaunchPlan, invalid};
+use super::devices::{disk_node, placed_disks};
+use super::run_dir::io_error;
+use crate::error::HvError;
+
+/// The size of the variables of OVMF's 4 MiB builds. The firmware expects them at a fixed address.
+pub(super) const STORE_BYTES: u64 = 540_672;
+
+/// The largest disk that is taken for a store. A larger one may have somebody's data.
+const DISK_SIZE_MAX: MiB = MiB(64);
+
+/// Where a firmware volume has its signature, and that signature.
+const SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
+
+/// The part of a new store that is written last, because it has the signature.
+const HEADER_BYTES: usize = 4096;
+
+/// The end of the id of UEFI's global variables, followed by the name of the platform key.
+const PLATFORM_KEY: &[u8] = b"\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
+
+fn is_secure(params: &KvmParams) -> bool {
+    params.firmware == "uefi-secure"
+}
+
+/// The code, and the variables of a new store. For secure boot they have Microsoft's keys.
+fn files(params: &KvmParams) -> [&'static str; 2] {
+    match is_secure(params) {
+        true => ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"],
+        false => ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"],
+    }
+}
+
+/// Whether the guest has this disk as its flash memory.
+pub(super) fn is_store(params: &KvmParams, disk: &Volume) -> bool {
+    params.has_uefi() && disk.is_firmware
+}
+
+/// The same by id.
+pub(super) fn is_store_of(spec: &GuestSpec, params: &KvmParams, id: DiskUuid) -> bool {
+    spec.disks.iter().any(|disk| disk.uuid == id && is_store(params, disk))
+}
+
+pub(super) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
+    match files(params).into_iter().find(|file| params.has_uefi() && !Path::new(file).exists()) {
+        Some(file) => Err(HvError::ProgramMissing { program: file.into(), package: "ovmf" }),
+        None => Ok(()),
+    }
+}
+
+/// Adds the flash memories.
+pub(super) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
+    let Some((place, _)) = placed_disks(plan.spec).find(|(_, disk)| is_store(params, disk)) else {
+        return command;
+    };
+    let code = json!({
+        "driver": "file", "node-name": "firmware", "filename": files(params)[0], "read-only": true,
+    });
+    if is_secure(params) {
+        // Only the firmware's own code may then write to the variables.
+        command = command.args(["-machine", "smm=on"]);
+        command = command.args(["-global", "driver=cfi.pflash01,property=secure,value=on"]);
+    }
+    command
+        .args(["-blockdev", &code.to_string()])
+        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
+}
+
+/// Gives a store that has no variables yet those of OVMF. Returns a warning. Blocks.
+pub(super) fn prepare_store(
+    spec: &GuestSpec,
+    params: &KvmParams,
+    paths: &[DiskPath],
+) -> Result<Option<String>, HvError> {
+    let refuse = |why: &str| {
+        let reason = format!("it keeps its variables on a disk named {FIRMWARE_DISK}, {why}");
+        HvError::Invalid { field: "firmware", value: params.firmware.clone(), reason }
+    };
+    let path = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.is_firmware) {
+        None => return Err(refuse("which the instance does not have")),
+        Some((disk, _)) if disk.size > DISK_SIZE_MAX => {
+            return Err(refuse(&format!("which must not be larger than {DISK_SIZE_MAX}")));
+        }
+        Some((_, DiskPath::Rbd(_))) => return Err(refuse("which needs access=kernelspace")),
+        Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => path,
+    };
+    let new = Path::new(files(params)[1]);
+    let template = std::fs::read(new).map_err(io_error("read", new))?;
+    if template.len() as u64 != STORE_BYTES {
+        let accepted = format!("bios, because {} does not have {STORE_BYTES} bytes", new.display());
+        return Err(invalid("firmware", &params.firmware, &accepted));
+    }
+    let store = fill(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
+    let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);
+    Ok((is_secure(params) && !has_key).then(|| {
+        format!(
+            "secure boot is not enforced: disk {FIRMWARE_DISK} has no keys. Enroll some in the \
+             guest, or replace the disk with a new one"
+        )
+    }))
+}
+
+/// Returns what the store has afterwards.
+fn fill(path: &Path, template: Vec<u8>) -> io::Result<Vec<u8>> {
+    let disk = File::options().read(true).write(true).open(path)?;
+    // Another node may have written to it since this one last read it.
+    nix::fcntl::posix_fadvise(&disk, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+    let mut store = vec![0; template.len()];
+    disk.read_exact_at(&mut store, 0)?;
+    if store[SIGNATURE.0..].starts_with(SIGNATURE.1) {
+        return Ok(store);
+    }
+    let (header, rest) = template.split_at(HEADER_BYTES);
+    for (bytes, offset) in [(rest, HEADER_BYTES as u64), (header, 0)] {
+        disk.write_all_at(bytes, offset)?;
+        disk.sync_data()?;
+    }
+    Ok(template)
+}

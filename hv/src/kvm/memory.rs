@@ -1,0 +1,252 @@
+//! The memory of a guest: where it comes from, the balloon, and hotplug (rows H52, H141, H165).
+//!
+//! A machine has the memory that it was started with, and the modules that hotplug has added. The
+//! balloon takes a part of that back. Both need the guest's cooperation, so reports say what QEMU
+//! has measured, never what was asked for.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::Command;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::KvmParams;
+use gantry_model::units::MiB;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::command_line::{LaunchPlan, invalid, kvm_params};
+use super::hotplug::present;
+use super::hypervisor::KvmHypervisor;
+use super::probe::Accelerator;
+use super::processors;
+use super::watch::Attached;
+use crate::capabilities::Balloon;
+use crate::error::HvError;
+
+/// How often a running guest can get memory. Each slot costs 1 GiB of address space.
+const DIMMS_MAX: usize = 16;
+
+/// Linux only uses added memory in whole blocks of this size, and often of 2 GiB on large guests.
+const DIMM_UNIT: MiB = MiB(128);
+
+/// How long a guest may take without following its balloon any further. Lower gives up on one that
+/// has to swap first; higher keeps the job's locks for one without a driver.
+const STALLED_MAX: Duration = Duration::from_secs(15);
+
+/// The same for the whole change, because a guest could give up one page at a time.
+const BALLOON_TIME_MAX: Duration = Duration::from_secs(100);
+
+/// How often QEMU is asked meanwhile.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The memory without the modules.
+fn base(spec: &GuestSpec) -> u64 {
+    spec.dimms.iter().fold(spec.memory.0, |left, dimm| left.saturating_sub(dimm.0))
+}
+
+fn host_nodes(params: &KvmParams) -> Vec<u16> {
+    params.host_nodes().unwrap_or_default()
+}
+
+/// Whether all memory is one block of ordinary pages.
+pub(super) fn is_plain(spec: &GuestSpec, params: &KvmParams) -> bool {
+    params.mem_path.is_empty() && params.numa_nodes.is_empty() && spec.dimms.is_empty()
+}
+
+pub(super) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
+    let least = 1.max(2 * host_nodes(params).len() as u64);
+    if base(spec) < least {
+        return Err(invalid("memory", spec.memory, &format!("at least {}", MiB(least))));
+    }
+    Ok(())
+}
+
+/// An emulated guest gets 8 KiB more than it is due. QEMU before 9.0 misses its writes during a
+/// migration if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`).
+/// Later versions get the same size, because both ends of a migration must agree on it.
+fn size(plan: &LaunchPlan<'_>) -> String {
+    let LaunchPlan { spec, params, .. } = plan;
+    // Huge pages cannot be divided.
+    let has_more = plan.accelerator == Accelerator::Tcg
+        && params.mem_path.is_empty()
+        && params.numa_nodes.is_empty();
+    let text = |mebibytes: u64| match has_more {
+        true => format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8)),
+        false => format!("{mebibytes}M"),
+    };
+    let (base, most) = (base(spec), u64::from(params.max_memory));
+    match most > base {
+        true => format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most)),
+        false => format!("size={}", text(base)),
+    }
+}
+
+/// A block of memory, as `-object` and `object-add` take it.
+fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> Value {
+    let mut backend = json!({ "qom-type": "memory-backend-ram", "id": id, "size": size.bytes() });
+    if !params.mem_path.is_empty() {
+        backend["qom-type"] = json!("memory-backend-file");
+        backend["mem-path"] = json!(params.mem_path);
+        backend["prealloc"] = json!(true);
+    }
+    if let Some(node) = host_node {
+        backend["host-nodes"] = json!([node]);
+        backend["policy"] = json!("bind");
+    }
+    backend
+}
+
+/// The memory and the device of a module. Modules go to the NUMA nodes in turn.
+fn dimm(params: &KvmParams, index: usize, size: MiB) -> (Value, Value) {
+    let nodes = host_nodes(params);
+    let (id, node) = (format!("dimm{index}"), index % nodes.len().max(1));
+    let memdev = format!("ram-{id}");
+    let backend = backend(params, &memdev, size, nodes.get(node).copied());
+    (
+        backend,
+        json!({ "driver": "pc-dimm", "id": id, "memdev": memdev, "slot": index, "node": node }),
+    )
+}
+
+/// Adds the memory, the NUMA nodes and the balloon.
+pub(super) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let LaunchPlan { spec, params, .. } = plan;
+    command = command.args(["-m", &size(plan)]);
+    let nodes = host_nodes(params);
+    if nodes.is_empty() && !params.mem_path.is_empty() {
+        // Otherwise a node that runs out of huge pages would kill the guest when it touches one.
+        command = command.args(["-mem-path", &params.mem_path, "-mem-prealloc"]);
+    }
+    let (n_nodes, n_cpus) = (nodes.len() as u64, u64::from(processors::most(spec, params)));
+    for (index, host_node) in (0..).zip(nodes) {
+        // In whole huge pages; the last node has the rest.
+        let start = |index| {
+            if index == n_nodes { base(spec) } else { base(spec) / n_nodes / 2 * 2 * index }
+        };
+        let (id, size) = (format!("ram{index}"), MiB(start(index + 1) - start(index)));
+        let [first, end] = [index, index + 1].map(|index| (n_cpus * index).div_ceil(n_nodes));
+        let cpus = if first < end { format!(",cpus={first}-{}", end - 1) } else { String::new() };
+        command = command
+            .args(["-object", &backend(params, &id, size, Some(host_node)).to_string()])
+            .args(["-numa", &format!("node,nodeid={index},memdev={id}{cpus}")]);
+    }
+    for (index, size) in spec.dimms.iter().enumerate() {
+        let (backend, device) = dimm(params, index, *size);
+        command = command.args(["-object", &backend.to_string(), "-device", &device.to_string()]);
+    }
+    command.args(["-device", "virtio-balloon-pci,id=balloon0"])
+}
+
+/// The memory that the guest has not given to its balloon.
+pub(super) async fn used(guest: &Attached) -> Result<MiB, HvError> {
+    let bytes = guest.ask("query-balloon").await?["actual"].as_u64();
+    Ok(bytes.map_or_else(|| guest.record().spec.memory, MiB::whole))
+}
+
+/// Asks the guest to use this much.
+pub(super) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
+    guest.tell("balloon", Some(json!({ "value": memory.bytes() }))).await.map(drop)
+}
+
+/// The guest with one more module.
+fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
+    let (most, more) =
+        (MiB(kvm_params(spec)?.max_memory.into()), total.0.saturating_sub(spec.memory.0));
+    let why = match () {
+        () if more == 0 => format!("to {total}: the guest has {}", spec.memory),
+        () if total > most => format!("to {total}: the guest was started with max_memory {most}"),
+        () if !more.is_multiple_of(DIMM_UNIT.0) => {
+            format!("for {}: memory comes in units of {DIMM_UNIT}", MiB(more))
+        }
+        () if spec.dimms.len() >= DIMMS_MAX => format!("more than {DIMMS_MAX} times for memory"),
+        () => {
+            let dimms = spec.dimms.iter().copied().chain([MiB(more)]).collect();
+            return Ok(GuestSpec { memory: total, dimms, ..spec.clone() });
+        }
+    };
+    Err(HvError::NoHotplug { why })
+}
+
+impl KvmHypervisor {
+    /// The record names a module before QEMU gets it. If a crash came in between, a repetition
+    /// adds it.
+    pub(super) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
+        if guest.record().spec.memory != total {
+            self.forget_missing_dimm(guest).await?;
+            let spec = enlarged(&guest.record().spec, total)?;
+            self.remember(guest, |record| record.spec = spec).await?;
+        }
+        let record = guest.record();
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
+        // QEMU refuses if an earlier attempt has not left one.
+        let _missing = guest.tell("object-del", Some(json!({ "id": backend["id"] }))).await;
+        let add = async {
+            guest.tell_slow("object-add", Some(backend)).await?;
+            guest.tell_slow("device_add", Some(device)).await
+        };
+        let added = add.await;
+        added.and(self.forget_missing_dimm(guest).await)
+    }
+
+    async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        // Another node would not have this block, and refuse the guest.
+        let _missing =
+            guest.tell("object-del", Some(json!({ "id": format!("ram-dimm{index}") }))).await;
+        self.remember(guest, |record| {
+            record.spec.dimms.truncate(index);
+            record.spec.memory.0 -= size.0;
+        })
+        .await
+    }
+
+    async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
+        let ask = async |guest: &Attached| {
+            let most = guest.record().spec.memory;
+            if wanted.0 == 0 || wanted > most {
+                let accepted = format!("1 MiB to {most}, which is all that the running guest has");
+                return Err(invalid("memory", wanted, &accepted));
+            }
+            let before = used(guest).await?;
+            aim_at(guest, wanted).await.map(|()| before)
+        };
+        let (before, begun) = (self.on_guest(instance, ask).await?, Instant::now());
+        let (mut has, mut moved_at) = (before, begun);
+        while has != wanted {
+            if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
+                // Otherwise it would go on without anybody having checked the node's memory.
+                self.on_guest(instance, async |guest| aim_at(guest, before).await).await?;
+                return Err(HvError::NotResized {
+                    has,
+                    wanted,
+                    seconds: begun.elapsed().as_secs(),
+                });
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+            let now = self.on_guest(instance, used).await?;
+            if now != has {
+                (has, moved_at) = (now, Instant::now());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The last module of the record, if QEMU does not have it.
+async fn missing_dimm(guest: &Attached) -> Result<Option<(usize, MiB)>, HvError> {
+    let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
+    let present = present(guest).await?;
+    Ok(last.filter(|(index, _)| !present.contains(&format!("dimm{index}"))))
+}
+
+impl Balloon for KvmHypervisor {
+    fn set_memory(
+        &self,
+        instance: InstanceUuid,
+        memory: MiB,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.follow_balloon(instance, memory))
+    }
+}

@@ -1,0 +1,84 @@
+//! The virtual CPUs of a guest, and more of them while it runs.
+//!
+//! CPUs are added in the order of their numbers. A machine that is started with that many is then
+//! the same, so the target of a migration needs to know nothing else.
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::KvmParams;
+use gantry_model::units::MiB;
+use serde_json::{Value, json};
+
+use super::command_line::{check, kvm_params};
+use super::hypervisor::KvmHypervisor;
+use super::watch::Attached;
+use crate::capabilities::Enlarge;
+use crate::error::HvError;
+
+/// How many CPUs the machine has room for.
+pub(super) fn most(spec: &GuestSpec, params: &KvmParams) -> u32 {
+    spec.vcpus.max(params.max_vcpus)
+}
+
+/// The value of `-smp`.
+pub(super) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
+    let mut smp = format!("cpus={}", spec.vcpus);
+    let topology = [
+        ("maxcpus", if params.max_vcpus > spec.vcpus { params.max_vcpus } else { 0 }),
+        ("sockets", params.cpu_sockets),
+        ("cores", params.cpu_cores),
+        ("threads", params.cpu_threads),
+    ];
+    for (what, number) in topology.into_iter().filter(|(_, number)| *number > 0) {
+        smp.push_str(&format!(",{what}={number}"));
+    }
+    smp
+}
+
+/// The places for CPUs, lowest first. Those in use have a `qom-path`.
+async fn places(guest: &Attached) -> Result<Vec<Value>, HvError> {
+    let mut all =
+        guest.ask("query-hotpluggable-cpus").await?.as_array().cloned().unwrap_or_default();
+    let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
+    all.sort_by_key(|place| levels.map(|level| place["props"][level].as_u64()));
+    Ok(all)
+}
+
+fn is_free(place: &Value) -> bool {
+    place["qom-path"].is_null()
+}
+
+async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
+    let spec = &guest.record().spec;
+    let (has, most) = (spec.vcpus, most(spec, kvm_params(spec)?));
+    if !(has..=most).contains(&total) {
+        let why =
+            format!("to {total} CPUs: the guest has {has}, and was started with room for {most}");
+        return Err(HvError::NoHotplug { why });
+    }
+    check(&GuestSpec { vcpus: total, ..spec.clone() })?;
+    for (index, place) in (0..total).zip(places(guest).await?).filter(|(_, place)| is_free(place)) {
+        let mut device = place["props"].clone();
+        device["driver"] = place["type"].clone();
+        device["id"] = json!(format!("cpu{index}"));
+        guest.tell("device_add", Some(device)).await?;
+    }
+    Ok(())
+}
+
+impl Enlarge for KvmHypervisor {
+    fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            let added = add(guest, total).await;
+            // Also after a failure, which may have added some.
+            let n_used = places(guest).await?.iter().filter(|place| !is_free(place)).count();
+            let vcpus = u32::try_from(n_used).unwrap_or(total);
+            added.and(self.remember(guest, |record| record.spec.vcpus = vcpus).await)
+        }))
+    }
+
+    fn add_memory(&self, instance: InstanceUuid, total: MiB) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.on_guest(instance, async move |guest| self.add_dimm(guest, total).await))
+    }
+}

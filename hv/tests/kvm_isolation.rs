@@ -1,0 +1,147 @@
+//! What the process of a guest can reach, under real QEMU. Needs root, and says aloud otherwise.
+//!
+//! QEMU's monitor stands in for an attacker who controls the process: it can be told to open any
+//! file, with QEMU's own rights.
+//!
+//! covers: H45 H50 H158
+
+mod kvm_bench;
+mod kvm_guest;
+
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use gantry_hv::conformance::Bench;
+use gantry_hv::kvm::{QmpClient, RunDir};
+use gantry_hv::{Device, NewDevice};
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{GuestSpec, Volume};
+use gantry_model::params::KvmParams;
+use kvm_bench::KvmBench;
+use kvm_guest::{PATIENCE, boot, with};
+use serde_json::json;
+
+#[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
+fn bench() -> Option<KvmBench> {
+    if gantry_host::accounts::own_uid() != 0 {
+        eprintln!("SKIPPED: only root can isolate a guest");
+        return None;
+    }
+    KvmBench::new()
+}
+
+async fn booted(bench: &mut KvmBench, change: impl FnOnce(&mut KvmParams)) -> (GuestSpec, u32) {
+    let (spec, disks) = bench.guest();
+    let spec = with(spec, change);
+    boot(bench, &spec, &disks).await;
+    let report = bench.hypervisor().query(spec.instance).await.expect("asks").expect("runs");
+    (spec, report.pid.expect("a process"))
+}
+
+/// One line of `/proc/PID/status` for each thread.
+fn status(pid: u32, field: &str) -> Vec<String> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("runs").flatten();
+    let texts = threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
+    let line =
+        |text: String| text.lines().find_map(|it| Some(it.strip_prefix(field)?.trim().to_owned()));
+    let mut values: Vec<_> = texts.filter_map(line).collect();
+    values.dedup();
+    values
+}
+
+/// Which of the files QEMU can read. The daemon must be gone, because the monitor has one client.
+async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) -> Vec<&'a Path> {
+    let socket = RunDir::new(bench.base(), spec.instance).qmp();
+    let (monitor, _) = QmpClient::connect(&socket, PATIENCE).await.expect("connects");
+    let mut found = Vec::new();
+    for (n, file) in files.iter().enumerate() {
+        let secret = json!({ "qom-type": "secret", "id": format!("s{n}"), "file": file });
+        if monitor.execute("object-add", Some(secret), PATIENCE).await.is_ok() {
+            found.push(*file);
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
+    let Some(mut bench) = bench() else { return };
+    let (one, other) = (booted(&mut bench, |_| {}).await.1, booted(&mut bench, |_| {}).await.1);
+    for field in ["Uid:", "Gid:"] {
+        let ids = status(one, field).join(" ");
+        assert!(
+            ids.split_whitespace().all(|id| id.parse::<u32>().expect("an id") >= 0x7000_0000),
+            "{ids}"
+        );
+        assert_ne!(status(one, field), status(other, field));
+    }
+    for (field, expected) in [
+        ("CapPrm:", "0000000000000000"),
+        ("CapEff:", "0000000000000000"),
+        ("NoNewPrivs:", "1"),
+        ("Seccomp:", "2"),
+    ] {
+        assert_eq!(status(one, field), [expected], "{field}");
+    }
+}
+
+#[tokio::test]
+async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
+    let Some(mut bench) = bench() else { return };
+    let pid = booted(&mut bench, |_| {}).await.1;
+    for place in ["root", "cwd"].map(|link| format!("/proc/{pid}/{link}/")) {
+        assert_eq!(std::fs::read_dir(&place).expect("reads").count(), 0, "{place}");
+        let about = std::fs::metadata(&place).expect("is there");
+        assert_eq!((about.uid(), about.mode() & 0o022), (0, 0), "{place}");
+    }
+    let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("reads").flatten();
+    assert!(open.all(|file| !file.path().is_dir()), "an open directory leads out of it");
+}
+
+#[tokio::test]
+async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
+    let Some(mut bench) = bench() else { return };
+    let (public, private) = (Path::new("/etc/passwd"), bench.base().join("private"));
+    std::fs::write(&private, "of another guest").expect("written");
+    std::fs::set_permissions(&private, PermissionsExt::from_mode(0o600)).expect("set");
+    let cases: [(_, _, _, &[&Path]); 5] = [
+        ("none", "", false, &[public, &private]),
+        ("user", "nobody", false, &[public]),
+        ("user", "nobody", true, &[]),
+        ("none", "", true, &[]),
+        ("auto", "", false, &[]),
+    ];
+    for (model, user, use_chroot, expected) in cases {
+        let change = |it: &mut KvmParams| {
+            (it.security_model, it.security_domain, it.use_chroot) =
+                (model.into(), user.into(), use_chroot);
+        };
+        let spec = booted(&mut bench, change).await.0;
+        bench.crash();
+        assert_eq!(
+            readable(&bench, &spec, &[public, &private]).await,
+            expected,
+            "{model} {use_chroot}"
+        );
+        bench.restart();
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_is_taken_from_an_isolated_guest_is_closed() {
+    let Some(mut bench) = bench() else { return };
+    let (spec, pid) = booted(&mut bench, |_| {}).await;
+    let ((mut other, devices), hv) = (bench.guest(), bench.hypervisor());
+    let Device::Path(path) = &devices[0] else { panic!("a file") };
+    let is_open = || {
+        let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("reads").flatten();
+        open.any(|file| file.path().read_link().is_ok_and(|target| target == *path))
+    };
+    let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
+    let disk = Volume { uuid, instance: spec.instance, index: 1, ..other.disks.remove(0) };
+    let hotplug = hv.hotplug().expect("has hotplug");
+    hotplug.plug(spec.instance, NewDevice::Disk(disk, devices[0].clone())).await.expect("added");
+    assert!(is_open());
+    hotplug.unplug(spec.instance, gantry_hv::DeviceId::Disk(uuid)).await.expect("removed");
+    assert!(!is_open());
+}

@@ -1,0 +1,188 @@
+//! Memory, CPUs, firmware and passwords of running guests under real QEMU. Says aloud when there is
+//! none. What needs a driver in the guest is in `tests/lab/kvm`.
+//!
+//! covers: H16 H18 H165
+
+mod kvm_bench;
+mod kvm_guest;
+
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use gantry_hv::conformance::Bench;
+use gantry_hv::{Device, HvError};
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{GuestSpec, Volume};
+use gantry_model::units::MiB;
+use kvm_bench::KvmBench;
+use kvm_guest::{boot, with};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+#[tokio::test]
+async fn a_guest_grows_up_to_its_limits_and_stays_the_machine_that_its_configuration_describes() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks) = bench.guest();
+    let spec = with(spec, |params| (params.max_vcpus, params.max_memory) = (4, 300));
+    boot(&bench, &spec, &disks).await;
+    let instance = spec.instance;
+    for _ in 0..2 {
+        let hv = bench.hypervisor();
+        let enlarge = hv.enlarge().expect("can");
+        enlarge.add_vcpus(instance, 3).await.expect("added");
+        enlarge.add_memory(instance, MiB(144)).await.expect("added");
+        for memory in [16, 150, 400] {
+            let refused = enlarge.add_memory(instance, MiB(memory)).await;
+            assert!(matches!(refused, Err(HvError::NoHotplug { .. })), "{memory}: {refused:?}");
+        }
+        for vcpus in [2, 5] {
+            let refused = enlarge.add_vcpus(instance, vcpus).await;
+            assert!(matches!(refused, Err(HvError::NoHotplug { .. })), "{vcpus}: {refused:?}");
+        }
+        let report = hv.query(instance).await.expect("asks").expect("runs");
+        assert_eq!((report.vcpus, report.memory), (3, MiB(144)));
+        drop(hv);
+        bench.crash();
+        bench.restart();
+    }
+    let hv = bench.hypervisor();
+    let moves = hv.capabilities().live_migration.expect("migrates");
+    let grown = GuestSpec { vcpus: 3, memory: MiB(144), ..spec.clone() };
+    assert_eq!(moves.movable(&grown).await.expect("the same").expect("runs").dimms, [MiB(128)]);
+    assert!(matches!(moves.movable(&spec).await, Err(HvError::Changed { .. })));
+}
+
+#[tokio::test]
+async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks) = bench.guest();
+    let spec = GuestSpec { balloon: Some(MiB(8)), ..spec };
+    boot(&bench, &spec, &disks).await;
+    let hv = bench.hypervisor();
+    let refused = hv.balloon().expect("has one").set_memory(spec.instance, MiB(12)).await;
+    assert!(matches!(refused, Err(HvError::NotResized { has: MiB(16), .. })), "{refused:?}");
+    assert_eq!(hv.query(spec.instance).await.expect("asks").expect("runs").memory, MiB(16));
+}
+
+/// A guest with UEFI, and the file of its variables.
+fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
+    let ((mut spec, mut disks), (mut other, mut more)) = (bench.guest(), bench.guest());
+    let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
+    spec.disks.push(Volume { uuid, index: 1, is_firmware: true, ..other.disks.remove(0) });
+    let Device::Path(store) = more[0].clone() else { panic!("a file") };
+    disks.append(&mut more);
+    (with(spec, |params| params.firmware = "uefi".into()), disks, store)
+}
+
+#[tokio::test]
+async fn variables_are_made_once_and_a_store_without_keys_is_named() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks, store) = with_uefi(&mut bench);
+    let hv = bench.hypervisor();
+    hv.start_paused(&spec, &disks).await.expect("starts");
+    hv.kill(spec.instance).await.expect("killed");
+    let file = std::fs::File::options().write(true).open(&store).expect("opens");
+    file.write_all_at(b"a variable", 9_000).expect("written");
+    let before = std::fs::read(&store).expect("reads");
+    assert_eq!(&before[0x28..0x2c], b"_FVH");
+    let secure = with(spec, |params| params.firmware = "uefi-secure".into());
+    let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
+    assert!(notes.iter().any(|it| it.starts_with("secure boot is not enforced")), "{notes:?}");
+    assert!(std::fs::read(&store).expect("reads") == before);
+
+    let (spec, disks, _) = with_uefi(&mut bench);
+    let secure = with(spec, |params| params.firmware = "uefi-secure".into());
+    let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
+    assert!(!notes.iter().any(|it| it.contains("secure boot")), "{notes:?}");
+}
+
+#[tokio::test]
+async fn a_large_disk_is_never_overwritten_with_variables() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (mut spec, disks, store) = with_uefi(&mut bench);
+    spec.disks[1].size = MiB(1_024);
+    let before = std::fs::read(&store).expect("reads");
+    let error = bench.hypervisor().start(&spec, &disks).await.expect_err("refused").to_string();
+    assert!(error.contains("must not be larger"), "{error}");
+    assert!(std::fs::read(&store).expect("reads") == before);
+}
+
+/// VNC encrypts its challenge with DES, whose key is the password with each byte reversed.
+async fn vnc_response(password: &str, challenge: &[u8], scratch: PathBuf) -> Vec<u8> {
+    use gantry_host::{Command, CommandRunner, RealRunner};
+    let key =
+        password.bytes().fold(String::new(), |key, it| format!("{key}{:02x}", it.reverse_bits()));
+    std::fs::write(&scratch, challenge).expect("written");
+    let command = Command::new("/usr/bin/openssl")
+        .args(["enc", "-des-ecb", "-provider", "legacy", "-provider", "default", "-nopad"])
+        .args(["-K", &key, "-in"])
+        .arg(scratch);
+    RealRunner.run(command).await.expect("encrypts").stdout
+}
+
+/// The connection of a viewer, if the password lets it in.
+async fn log_in(bench: &KvmBench, spec: &GuestSpec, password: &str) -> Option<UnixStream> {
+    let socket = bench.base().join(format!("{}.vnc", spec.name));
+    let mut viewer = UnixStream::connect(socket).await.expect("listens");
+    let mut said = [0; 16];
+    viewer.read_exact(&mut said[..12]).await.expect("greets");
+    viewer.write_all(b"RFB 003.008\n\x02").await.expect("asks for a password");
+    viewer.read_exact(&mut said[..2]).await.expect("names its methods");
+    viewer.read_exact(&mut said).await.expect("challenges");
+    let response = vnc_response(password, &said, bench.base().join("challenge")).await;
+    viewer.write_all(&response).await.expect("responds");
+    if viewer.read_u32().await.expect("decides") != 0 {
+        return None;
+    }
+    viewer.write_u8(1).await.expect("shares the screen");
+    viewer.read_u32().await.expect("tells its size");
+    Some(viewer)
+}
+
+#[tokio::test]
+async fn a_one_time_password_opens_the_display_once() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks) = bench.guest();
+    let directory = bench.base().to_string_lossy().into_owned();
+    let spec = with(spec, |it| (it.vnc_bind_address, it.one_time_password) = (directory, true));
+    boot(&bench, &spec, &disks).await;
+    assert!(log_in(&bench, &spec, "\0\0\0\0\0\0\0\0").await.is_none(), "locked at first");
+    let hv = bench.hypervisor();
+    let ticket =
+        async || hv.display().expect("has").ticket(spec.instance).await.expect("made").password;
+    let (old, new) = (ticket().await, ticket().await);
+    assert!(log_in(&bench, &spec, &old).await.is_none());
+    let _viewer = log_in(&bench, &spec, &new).await.expect("let in");
+    // The daemon hears of the viewer a moment later. The password would last a minute otherwise.
+    let used_up = async { while log_in(&bench, &spec, &new).await.is_some() {} };
+    tokio::time::timeout(std::time::Duration::from_secs(40), used_up).await.expect("used up");
+    assert!(log_in(&bench, &spec, &ticket().await).await.is_some(), "a second viewer");
+}
+
+#[tokio::test]
+async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    for wants_tickets in [false, true] {
+        let (spec, disks) = bench.guest();
+        let directory = bench.base().to_string_lossy().into_owned();
+        let spec =
+            with(spec, |it| (it.spice_bind, it.one_time_password) = (directory, wants_tickets));
+        boot(&bench, &spec, &disks).await;
+        let socket = bench.base().join(format!("{}.spice", spec.name));
+        let mut viewer = UnixStream::connect(socket).await.expect("listens");
+        // Version 2.2 and 18 more bytes: no session yet, the main channel, no capabilities.
+        let numbers: [&[u8]; 5] = [
+            b"REDQ",
+            &[2, 0, 0, 0, 2, 0, 0, 0, 18, 0, 0, 0],
+            &[0, 0, 0, 0, 1, 0],
+            &[0; 8],
+            &[18, 0, 0, 0],
+        ];
+        viewer.write_all(&numbers.concat()).await.expect("greets");
+        let mut answer = [0; 20];
+        viewer.read_exact(&mut answer).await.expect("answers");
+        assert_eq!((&answer[..4], &answer[16..]), (&b"REDQ"[..], &[0; 4][..]));
+        let ticket = bench.hypervisor().display().expect("has").ticket(spec.instance).await;
+        assert_eq!(ticket.is_ok(), wants_tickets, "{ticket:?}");
+    }
+}

@@ -1,0 +1,32 @@
+//! Questions to a running guest, which its node answers.
+
+use std::net::IpAddr;
+
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{DisplayTicket, OpenDisplay, QueryGuestAddresses};
+use gantry_model::node_calls::instance_path;
+
+use crate::client::{Client, flat};
+use crate::{ATTEMPT_TIMEOUT, ClientError};
+
+impl Client {
+    /// Makes a one-time password for the display of a guest.
+    ///
+    /// # Errors
+    /// When the guest does not run, or was started without `one_time_password`.
+    pub async fn open_display(&self, instance: InstanceUuid) -> Result<DisplayTicket, ClientError> {
+        self.ask(&instance_path(instance), &OpenDisplay {}, ATTEMPT_TIMEOUT).await.and_then(flat)
+    }
+
+    /// The IP addresses that the agent in a guest reports, without loopback and link-local ones.
+    ///
+    /// # Errors
+    /// When the guest does not run, or its agent does not answer.
+    pub async fn guest_addresses(
+        &self,
+        instance: InstanceUuid,
+    ) -> Result<Vec<IpAddr>, ClientError> {
+        let message = QueryGuestAddresses {};
+        self.ask(&instance_path(instance), &message, ATTEMPT_TIMEOUT).await.and_then(flat)
+    }
+}
