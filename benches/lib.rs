@@ -13,6 +13,7 @@ mod disk_copy;
 mod earlier;
 mod fsync_floor;
 mod ganeti;
+mod guests;
 mod harness;
 mod idle_actor;
 mod jobs;
@@ -54,6 +55,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "steady", run: steady::run },
     Question { name: "large", run: large::run },
     Question { name: "disk_copy", run: disk_copy::run },
+    Question { name: "guests", run: guests::run },
     Question { name: "earlier", run: earlier::run },
     Question { name: "ganeti", run: ganeti::run },
     Question { name: "placement", run: placement::run },

@@ -65,6 +65,18 @@ impl Voters {
         daemons.map(|daemon| crate::child::cpu_us(daemon.id())).sum()
     }
 
+    /// The state directory of a member.
+    pub(crate) fn state(&self, number: usize) -> &Path {
+        &self.members[number].state
+    }
+
+    /// The resident memory of a member's daemon.
+    pub(crate) fn resident_kib(&self, number: usize) -> anyhow::Result<u64> {
+        crate::child::resident_kib(
+            self.members[number].daemon.as_ref().context("it has no daemon")?.id(),
+        )
+    }
+
     pub(crate) fn gantry(&self, of: usize, words: &[&str]) -> anyhow::Result<String> {
         let state = &self.members[of].state;
         let output = command(&self.binary).args(words).arg("--state-dir").arg(state).output()?;
@@ -79,9 +91,11 @@ impl Voters {
         let Member { name, address, .. } = &self.members[number];
         if number == 0 {
             let words = ["cluster", "init", "--node-name", name, "--address", address];
-            let words = [&words[..], &["--enabled-hypervisors", "fake"]].concat();
+            let words = [&words[..], &["--enabled-hypervisors", "fake,kvm"]].concat();
             let files = format!("--file-storage-dir={}/disks", self.dir.path().display());
-            let more = ["--enabled-disk-templates", "diskless,file", &files, "cluster.bench"];
+            let shared = format!("--shared-file-storage-dir={}/shared", self.dir.path().display());
+            let templates = "--enabled-disk-templates=diskless,file,sharedfile";
+            let more = [templates, &files, &shared, "cluster.bench"];
             return self.gantry(0, &[&words[..], &more].concat()).map(drop);
         }
         let issued = self.gantry(0, &["node", "add", "--json", name])?;

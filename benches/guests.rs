@@ -1,0 +1,208 @@
+//! What does Gantry add to QEMU: to the start of a guest, to the downtime of its migration, and in
+//! memory for each guest?
+//!
+//! The guest is the tiny one, emulated on both sides. A start ends when the guest has counted its
+//! boot on its disk. The downtime is from QEMU's event `STOP` on the source to `RESUME` on the
+//! target; both QEMUs connect a second monitor to the harness for that.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{Instant, timeout};
+
+use crate::child::command;
+use crate::daemon_rig::block_on;
+use crate::harness::{Budget, Figure, Options};
+use crate::voters_rig::Voters;
+
+const QEMU: &str = "/usr/bin/qemu-system-x86_64";
+const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
+const N_GUESTS: usize = 200;
+
+/// Nothing here takes as long unless it has failed.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Ends its guests, which would outlive the daemons.
+struct Rig(Voters);
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        let _best_effort = self.run("instance shutdown --force-multiple --timeout 0 --all");
+    }
+}
+
+impl Rig {
+    fn run(&self, line: &str) -> anyhow::Result<String> {
+        self.0.gantry(0, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Returns the path of its disk, if it has one.
+    fn add(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
+        self.run(&format!(
+            "instance add {disk} -o noop --no-install --no-start --no-nics --ignore-ipolicy -n {} \
+             -B memory=16 -H kvm:kvm_flag=disabled {name}",
+            self.0.name(0)
+        ))?;
+        let listed = self.run(&format!("instance list --json -o disk.logical_ids {name}"))?;
+        let listed: Value = serde_json::from_str(&listed)?;
+        Ok(listed[0]["disk.logical_ids"][0][1].as_str().map(PathBuf::from))
+    }
+}
+
+/// QEMU alone; it ends with this value.
+struct Bare(Child);
+
+impl Bare {
+    fn start(disk: &Path, more: &[&str]) -> anyhow::Result<Self> {
+        let mut qemu = command(Path::new(QEMU));
+        qemu.args("-no-user-config -nodefaults -display none -accel tcg -m 16392K".split(' '))
+            .args(["-serial", "null", "-drive"])
+            .arg(format!("file={},format=raw,if=virtio", disk.display()));
+        Ok(Self(qemu.args(more).stdin(Stdio::null()).spawn()?))
+    }
+}
+
+impl Drop for Bare {
+    fn drop(&mut self) {
+        let _ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Milliseconds from `start` until the guest has booted, and what `start` has returned.
+async fn boot<T>(
+    disk: &Path,
+    start: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<(f64, T)> {
+    let (file, mut counter) = (File::options().read(true).write(true).open(disk)?, [0; 2]);
+    file.write_all_at(&[IMAGE, &counter].concat(), 0)?;
+    file.sync_all()?;
+    let begun = Instant::now();
+    let started = start()?;
+    while counter == [0; 2] {
+        ensure!(begun.elapsed() < PATIENCE, "the guest did not boot");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        file.read_exact_at(&mut counter, 512)?;
+    }
+    Ok((begun.elapsed().as_secs_f64() * 1e3, started))
+}
+
+struct Monitor(BufReader<UnixStream>);
+
+impl Monitor {
+    async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
+        let mut monitor = Self(BufReader::new(timeout(PATIENCE, listener.accept()).await??.0));
+        monitor.until(|said| said.get("QMP").is_some()).await?;
+        monitor.tell("qmp_capabilities", json!({})).await?;
+        monitor.until(|said| said.get("return").is_some()).await?;
+        Ok(monitor)
+    }
+
+    async fn tell(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
+        let line = format!("{}\n", json!({ "execute": command, "arguments": arguments }));
+        Ok(self.0.write_all(line.as_bytes()).await?)
+    }
+
+    async fn until(&mut self, is_wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+        loop {
+            let mut line = String::new();
+            timeout(PATIENCE, self.0.read_line(&mut line)).await??;
+            let said: Value = serde_json::from_str(&line).context("QEMU has ended")?;
+            if is_wanted(&said) {
+                return Ok(said);
+            }
+        }
+    }
+
+    /// When it happened, in milliseconds.
+    async fn event(&mut self, name: &str) -> anyhow::Result<f64> {
+        let said = self.until(|said| said["event"] == name).await?;
+        let part = |unit: &str| said["timestamp"][unit].as_f64().context("no time in an event");
+        Ok(part("seconds")? * 1e3 + part("microseconds")? / 1e3)
+    }
+}
+
+async fn starts(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    // The first start includes the daemon's probe of QEMU.
+    for _ in 0..=n_passes {
+        ours.push(boot(disks[0], || rig.run("instance startup web")).await?.0);
+        rig.run("instance shutdown --timeout 0 web")?;
+        theirs.push(boot(disks[1], || Bare::start(disks[1], &[])).await?.0);
+    }
+    let figure = Figure::of_passes("start of a guest", "ms", &ours[1..], ("QEMU", &theirs[1..]));
+    Ok(figure.budget(Budget::RatioMax(1.25)))
+}
+
+async fn downtimes(rig: &Rig, disks: [&Path; 2], n_passes: usize) -> anyhow::Result<Figure> {
+    let path = rig.0.dir().join("monitor");
+    let (listener, monitor) = (UnixListener::bind(&path)?, format!("unix:{}", path.display()));
+    rig.0.gantry(0, &["instance", "modify", "-H", &format!("kvm_extra=-qmp {monitor}"), "web"])?;
+    boot(disks[0], || rig.run("instance startup web")).await?;
+    let mut our_source = Monitor::accept(&listener).await?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for number in 0..n_passes {
+        let mut migrate = command(&crate::daemon_rig::gantry()?);
+        migrate.args(["instance", "migrate", "-f", "-n", rig.0.name((number + 1) % 2), "web"]);
+        let mut job =
+            migrate.arg("--state-dir").arg(rig.0.state(0)).stdout(Stdio::null()).spawn()?;
+        let mut target = Monitor::accept(&listener).await?;
+        ensure!(job.wait()?.success(), "the migration failed");
+        ours.push(target.event("RESUME").await? - our_source.event("STOP").await?);
+        our_source = target;
+
+        let _source = boot(disks[1], || Bare::start(disks[1], &["-qmp", &monitor])).await?;
+        let mut source = Monitor::accept(&listener).await?;
+        let uri = format!("unix:{}/incoming{number}", rig.0.dir().display());
+        let _target = Bare::start(disks[1], &["-qmp", &monitor, "-incoming", &uri])?;
+        let mut target = Monitor::accept(&listener).await?;
+        let limits = json!({ "downtime-limit": 30, "max-bandwidth": 32 << 20 });
+        source.tell("migrate-set-parameters", limits).await?;
+        source.tell("migrate", json!({ "uri": uri })).await?;
+        theirs.push(target.event("RESUME").await? - source.event("STOP").await?);
+    }
+    rig.run("instance shutdown --timeout 0 web")?;
+    let figure = Figure::of_passes("downtime of a migration", "ms", &ours, ("QEMU", &theirs));
+    Ok(figure.budget(Budget::RatioMax(1.5)))
+}
+
+/// The guests are paused, because two cores cannot emulate that many.
+fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
+    let names: Vec<_> = (0..n_guests).map(|number| format!("idle{number}")).collect();
+    names.iter().try_for_each(|name| rig.add(name, "-t diskless").map(drop))?;
+    let before = rig.0.resident_kib(0)?;
+    names
+        .iter()
+        .try_for_each(|name| rig.run(&format!("instance startup --paused {name}")).map(drop))?;
+    let each = rig.0.resident_kib(0)?.saturating_sub(before) as f64 / n_guests as f64;
+    let what = format!("daemon's memory for each of {n_guests} guests");
+    Ok(Figure::alone(what, "KiB", each).budget(Budget::Max(20.0)))
+}
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    if !Path::new(QEMU).exists() {
+        return Ok(vec![Figure::alone(
+            "skipped: the package qemu-system-x86 is missing",
+            "-",
+            0.0,
+        )]);
+    }
+    block_on(async {
+        let rig = Rig(Voters::start(3).await?);
+        let ours = rig.add("web", "-t sharedfile -s 1")?.context("no path of the disk")?;
+        let theirs = rig.0.dir().join("bare.img");
+        std::fs::copy(&ours, &theirs)?;
+        let (disks, n_passes) = ([ours.as_path(), &theirs], options.passes(15));
+        Ok(vec![
+            starts(&rig, disks, n_passes).await?,
+            downtimes(&rig, disks, n_passes).await?,
+            memory(&rig, options.repeats(N_GUESTS))?,
+        ])
+    })
+}
