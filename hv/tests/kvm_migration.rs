@@ -91,6 +91,27 @@ async fn a_guest_counts_on_where_it_was_without_a_boot() {
     }
 }
 
+#[tokio::test]
+async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
+    let Some(mut pair) = KvmPair::new() else { return };
+    let (spec, disks) = pair.guest();
+    let [floppy, cd] = ["floppy", "cd"].map(|name| {
+        let path = pair.0[0].base().join(name);
+        std::fs::write(&path, vec![0; 1_474_560]).expect("written");
+        path.to_string_lossy().into_owned()
+    });
+    let spec = with(spec, |it| (it.floppy_image_path, it.cdrom_image_path) = (floppy, cd));
+    boot(&pair.0[0], &spec, &disks).await;
+    let [old, new] = pair.hypervisors();
+    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
+    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
+    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = arrives.accept(&coming, &disks).await.expect("accepted");
+    leaves.migrate(departure(&spec, true), &endpoint).await.expect("sent");
+    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+    console_says(&*new, &spec, "TICK").await;
+}
+
 // The source need not know: it may have written everything when the other finds the difference.
 #[tokio::test]
 async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {

@@ -84,6 +84,7 @@ pub fn free(state: &ClusterState, node: NodeUuid, info: &NodeInfo) -> MiB {
 ///
 /// An instance that is to run there already has its promise. It only needs memory that is not in
 /// use: otherwise, where more was promised than there is, none of them could start after a boot.
+/// But it takes more than its minimum only if the others can still have theirs.
 #[must_use]
 pub fn free_for(
     state: &ClusterState,
@@ -94,10 +95,15 @@ pub fn free_for(
     let promises = Promises::on(state, |other| other == node);
     // What is left of an earlier run of it goes before it starts.
     let left = info.memory_guests.get(&instance).copied().unwrap_or_default();
-    let has_promise = promises.of(node).any(|one| one.instance == instance && one.most >= needed);
+    let unused = info.memory_free.0 + left.0;
     let others = promises.of(node).filter(|one| one.instance != instance);
-    let owed = if has_promise { 0 } else { owed(others, info) };
-    MiB((info.memory_free.0 + left.0).saturating_sub(owed))
+    match promises.of(node).find(|one| one.instance == instance && one.most >= needed) {
+        None => MiB(unused.saturating_sub(owed(others, info))),
+        Some(own) => {
+            let modest = others.map(|other| Promise { most: other.least, ..other });
+            MiB(unused.saturating_sub(owed(modest, info)).max(own.least.0.min(unused)))
+        }
+    }
 }
 
 /// What was promised and no guest has yet.
@@ -175,10 +181,16 @@ mod tests {
     #[test]
     fn where_too_much_was_promised_instances_start_until_the_memory_is_used() {
         let (state, info) = node_with(&[1, 2, 3], &[], 2_000);
-        assert_eq!(free_for_instance(&state, &info, 1), 2_000);
+        assert_eq!(free_for_instance(&state, &info, 1), 700);
         assert_eq!(free_for_instance(&state, &info, 4), 0);
         let more = (instance_id(1), MiB(1_001));
         assert_eq!(free_for(&state, node_id(1), &info, more), MiB(0), "that is a new promise");
+    }
+
+    #[test]
+    fn after_a_boot_the_first_guest_leaves_the_others_their_minimum() {
+        let (state, info) = node_with(&[1, 2], &[], 1_500);
+        assert_eq!(free_for_instance(&state, &info, 1), 800);
     }
 
     #[test]

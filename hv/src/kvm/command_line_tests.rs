@@ -321,6 +321,7 @@ fn other_parameters_become_the_options_that_they_name() {
         (p.mem_path, p.use_localtime, p.use_guest_agent) = ("/huge".into(), true, true);
         (p.reboot_behavior, p.soundhw) = ("exit".into(), "hda".into());
         (p.usb_devices, p.kvm_extra) = ("host:1d6b:0002".into(), "-a 'b c'".into());
+        p.security_model = "none".into();
     });
     has(
         &line,

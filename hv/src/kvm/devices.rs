@@ -170,9 +170,10 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
     if !boot_index(params, "floppy", true).is_empty() {
         command = command.args(["-global", "isa-fdc.bootindexA=1"]);
     }
+    // With auto-read-only, a migration opens the image again, which an isolated QEMU cannot.
     let file = escaped(&params.floppy_image_path);
     command
-        .args(["-drive", &format!("if=none,id=fd0,format=raw,file={file}")])
+        .args(["-drive", &format!("if=none,id=fd0,format=raw,file={file},auto-read-only=off")])
         .args(["-device", "floppy,drive=fd0"])
 }
 

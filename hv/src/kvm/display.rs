@@ -194,6 +194,7 @@ async fn ticket(guest: &Attached) -> Result<DisplayTicket, HvError> {
     expire("now".to_owned()).await?;
     guest.tell("set_password", Some(json!({ "protocol": protocol, "password": password }))).await?;
     expire(format!("+{}", TICKET_TIME.as_secs())).await?;
+    guest.note_ticket();
     Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
 }
 

@@ -10,9 +10,9 @@ use std::path::Path;
 
 use gantry_host::Command;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{FIRMWARE_DISK, GuestSpec, Volume};
+use gantry_model::objects::{FIRMWARE_DISK, FIRMWARE_DISK_SIZE_MAX, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
-use gantry_model::units::MiB;
+
 use serde_json::json;
 
 use super::command_line::{DiskPath, LaunchPlan, invalid};
@@ -22,9 +22,6 @@ use crate::error::HvError;
 
 /// The size of the variables of OVMF's 4 MiB builds. The firmware expects them at a fixed address.
 pub(super) const STORE_BYTES: u64 = 540_672;
-
-/// The largest disk that is taken for a store. A larger one may have somebody's data.
-const DISK_SIZE_MAX: MiB = MiB(64);
 
 /// Where a firmware volume has its signature, and that signature.
 const SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
@@ -95,8 +92,8 @@ pub(super) fn prepare_store(
     };
     let path = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.is_firmware) {
         None => return Err(refuse("which the instance does not have")),
-        Some((disk, _)) if disk.size > DISK_SIZE_MAX => {
-            return Err(refuse(&format!("which must not be larger than {DISK_SIZE_MAX}")));
+        Some((disk, _)) if disk.size > FIRMWARE_DISK_SIZE_MAX => {
+            return Err(refuse(&format!("which must not be larger than {FIRMWARE_DISK_SIZE_MAX}")));
         }
         Some((_, DiskPath::Rbd(_))) => return Err(refuse("which needs access=kernelspace")),
         Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => path,

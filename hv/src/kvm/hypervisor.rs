@@ -255,12 +255,14 @@ impl KvmHypervisor {
             }
         };
         let mut report = attached.report(state);
+        // The guest itself says how much it has given up, and may take back all that it was not
+        // asked for.
+        let allowed = super::memory::allowed(&attached.record().spec);
         report.memory = match state {
-            GuestState::Arriving => attached.record().spec.balloon,
-            _ if is_silent => None,
-            _ => super::memory::used(attached).await.ok(),
-        }
-        .unwrap_or(report.memory);
+            GuestState::Arriving => allowed,
+            _ if is_silent => report.memory,
+            _ => super::memory::used(attached).await.map_or(report.memory, |it| it.max(allowed)),
+        };
         Ok(Some(report))
     }
 

@@ -1,8 +1,8 @@
 //! The memory of a guest: where it comes from, the balloon, and hotplug (rows H52, H141, H165).
 //!
 //! A machine has the memory that it was started with, and the modules that hotplug has added. The
-//! balloon takes a part of that back. Both need the guest's cooperation, so reports say what QEMU
-//! has measured, never what was asked for.
+//! balloon takes a part of that back. Both need the guest's cooperation, so a report has the larger
+//! of what was asked for and what the guest says.
 
 use std::time::Duration;
 
@@ -144,6 +144,11 @@ pub(super) async fn used(guest: &Attached) -> Result<MiB, HvError> {
     Ok(bytes.map_or_else(|| guest.record().spec.memory, MiB::whole))
 }
 
+/// The memory that the guest was told to use.
+pub(super) fn allowed(spec: &GuestSpec) -> MiB {
+    spec.balloon.unwrap_or(spec.memory).min(spec.memory)
+}
+
 /// Asks the guest to use this much.
 pub(super) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
     guest.tell("balloon", Some(json!({ "value": memory.bytes() }))).await.map(drop)
@@ -162,7 +167,9 @@ fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
         () if spec.dimms.len() >= DIMMS_MAX => format!("more than {DIMMS_MAX} times for memory"),
         () => {
             let dimms = spec.dimms.iter().copied().chain([MiB(more)]).collect();
-            return Ok(GuestSpec { memory: total, dimms, ..spec.clone() });
+            // The balloon keeps its size.
+            let balloon = spec.balloon.map(|memory| MiB(memory.0 + more));
+            return Ok(GuestSpec { memory: total, dimms, balloon, ..spec.clone() });
         }
     };
     Err(HvError::NoHotplug { why })
@@ -198,8 +205,14 @@ impl KvmHypervisor {
         self.remember(guest, |record| {
             record.spec.dimms.truncate(index);
             record.spec.memory.0 -= size.0;
+            record.spec.balloon = record.spec.balloon.map(|it| MiB(it.0.saturating_sub(size.0)));
         })
         .await
+    }
+
+    async fn allow(&self, guest: &Attached, memory: MiB) -> Result<(), HvError> {
+        self.remember(guest, |record| record.spec.balloon = Some(memory)).await?;
+        aim_at(guest, memory).await
     }
 
     async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
@@ -209,15 +222,16 @@ impl KvmHypervisor {
                 let accepted = format!("1 MiB to {most}, which is all that the running guest has");
                 return Err(invalid("memory", wanted, &accepted));
             }
-            let before = used(guest).await?;
-            aim_at(guest, wanted).await.map(|()| before)
+            let before = allowed(&guest.record().spec);
+            self.allow(guest, wanted).await?;
+            Ok((before, used(guest).await?))
         };
-        let (before, begun) = (self.on_guest(instance, ask).await?, Instant::now());
-        let (mut has, mut moved_at) = (before, begun);
+        let (before, mut has) = self.on_guest(instance, ask).await?;
+        let (begun, mut moved_at) = (Instant::now(), Instant::now());
         while has != wanted {
             if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
                 // Otherwise it would go on without anybody having checked the node's memory.
-                self.on_guest(instance, async |guest| aim_at(guest, before).await).await?;
+                self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
                 return Err(HvError::NotResized {
                     has,
                     wanted,

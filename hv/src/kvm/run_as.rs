@@ -95,13 +95,15 @@ fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
 }
 
 impl KvmHypervisor {
-    /// The isolation that the parameters want. `version` is what QEMU calls its own.
+    /// The isolation that the parameters want. `version` is what QEMU calls its own;
+    /// `has_own_network` says that it is the network of an interface.
     pub(super) async fn run_as(
         &self,
         dir: &RunDir,
         spec: &GuestSpec,
         params: &KvmParams,
         version: &str,
+        has_own_network: bool,
     ) -> Result<RunAs, HvError> {
         let (model, is_root) = (params.security_model.as_str(), accounts::own_uid() == 0);
         if !is_root && matches!(model, "pool" | "user") {
@@ -122,8 +124,8 @@ impl KvmHypervisor {
                     is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
                 note = match own {
                     None => Some("QEMU runs as root: this container has no spare user ids"),
-                    Some(_) if reads_url && !is_jailed => Some(
-                        "QEMU can read the node's public files: it needs them for a CD from a URL",
+                    Some(_) if (reads_url || has_own_network) && !is_jailed => Some(
+                        "QEMU can read the node's public files: it needs them to resolve names",
                     ),
                     Some(_) => None,
                 };

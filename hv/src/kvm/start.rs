@@ -74,7 +74,9 @@ impl KvmHypervisor {
         let ready = self.ready(spec).await?;
         // Before anything happens: a guest must not run as anybody else.
         let (dir, params) = (self.dir(spec.instance), kvm_params(spec)?);
-        let run_as = self.run_as(&dir, spec, params, &ready.probed.version).await?;
+        let has_own_network = ready.planned.cables.contains(&Cable::User);
+        let run_as =
+            self.run_as(&dir, spec, params, &ready.probed.version, has_own_network).await?;
         Ok(Prepared { ready, run_as, disks: disk_paths(spec, disks)? })
     }
 
@@ -99,7 +101,7 @@ impl KvmHypervisor {
         // Of a pool a guest that is to be restarted may hold the last one.
         if params.security_model == "user" || (params.use_chroot && params.security_model != "pool")
         {
-            self.run_as(&self.dir(spec.instance), spec, params, &probed.version).await?;
+            self.run_as(&self.dir(spec.instance), spec, params, &probed.version, false).await?;
         }
         warnings.extend(probed.note);
         Ok(warnings)

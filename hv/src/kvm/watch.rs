@@ -53,6 +53,8 @@ struct Shared {
     console: Option<Arc<ConsoleHub>>,
     /// It was asked to shut down.
     asked: AtomicBool,
+    /// A one-time password has not been used yet.
+    has_ticket: AtomicBool,
     /// Told when its migration reaches another state.
     migration: Arc<Notify>,
     events: broadcast::Sender<HvEvent>,
@@ -133,6 +135,7 @@ impl KvmHypervisor {
             monitor: Mutex::new(client),
             console: has_console.then(ConsoleHub::new),
             asked: AtomicBool::new(false),
+            has_ticket: AtomicBool::new(false),
             migration: Arc::default(),
             events: self.events.clone(),
             ended: watch::Sender::new(false),
@@ -194,6 +197,11 @@ impl Attached {
     /// From now on a shutdown is what we asked for.
     pub(super) fn note_asked(&self) {
         self.shared.asked.store(true, Ordering::Relaxed);
+    }
+
+    /// The next viewer uses the one-time password up.
+    pub(super) fn note_ticket(&self) {
+        self.shared.has_ticket.store(true, Ordering::Relaxed);
     }
 
     pub(super) async fn run_state(&self) -> Result<String, QmpError> {
@@ -367,7 +375,8 @@ impl Watcher {
 
     fn viewer_connected(&self, protocol: &'static str) {
         let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if kvm_params(&self.shared.record().spec).is_ok_and(|params| params.one_time_password)
+        // Only once: each further connection would extend the time of a SPICE password.
+        if self.shared.has_ticket.swap(false, Ordering::Relaxed)
             && let Some(monitor) = monitor
         {
             tokio::spawn(super::display::use_up_ticket(monitor, protocol));

@@ -1,10 +1,49 @@
 //! The disk for UEFI's variables, which a new instance gets automatically.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::objects::{Cluster, DiskMode, FIRMWARE_DISK, FIRMWARE_DISK_SIZE};
+use gantry_model::errors::Fault;
+use gantry_model::objects::{
+    Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK, FIRMWARE_DISK_SIZE,
+    FIRMWARE_DISK_SIZE_MAX, Instance,
+};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpCode};
+use gantry_model::params::HvParams;
 
-use super::guest;
+use super::wrong_input;
+
+fn has_uefi(hvparams: &HvParams) -> bool {
+    matches!(hvparams, HvParams::Kvm(params) if params.has_uefi())
+}
+
+/// An instance with UEFI has the disk, and no disk has its name that is unfit for it.
+pub(super) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
+    let name = &instance.name;
+    let Some(disk) = instance.disks.iter().find(|disk| disk.is_firmware()) else {
+        if !has_uefi(hvparams) {
+            return Ok(());
+        }
+        return Err(wrong_input(format!(
+            "UEFI keeps its variables on a disk named {FIRMWARE_DISK}, which instance {name} would \
+             not have; `gnt-instance modify` adds it with `--disk \
+             add:size={}M,name={FIRMWARE_DISK}`",
+            FIRMWARE_DISK_SIZE.0
+        )));
+    };
+    let rule = match disk.location {
+        _ if disk.size > FIRMWARE_DISK_SIZE_MAX => {
+            format!("be larger than {FIRMWARE_DISK_SIZE_MAX}")
+        }
+        // Images are written to the first disk.
+        _ if disk.index == 0 => "be the first disk; `--disk 0:add` inserts another one".to_owned(),
+        DiskLocation::Rbd { userspace: true, .. } | DiskLocation::Ext { userspace: true, .. } => {
+            "have access=userspace".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(wrong_input(format!(
+        "disk {FIRMWARE_DISK} of instance {name} is for UEFI's variables, and must not {rule}"
+    )))
+}
 
 /// Adds it to the creations in an opcode, before anything counts their disks.
 pub(crate) fn add_disk(op: &mut OpCode, state: &ClusterState) {
@@ -23,11 +62,50 @@ fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()) else { return };
-    if guest::has_uefi(&own.over(&cluster.hvparams))
-        && !op.disks.iter().any(DiskRequest::is_firmware)
-    {
+    if has_uefi(&own.over(&cluster.hvparams)) && !op.disks.iter().any(DiskRequest::is_firmware) {
         let (size, name) = (FIRMWARE_DISK_SIZE, Some(FIRMWARE_DISK.to_owned()));
         let spindles = first.spindles.map(|_| 1);
-        op.disks.push(DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() });
+        let mut disk = DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() };
+        if matches!(op.disk_template, DiskTemplate::Rbd | DiskTemplate::Ext) {
+            disk.ext_params.insert("access".to_owned(), "kernelspace".to_owned());
+        }
+        op.disks.push(disk);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::params::HypervisorKind;
+    use serde_json::json;
+
+    use super::*;
+    use crate::lu::rig::Rig;
+    use crate::lu::samples::create;
+    use crate::lu::samples::model::{modify, op};
+
+    #[test]
+    fn a_new_instance_gets_the_disk_once_and_only_with_uefi() {
+        let mut rig = Rig::new();
+        rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = "uefi".into());
+        for (kind, expected) in [(HypervisorKind::Kvm, 3), (HypervisorKind::Fake, 2)] {
+            let mut op = InstanceCreate { hypervisor: Some(kind), ..create() }.into();
+            add_disk(&mut op, &rig.state);
+            add_disk(&mut op, &rig.state);
+            let OpCode::InstanceCreate(op) = op else { panic!("the same opcode") };
+            assert_eq!(op.disks.len(), expected, "{kind}");
+        }
+    }
+
+    #[test]
+    fn the_name_is_only_for_a_small_disk_that_is_not_the_first() {
+        let mut rig = Rig::with_instance();
+        let add = |index, size| {
+            modify(json!({ "disks": [["add", index, { "size": size, "name": "efivars" }]] }))
+        };
+        assert!(rig.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
+        assert!(rig.refusal(add(0, 4)).1.contains("first disk"));
+        rig.run(add(-1, 4));
+        let grow = json!({ "instance_name": "web1", "disk": 2, "amount": 100 });
+        assert!(rig.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));
     }
 }

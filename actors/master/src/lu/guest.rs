@@ -15,8 +15,7 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{InstanceStart, InstanceStop};
 use gantry_model::objects::{
-    AdminState, Cluster, Defaults, Disk, FIRMWARE_DISK, FIRMWARE_DISK_SIZE, GuestSpec, Instance,
-    Node, Volume,
+    AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
 };
 use gantry_model::params::{HvParams, ParamError};
 use gantry_model::report::{GuestReport, GuestState};
@@ -26,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{first_stage, last_stage, need, one_stage};
+use super::{firmware, first_stage, last_stage, need, one_stage};
 use crate::lu::mirror::Replicas;
 
 /// The cluster; every unit but none before its first entry needs it.
@@ -428,10 +427,10 @@ pub(super) fn can_run(
     spec: &GuestSpec,
     least: MiB,
 ) -> Result<Option<MiB>, Fault> {
-    state
-        .instances
-        .get(&spec.instance)
-        .map_or(Ok(()), |it| super::instance::check_not_reverting(it))?;
+    if let Some(instance) = state.instances.get(&spec.instance) {
+        super::instance::check_not_reverting(instance)?;
+        firmware::check(instance, &spec.hvparams)?;
+    }
     let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;
     need(facts, node, &Question::can_run(spec.clone()))?;
     Ok(Some(free).filter(|free| *free < spec.memory))
@@ -447,15 +446,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = instance.hvparams.over(&cluster.hvparams);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
-    if has_uefi(&hvparams) && !instance.disks.iter().any(Disk::is_firmware) {
-        let text = format!(
-            "UEFI keeps its variables on a disk named {FIRMWARE_DISK}, which instance {} does not \
-             have; `gnt-instance modify` adds it with `--disk \
-             add:size={}M,name={FIRMWARE_DISK}`",
-            instance.name, FIRMWARE_DISK_SIZE.0
-        );
-        return Err(Fault::new(FaultCode::WrongInput, text));
-    }
+    firmware::check(instance, &hvparams)?;
     if beparams.minmem <= beparams.maxmem {
         return Ok(());
     }
@@ -464,11 +455,6 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
         beparams.minmem, beparams.maxmem
     );
     Err(Fault::new(FaultCode::WrongInput, text))
-}
-
-/// Whether the guest needs a [`FIRMWARE_DISK`].
-pub(super) fn has_uefi(hvparams: &HvParams) -> bool {
-    matches!(hvparams, HvParams::Kvm(params) if params.has_uefi())
 }
 
 /// Not marked offline.

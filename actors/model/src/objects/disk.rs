@@ -137,6 +137,10 @@ pub const FIRMWARE_DISK: &str = "efivars";
 /// The size of a new one: the smallest that every template has.
 pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
 
+/// The largest that one may be. It is overwritten if it has no variables, and policies ignore it,
+/// so it must be too small for anybody's data.
+pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
+
 impl Disk {
     /// Whether this is the [`FIRMWARE_DISK`].
     #[must_use]

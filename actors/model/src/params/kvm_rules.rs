@@ -179,6 +179,13 @@ impl KvmParams {
     }
 
     fn check_security(&self) -> Result<(), ParamError> {
+        // QEMU opens such a device only when the guest runs.
+        if self.usb_devices.contains("host:") && (self.security_model == "auto" || self.use_chroot)
+        {
+            let why = "is out of reach for an isolated QEMU; use security_model none or user, \
+                       without use_chroot";
+            return Err(conflict("usb_devices", &self.usb_devices, why));
+        }
         match (self.security_model.as_str(), self.security_domain.is_empty()) {
             ("user", true) => {
                 Err(conflict("security_model", "user", "needs security_domain, the user's name"))
@@ -246,6 +253,7 @@ mod tests {
         assert!(secure_pc.contains("needs a q35 machine"), "{secure_pc}");
         assert!(refused(|p| (p.max_vcpus, p.acpi) = (4, false)).contains("needs acpi"));
         assert!(refused(|p| (p.max_memory, p.mem_path) = (9, "/h".into())).contains("mem_path"));
+        assert!(refused(|p| p.usb_devices = "host:1234:5678".into()).contains("isolated"));
         assert!(refused(|p| p.numa_nodes = "0-1".into()).contains("separated by colons"));
         assert!(refused(|p| p.migration_caps = "xbzrle:x-colo".into()).contains("\"x-colo\""));
         let both = refused(|p| (p.one_time_password, p.vnc_password_file) = (true, "/p".into()));

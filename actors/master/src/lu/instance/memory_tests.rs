@@ -80,5 +80,7 @@ fn the_memory_of_a_running_guest_is_set_within_its_bounds_and_those_of_the_node(
         assert_eq!(rig.refusal(set(memory)).0, code, "{memory}");
     }
     rig.check(&set(74)).expect("fits");
+    let both = modify(json!({ "runtime_mem": 128, "beparams": { "minmem": 128 } }));
+    assert_eq!(rig.refusal(both).0, FaultCode::InsufficientResources);
     assert_eq!(Rig::with_instance().refusal(set(128)).0, FaultCode::WrongState);
 }

@@ -118,6 +118,7 @@ fn with_choice<T>(
     let request = |disk: &Disk| DiskRequest {
         size: disk.size,
         spindles: disk.location.spindles(),
+        name: disk.name.clone(),
         ..DiskRequest::default()
     };
     let wanted = InstanceCreate {

@@ -9,7 +9,7 @@ use gantry_model::opcodes::ClusterSetParams;
 
 use crate::lu::instance::newly_violating;
 use crate::lu::parameters::check_templates;
-use crate::lu::{some_names, wrong_input};
+use crate::lu::{firmware, some_names, wrong_input};
 
 /// Puts the values that the opcode asks for into `new`. Returns lines for the job's log.
 ///
@@ -24,6 +24,10 @@ pub(super) fn change(
     if let Some(change) = &op.hvparams {
         new.hvparams = change.over(&old.hvparams);
         new.hvparams.check().map_err(wrong_input)?;
+        if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware {
+            let mut instances = state.instances.values();
+            instances.try_for_each(|it| firmware::check(it, &it.hvparams.over(&new.hvparams)))?;
+        }
     }
     if let Some(change) = &op.beparams {
         new.beparams = change.over(&old.beparams);

@@ -13,8 +13,9 @@ use uuid::Uuid;
 
 use crate::lu::need;
 
-/// Memory of the guest that is asked about, which is never started. No node lacks so little.
-const MEMORY: MiB = MiB(1);
+/// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
+/// nodes.
+const MEMORY: MiB = MiB(64);
 
 /// What nodes are asked about these changes.
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {

@@ -38,9 +38,9 @@ pub(super) fn change(
         )));
     }
     if wanted > used && !op.force {
-        // It has no promise of more than it uses, so others keep theirs.
+        // Asked for more than any promise, so that its own does not count and others keep theirs.
         let info = need(facts, node, &Question::node())?;
-        let room = MiB(memory::free(state, node.uuid, info).0 + used.max(least).0);
+        let room = memory::free_for(state, node.uuid, info, (plan.old.uuid, MiB(u64::MAX)));
         if wanted > room {
             let text = format!("node {} only has {room} for instance {}", node.name, plan.old.name);
             return Err(Fault::new(FaultCode::InsufficientResources, text));

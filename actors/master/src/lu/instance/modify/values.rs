@@ -1,14 +1,14 @@
 //! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
 
 use gantry_model::errors::Fault;
-use gantry_model::objects::{AdminState, Cluster, Disk};
+use gantry_model::objects::{AdminState, Cluster};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::{CLUSTER_ONLY, SecretParams};
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
 use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
-use crate::lu::{guest, wrong_input, wrong_state};
+use crate::lu::{firmware, guest, wrong_input, wrong_state};
 
 pub(super) fn change(
     op: &InstanceSetParams,
@@ -37,9 +37,10 @@ pub(super) fn change(
         }
         plan.show(format!("be/{name}"), value);
     }
-    let loses_firmware = plan.old.disks.iter().any(Disk::is_firmware)
-        && !plan.new.disks.iter().any(Disk::is_firmware);
-    if op.hvparams.is_some() || op.beparams.is_some() || loses_firmware {
+    if plan.old.disks != plan.new.disks {
+        firmware::check(&plan.new, &plan.new.hvparams.over(&cluster.hvparams))?;
+    }
+    if op.hvparams.is_some() || op.beparams.is_some() {
         check_sizes(&plan.new.beparams)?;
         guest::check_parameters(cluster, &plan.new)?;
     }
