@@ -165,7 +165,7 @@ class Cluster:
 
     def launch(self, node):
         """Starts a daemon and does not wait for it."""
-        env = dict(ENVIRONMENT, GANTRY_LOG="info,openraft=error")
+        env = dict(ENVIRONMENT)
         if self.faketime:
             # The file is read at most once per second, so the daemon does not slow down.
             env |= {"LD_PRELOAD": self.faketime, "FAKETIME_TIMESTAMP_FILE": node.clock, "NO_FAKE_STAT": "1",
