@@ -23,6 +23,7 @@ pub mod kvm;
 mod live_copy;
 mod migration;
 mod patience;
+mod quiet;
 mod registry;
 mod resources;
 
@@ -39,5 +40,6 @@ pub use error::HvError;
 pub use live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
 pub use migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
 pub use patience::{Left, Patience, Urge};
+pub use quiet::read_quietly;
 pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};

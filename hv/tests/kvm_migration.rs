@@ -52,6 +52,16 @@ fn departure(spec: &GuestSpec, live: bool) -> Departure {
     }
 }
 
+/// Afterwards the guest runs on the second node, in the next epoch.
+async fn migrate(nodes: [&dyn Hypervisor; 2], spec: &GuestSpec, disks: &[Device]) {
+    let [leaves, arrives] = nodes.map(|hv| hv.capabilities().live_migration);
+    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
+    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = arrives.accept(&coming, disks).await.expect("accepted");
+    leaves.migrate(departure(spec, true), &endpoint).await.expect("sent");
+    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+}
+
 async fn console_says(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> String {
     let mut console = hv.console(spec.instance).await.expect("has a console");
     let mut said = String::new();
@@ -103,12 +113,7 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
     let spec = with(spec, |it| (it.floppy_image_path, it.cdrom_image_path) = (floppy, cd));
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
-    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
-    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
-    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-    let endpoint = arrives.accept(&coming, &disks).await.expect("accepted");
-    leaves.migrate(departure(&spec, true), &endpoint).await.expect("sent");
-    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+    migrate([&*old, &*new], &spec, &disks).await;
     console_says(&*new, &spec, "TICK").await;
 }
 
@@ -231,14 +236,10 @@ async fn a_failure_to_resume_is_never_certain_once_the_guest_has_run_on_the_new_
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
-    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration);
-    let (leaves, arrives) = leaves.zip(arrives).expect("kvm moves guests");
-    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-    let endpoint = arrives.accept(&coming, &disks).await.expect("accepted");
-    leaves.migrate(departure(&spec, true), &endpoint).await.expect("sent");
-    arrives.resume(spec.instance, coming.epoch).await.expect("arrived");
+    migrate([&*old, &*new], &spec, &disks).await;
     hang(&*new, &spec).await;
-    let error = arrives.resume(spec.instance, coming.epoch).await.expect_err("it hangs");
+    let arrives = new.capabilities().live_migration.expect("kvm moves guests");
+    let error = arrives.resume(spec.instance, spec.epoch.next()).await.expect_err("it hangs");
     assert_eq!(error.code(), FaultCode::OutcomeUnknown, "{error}");
     old.kill(spec.instance).await.expect("killed");
     new.kill(spec.instance).await.expect("killed");

@@ -176,6 +176,8 @@ mod tests {
         assert_eq!(free(&state, node_id(1), &info), MiB(4_900));
         let (state, info) = node_with(&[1], &[(1, 800)], 5_000);
         assert_eq!(free(&state, node_id(1), &info), MiB(5_000));
+        let (state, info) = node_with(&[1], &[(1, 1_600)], 5_000);
+        assert_eq!(free(&state, node_id(1), &info), MiB(5_000));
     }
 
     #[test]

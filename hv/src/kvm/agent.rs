@@ -134,12 +134,18 @@ fn addresses_in(interfaces: &Value) -> Vec<IpAddr> {
     all.filter(is_reachable).take(ADDRESSES_MAX).collect()
 }
 
+impl KvmHypervisor {
+    /// Whether the guest was started with a channel for an agent.
+    pub(super) async fn has_agent(&self, instance: InstanceUuid) -> Result<bool, HvError> {
+        let ask = async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
+        self.on_guest(instance, ask).await
+    }
+}
+
 impl GuestAgent for KvmHypervisor {
     fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>> {
         Box::pin(async move {
-            let has_agent =
-                async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
-            if !self.on_guest(instance, has_agent).await? {
+            if !self.has_agent(instance).await? {
                 return Err(HvError::StartedWithout { what: "use_guest_agent" });
             }
             let ask = async |mut agent: Agent| {

@@ -172,7 +172,6 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> 
             let server = json!({ "type": "fd", "str": SOCKET });
             json!({ "driver": "nbd", "server": server, "export": copy.id, "discard": "unmap" })
         }
-
         CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
         CopyTarget::File(path) if is_store_of(&record.spec, params, copy.from) => {
             let file = json!({ "driver": "file", "filename": path });

@@ -62,8 +62,7 @@ impl KvmHypervisor {
 fn lend_devices(dir: &RunDir, user: u32) -> Result<(), HvError> {
     dir.empty_jail()?;
     let net = dir.jail().join("dev/net");
-    let made = std::fs::create_dir_all(&net);
-    made.map_err(io_error("create", &net))?;
+    std::fs::create_dir_all(&net).map_err(io_error("create", &net))?;
     for place in ["dev", "dev/net"] {
         open_to_all(&dir.jail().join(place))?;
     }

@@ -4,7 +4,6 @@ use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;
 
 use super::agent::Agent;
-use super::command_line::kvm_params;
 use super::hypervisor::KvmHypervisor;
 use super::watch::Attached;
 use crate::error::HvError;
@@ -27,9 +26,7 @@ impl KvmHypervisor {
     }
 
     async fn freeze(&self, instance: InstanceUuid) -> Result<Freeze, HvError> {
-        let has_agent =
-            async |guest: &Attached| Ok(kvm_params(&guest.record().spec)?.use_guest_agent);
-        if !self.on_guest(instance, has_agent).await? {
+        if !self.has_agent(instance).await? {
             return Ok(Freeze::NotTried);
         }
         let mut agent = match Agent::connect(&self.dir(instance).guest_agent()).await {

@@ -77,7 +77,6 @@ fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError>
     let why = match () {
         () if is_disk && params.disk_type == "ide" => "with disk_type=ide",
         () if !is_disk && params.nic_type == "ne2k_isa" => "with nic_type=ne2k_isa",
-
         () if on_pci && !params.acpi => "with acpi=false",
         // An interface that is only being changed could not come back.
         () if !is_disk && isolation.uid.is_some() && !isolation.is_jailed => {

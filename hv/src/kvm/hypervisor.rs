@@ -260,7 +260,7 @@ impl KvmHypervisor {
         let allowed = super::memory::allowed(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
-            _ if is_silent => report.memory,
+            _ if is_silent || allowed == report.memory => report.memory,
             _ => super::memory::used(attached).await.map_or(report.memory, |it| it.max(allowed)),
         };
         Ok(Some(report))

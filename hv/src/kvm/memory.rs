@@ -230,7 +230,7 @@ impl KvmHypervisor {
         let (begun, mut moved_at) = (Instant::now(), Instant::now());
         while has != wanted {
             if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
-                // Otherwise it would go on without anybody having checked the node's memory.
+                // Otherwise the guest could still change its size after the job has failed.
                 self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
                 return Err(HvError::NotResized {
                     has,

@@ -28,7 +28,6 @@ mod places;
 mod probe;
 mod processors;
 mod qmp;
-mod quiet;
 mod recover;
 mod resize;
 mod run_as;

@@ -237,7 +237,7 @@ impl Wire {
                 return Ok(line);
             }
             let keep = |piece: &[u8]| self.lines.received.extend_from_slice(piece);
-            if !super::quiet::read(&mut self.socket, keep).await.map_err(closed)? {
+            if !crate::read_quietly(&mut self.socket, keep).await.map_err(closed)? {
                 return Err(QmpError::Closed { reason: "qemu closed it".into() });
             }
         }

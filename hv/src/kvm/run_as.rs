@@ -4,9 +4,9 @@
 //! an empty directory, becomes another user and so loses all capabilities. Nothing has to belong to
 //! that user, and a guest that breaks out of its emulator finds no files and may signal nobody.
 //!
-//! With the models `auto` and `pool` each guest has a user of its own on its node. Nothing is
-//! written down for that: a user as whom a process runs is taken, whoever started it, whatever
-//! became of the daemon since.
+//! With the models `auto` and `pool` each guest has a user of its own on its node. Gantry does not
+//! record these users: an id is in use as long as any process runs with it, even after a restart of
+//! the daemon.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,15 +15,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_host::accounts::{self, Account};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::KvmParams;
-use gantry_model::params::is_url;
+use gantry_model::params::{KvmParams, is_url};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::error::HvError;
 use crate::kvm::command_line::{escaped, invalid};
 use crate::kvm::hypervisor::KvmHypervisor;
-
 use crate::kvm::run_dir::{RunDir, io_error};
 
 /// From this version on the user and the directory are properties of `-run-with`.
@@ -95,8 +93,8 @@ fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
 }
 
 impl KvmHypervisor {
-    /// The isolation that the parameters want. `version` is what QEMU calls its own;
-    /// `has_own_network` says that it is the network of an interface.
+    /// The isolation that the parameters want. `version` is the output of `--version`, and
+    /// `has_own_network` is true if an interface uses QEMU's user mode networking.
     pub(super) async fn run_as(
         &self,
         dir: &RunDir,
@@ -213,7 +211,6 @@ fn take_from(
         source,
     })?;
     let busy = taken.union(&at_work).copied().collect();
-
     let Some(account) = first_free(pool, &busy, look_up)? else { return Ok(None) };
     taken.insert(account.uid);
     let reservation = Reservation { reserved: Arc::clone(reserved), uid: account.uid };

@@ -477,7 +477,7 @@ async fn pump_console(
             let (mut from_guest, mut to_guest) = socket.into_split();
             let keep = |piece: &[u8]| hub.push_output(piece);
             let reading =
-                async { while let Ok(true) = super::quiet::read(&mut from_guest, keep).await {} };
+                async { while let Ok(true) = crate::read_quietly(&mut from_guest, keep).await {} };
             let writing = async {
                 loop {
                     let input = hub.take_input().await;

@@ -1,6 +1,7 @@
 //! The disk for UEFI's variables, which a new instance gets automatically.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::ACCESS;
 use gantry_model::errors::Fault;
 use gantry_model::objects::{
     Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK, FIRMWARE_DISK_SIZE,
@@ -67,7 +68,7 @@ fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
         let spindles = first.spindles.map(|_| 1);
         let mut disk = DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() };
         if matches!(op.disk_template, DiskTemplate::Rbd | DiskTemplate::Ext) {
-            disk.ext_params.insert("access".to_owned(), "kernelspace".to_owned());
+            disk.ext_params.insert(ACCESS.to_owned(), "kernelspace".to_owned());
         }
         op.disks.push(disk);
     }

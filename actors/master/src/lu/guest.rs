@@ -481,7 +481,6 @@ pub(super) fn start_step(spec: &GuestSpec, node: &Node, paused: bool) -> Step {
         disks: spec.disks.clone(),
     };
     let start = InstanceStart { spec: spec.clone(), paused };
-
     Step::new(format!("start instance {}", spec.name), Act::call(node.uuid, start))
         .undone_by(Act::call(node.uuid, stop))
 }

@@ -1,17 +1,15 @@
 //! Between the hypervisor's console stream and those who read and write by message.
 
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry};
+use gantry_hv::{ConsoleStream, HvError, Hypervisor, HypervisorRegistry, read_quietly};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ConsoleChunk;
-use tokio::io::{AsyncRead as _, AsyncWriteExt, ReadBuf, ReadHalf, WriteHalf};
+use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -25,10 +23,6 @@ pub(crate) const INPUT_BYTES_MAX: usize = 16 * 1024;
 /// Most messages of input that wait for a guest. Their senders wait too, so this is a number of
 /// people typing; lower would refuse them, higher would type what was meant for another prompt.
 const INPUTS_WAITING_MAX: usize = 16;
-
-/// How much is read of a stream at once. Lower costs turns when a guest prints fast, higher costs
-/// stack for each read.
-const READ_BYTES: usize = 4096;
 
 /// First and longest wait before a stream that ended is opened again: it ends with the guest, whose
 /// end is told a moment later, or when its process is being replaced. Lower knocks in vain, higher
@@ -206,18 +200,7 @@ impl Console {
         &self,
         mut reader: ReadHalf<Box<dyn ConsoleStream>>,
     ) -> std::io::Result<()> {
-        // The buffer is there while it is read into, and not while a silent guest is waited for.
-        let mut read = |cx: &mut std::task::Context<'_>| {
-            let mut bytes = [0; READ_BYTES];
-            let mut buffer = ReadBuf::new(&mut bytes);
-            let ready = std::task::ready!(Pin::new(&mut reader).poll_read(cx, &mut buffer));
-            let read = buffer.filled();
-            if !read.is_empty() {
-                self.push(read);
-            }
-            Poll::Ready(ready.map(|()| !read.is_empty()))
-        };
-        while std::future::poll_fn(&mut read).await? {}
+        while read_quietly(&mut reader, |piece| self.push(piece)).await? {}
         Ok(())
     }
 

@@ -77,7 +77,6 @@ pub(super) fn check(
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
     let spec = guest::spec_on(state, instance, target)?;
-
     let movable = need(facts, source, &super::movable(state, instance)?)?.as_ref();
     let movable = movable.ok_or_else(|| {
         let text = format!("Instance {} is not running", instance.name);

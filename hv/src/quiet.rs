@@ -7,11 +7,14 @@ use std::task::{Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 
 /// Bytes read at once.
-pub(super) const READ_BYTES: usize = 4096;
+pub(crate) const READ_BYTES: usize = 4096;
 
 /// Passes the next bytes to `take`; false at the end of the stream. The buffer is not part of the
 /// future, so a waiting guest does not cost its memory. Cancel-safe.
-pub(super) async fn read(
+///
+/// # Errors
+/// When the stream cannot be read.
+pub async fn read_quietly(
     from: &mut (impl AsyncRead + Unpin),
     mut take: impl FnMut(&[u8]),
 ) -> io::Result<bool> {
