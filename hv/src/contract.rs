@@ -152,6 +152,11 @@ pub trait Hypervisor: Send + Sync + 'static {
     fn resources<'a>(&'a self, kernel: &'a KernelView)
     -> BoxFuture<'a, Result<Resources, HvError>>;
 
+    /// Bytes of this kernel's memory that a guest occupies whose report has no process. May block.
+    fn occupied_bytes(&self, _instance: InstanceUuid) -> u64 {
+        0
+    }
+
     /// Whether it could run this guest here: program there, parameters understood. Gives warnings.
     ///
     /// # Errors

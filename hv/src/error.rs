@@ -271,10 +271,20 @@ pub enum HvError {
     Agent { why: String },
     /// The guest did not follow its balloon.
     #[error(
-        "the guest uses {has} instead of {wanted} after {seconds} s; it needs the virtio balloon \
+        "the guest uses {has} instead of {wanted} after {seconds} s; it needs a balloon \
          driver, and cannot give up memory that it is using"
     )]
     NotResized { has: MiB, wanted: MiB, seconds: u64 },
+    /// One of the hypervisor's programs has failed.
+    #[error("could not {attempt}")]
+    Tool {
+        /// A verb and its object.
+        attempt: &'static str,
+        source: Box<CommandError>,
+    },
+    /// The hypervisor or the guest has not done what was asked, although no program has failed.
+    #[error("{why}")]
+    Unexpected { why: String },
     /// A file could not be used.
     #[error("could not {attempt} {path}")]
     Io {
@@ -355,9 +365,16 @@ impl HvError {
             | Self::NotCopied { .. }
             | Self::NotThawed { .. }
             | Self::Agent { .. }
+            | Self::Tool { .. }
+            | Self::Unexpected { .. }
             | Self::Injected { .. } => FaultCode::EnvironmentError,
         }
     }
+}
+
+/// A value that is refused, and what is `accepted` instead.
+pub(crate) fn invalid(field: &'static str, value: impl ToString, accepted: &str) -> HvError {
+    HvError::Invalid { field, value: value.to_string(), reason: format!("it must be {accepted}") }
 }
 
 fn still_runs(asked: bool) -> &'static str {

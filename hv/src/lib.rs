@@ -1,8 +1,9 @@
-//! Hypervisors: the trait, kvm, fake, the conformance suite.
+//! Hypervisors: the trait, kvm, Xen, containers, fake, the conformance suite.
 //!
 //! It owns: what a hypervisor promises ([`Hypervisor`]), the one per kind on a node
 //! ([`HypervisorRegistry`]), what only some hypervisors can do ([`Capabilities`]), what a node has
-//! for guests ([`Resources`]), running guests under QEMU ([`kvm`]), guests that are only records
+//! for guests ([`Resources`]), running guests under QEMU ([`kvm`]), Xen ([`xen`]) and the node's
+//! own kernel ([`container`]), guests that are only records
 //! ([`fake`]), serial consoles ([`ConsoleHub`]), the tests that every hypervisor passes
 //! ([`conformance`]) and the guest that they use ([`guest`]). Called by the node's actors.
 //!
@@ -14,6 +15,7 @@
 mod capabilities;
 pub mod conformance;
 mod console;
+pub mod container;
 mod contract;
 mod epoch;
 mod error;
@@ -21,11 +23,14 @@ pub mod fake;
 pub mod guest;
 pub mod kvm;
 mod live_copy;
+mod managed;
 mod migration;
 mod patience;
 mod quiet;
 mod registry;
 mod resources;
+mod wiring;
+pub mod xen;
 
 pub use capabilities::{
     Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
@@ -38,6 +43,7 @@ pub use contract::{
 };
 pub use error::HvError;
 pub use live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
+pub use managed::{Managed, ManagedConfig};
 pub use migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
 pub use patience::{Left, Patience, Urge};
 pub use quiet::read_quietly;

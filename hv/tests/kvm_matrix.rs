@@ -119,7 +119,7 @@ impl Matrix {
             }
             (_, "cdrom_image_path" | "cdrom2_image_path") => &["", &media.cd],
             (_, "cpu_mask") => &["all", "0"],
-            (_, "cpu_type") => &["", "max", "qemu64,+aes"],
+            (_, "cpu_type") => &["", "max", "qemu64,+aes", "x86-64-v2", "Haswell,enforce=off"],
             (_, "floppy_image_path") => &["", &media.floppy],
             (_, "initrd_path") => &["", &media.initrd],
             (_, "kernel_args") => &["", "ro quiet"],

@@ -86,12 +86,13 @@ async fn all_kinds_of_devices_boot() {
 #[tokio::test]
 async fn machines_and_processors_that_qemu_does_not_have_are_refused_in_its_words() {
     let Some(mut bench) = KvmBench::new() else { return };
-    let cases: [(&str, &str, PlainChange); 4] = [
+    let cases: [(&str, &str, PlainChange); 5] = [
         ("machine_version", "unsupported machine type", |p| {
             p.machine_version = "pc-i440fx-99.0".into();
         }),
         ("machine_version", "pc, q35", |p| p.machine_version = "microvm".into()),
         ("cpu_type", "unable to find CPU model", |p| p.cpu_type = "nosuch".into()),
+        ("cpu_type", "avx512f, avx512dq", |p| p.cpu_type = "x86-64-v4".into()),
         ("cpu_type", "requires KVM", |p| p.cpu_type = "host".into()),
     ];
     for (field, why, change) in cases {

@@ -18,6 +18,7 @@ pub mod accounts;
 mod announce;
 mod blocking;
 mod bulk_writer;
+mod cgroup;
 mod command;
 mod confined;
 mod device;
@@ -36,9 +37,11 @@ mod resources;
 mod runner;
 mod scripted;
 pub mod sparse;
+pub mod terminal;
 
 pub use blocking::{Blocking, BlockingLost, Inline, Pool, run_blocking};
 pub use bulk_writer::BulkWriter;
+pub use cgroup::Cgroup;
 pub use command::{
     Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, TIMEOUT_DEFAULT, tail,
 };
@@ -57,7 +60,8 @@ pub use process::{
 pub use recording::{Recorded, RecordingRunner};
 pub use records::{RecordStore, Records};
 pub use resources::{
-    DiskSpace, NodeResources, ResourceError, occupied_memory_bytes, own_memory_bytes,
+    DiskSpace, NodeResources, ResourceError, has_loop_device, is_xen_dom0, occupied_memory_bytes,
+    own_memory_bytes,
 };
-pub use runner::{CommandRunner, RealRunner};
+pub use runner::{CommandRunner, Connected, RealRunner};
 pub use scripted::ScriptedRunner;

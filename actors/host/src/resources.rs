@@ -184,6 +184,27 @@ impl DiskSpace {
     }
 }
 
+/// Whether this system controls a Xen hypervisor. Blocks.
+#[must_use]
+pub fn is_xen_dom0() -> bool {
+    // XENFEAT_dom0. Unlike /proc/xen, this is there before Xen's services have started.
+    const DOM0: u32 = 1 << 11;
+    let features = std::fs::read_to_string("/sys/hypervisor/properties/features");
+    let features = features.unwrap_or_default();
+    let lowest = features.trim().get(features.trim().len().saturating_sub(8)..);
+    lowest.and_then(|hex| u32::from_str_radix(hex, 16).ok()).is_some_and(|bits| bits & DOM0 != 0)
+}
+
+/// Whether a loop device holds this file or device open. Blocks.
+#[must_use]
+pub fn has_loop_device(path: &Path) -> bool {
+    let Ok(path) = path.canonicalize() else { return false };
+    std::fs::read_dir("/sys/block").into_iter().flatten().flatten().any(|device| {
+        let backing = std::fs::read_to_string(device.path().join("loop/backing_file"));
+        backing.is_ok_and(|backing| Path::new(backing.trim_end()) == path)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,9 @@
 //! Running programs for real.
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -59,6 +60,44 @@ impl CommandRunner for RealRunner {
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>> {
         let log = log.to_owned();
         Box::pin(async move { spawn_daemon(&command, &log) })
+    }
+}
+
+/// A program that talks to us through a socket or terminal, which is its input and output. It has
+/// no deadline, and runs on when this is dropped: closing the other end is what tells it to stop.
+#[derive(Debug)]
+pub struct Connected {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Connected {
+    /// Starts it. Its errors are written to `log`, which unlike a pipe outlives us.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn start(command: &Command, end: OwnedFd, log: &Path) -> Result<Self, CommandError> {
+        let failed = |source| CommandError::CannotStart { command_line: command.line(), source };
+        let stderr = File::create(log).map_err(failed)?;
+        let mut os = prepare(command)?;
+        os.stdin(end.try_clone().map_err(failed)?).stdout(end).stderr(stderr);
+        let child = os.spawn().map_err(|source| cannot_start(command, source))?;
+        Ok(Self { child, log: log.to_owned() })
+    }
+
+    /// Waits for its end. Cancel-safe.
+    ///
+    /// # Errors
+    /// The end of its log, if it has failed.
+    pub async fn ended(&mut self) -> Result<(), String> {
+        match self.child.wait().await {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => {
+                let said = tail(&std::fs::read(&self.log).unwrap_or_default());
+                Err(format!("{said} ({status})"))
+            }
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 

@@ -269,6 +269,8 @@ pub struct MovableGuest {
     pub version: String,
     /// Where it can go.
     pub fits: FittingVersions,
+    /// Why it can only move while it is paused, if that is so.
+    pub not_live: Option<String>,
     /// Its [`GuestSpec::places`], which the other node must use too.
     pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
     /// See [`GuestSpec::dimms`].
@@ -283,6 +285,8 @@ pub enum FittingVersions {
     Same,
     /// All.
     All,
+    /// Exactly these.
+    Among(Vec<String>),
     /// Those whose first number is lower than this one.
     Below {
         /// The first number of the first version that cannot.

@@ -267,10 +267,11 @@ pub(crate) async fn node_info(
 ) -> Result<NodeInfo, Fault> {
     let attempted = "measure the node";
     let machine = Arc::clone(&env.machine);
+    let registry = env.hypervisors.clone();
     let measure = move || {
         let occupied = |guest: &GuestReport| match guest.pid {
             Some(pid) => machine.occupied_bytes(pid),
-            None => Some(0),
+            None => Some(registry.get(guest.hypervisor).ok()?.occupied_bytes(guest.instance)),
         };
         // One whose process has ended has nothing any more.
         let memory = |guest: &GuestReport| {

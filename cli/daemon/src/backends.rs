@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gantry_host::{Pool, RealRunner};
-use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::FakeHypervisor;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
+use gantry_hv::{Hypervisor, HypervisorRegistry, ManagedConfig, container, xen};
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXTSTORAGE_SEARCH_PATH};
 use gantry_storage::fake::{FakeStorage, FakeStore};
 use gantry_storage::{
@@ -27,7 +27,20 @@ pub(crate) fn hypervisors(
         gantry_hv::fake::FakeWorld::in_directory(&state_dir.fake().join("guests"), Arc::new(Pool))
             .map_err(DaemonError::part("open the world of the fake hypervisor"))?;
     let fake = FakeHypervisor::new(&world, file.name.as_str());
-    Ok(HypervisorRegistry::new().with(Arc::new(kvm)).with(Arc::new(fake)))
+    let config = ManagedConfig::new(state_dir.path());
+    let mut all: Vec<Arc<dyn Hypervisor>> = vec![
+        Arc::new(xen::pvm(config.clone())),
+        Arc::new(xen::hvm(config.clone())),
+        Arc::new(kvm),
+        Arc::new(fake),
+        Arc::new(container::lxc(config.clone())),
+        Arc::new(container::chroot(config)),
+    ];
+    // The first one reports the node's resources, and dom0's kernel sees only its own.
+    if !gantry_host::is_xen_dom0() {
+        all.rotate_left(2);
+    }
+    Ok(all.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))
 }
 
 /// Those whose disks are outside the nodes.

@@ -124,6 +124,7 @@ impl LiveMigration for FakeHypervisor {
                 return Err(HvError::Changed { instance: configured.instance });
             }
             Ok(guest.map(|guest| MovableGuest {
+                not_live: None,
                 places: Default::default(),
                 dimms: Vec::new(),
                 report: report(&guest),

@@ -14,6 +14,7 @@ use super::network::{self, Cable, with_nics};
 use super::processors::smp;
 use super::shell_words;
 use crate::error::HvError;
+pub(super) use crate::error::invalid;
 use crate::kvm::probe::Accelerator;
 use crate::kvm::run_dir::RunDir;
 
@@ -51,20 +52,15 @@ pub struct LaunchPlan<'a> {
 pub(super) fn kvm_params(spec: &GuestSpec) -> Result<&KvmParams, HvError> {
     match &spec.hvparams {
         HvParams::Kvm(params) => Ok(params),
-        HvParams::Fake(_) => {
+        _ => {
             let accepted = HypervisorKind::Kvm.to_string();
             Err(invalid("hypervisor", spec.hvparams.kind(), &accepted))
         }
     }
 }
 
-/// A value that must be something else.
-pub(super) fn invalid(field: &'static str, value: impl ToString, accepted: &str) -> HvError {
-    HvError::Invalid { field, value: value.to_string(), reason: format!("it must be {accepted}") }
-}
-
 /// A parameter that was stored by a program with other rules.
-fn refused(error: ParamError) -> HvError {
+pub(crate) fn refused(error: ParamError) -> HvError {
     match error {
         ParamError::BadValue { name, value, expected } => invalid(name, value, &expected),
         ParamError::Conflict { name, value, conflict } => {
@@ -160,8 +156,8 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .arg(dir.log())
         .args(["-chardev", &socket("monitor0", &dir.qmp())])
         .args(["-mon", "chardev=monitor0,mode=control"]);
-    if !params.cpu_type.is_empty() {
-        command = command.args(["-cpu", &params.cpu_type]);
+    if let Some(model) = super::processors::model(params) {
+        command = command.args(["-cpu", &model]);
     }
 
     if params.serial_console {

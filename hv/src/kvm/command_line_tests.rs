@@ -326,7 +326,7 @@ fn other_parameters_become_the_options_that_they_name() {
     has(
         &line,
         &[
-            "-cpu host,+vmx",
+            "-cpu host,+vmx,enforce=on",
             "-smp cpus=2,sockets=1,cores=2,threads=1",
             "-mem-path /huge",
             "-rtc base=localtime",

@@ -27,10 +27,11 @@ use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe, version};
 use crate::kvm::run_as::Reserved;
 use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
 use crate::kvm::scope::GuestScopes;
-use crate::kvm::taps::{self, Taps};
+use crate::kvm::taps;
 use crate::kvm::watch::{Attached, signal_in};
 use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
+use crate::wiring::Wiring;
 
 /// How long QEMU may take to answer a question on its monitor. Lower and a guest on a machine that
 /// swaps is reported without its state; higher and one hung QEMU delays every list that long.
@@ -128,8 +129,8 @@ impl KvmHypervisor {
     }
 
     /// What connects interfaces of guests.
-    pub(super) fn taps(&self) -> Taps<'_> {
-        Taps { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
+    pub(super) fn taps(&self) -> Wiring<'_> {
+        Wiring { runner: &*self.config.runner, script: self.config.network_script.as_deref() }
     }
 
     pub(super) fn slot(&self, instance: InstanceUuid) -> Slot {

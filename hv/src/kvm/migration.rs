@@ -83,7 +83,7 @@ impl KvmHypervisor {
         let (fits, places, dimms) = (fitting(&version), spec.places.clone(), spec.dimms.clone());
         let machine = machine.map(str::to_owned);
         let Some(report) = self.report(attached).await? else { return Ok(None) };
-        Ok(Some(MovableGuest { report, machine, version, fits, places, dimms }))
+        Ok(Some(MovableGuest { report, machine, version, fits, not_live: None, places, dimms }))
     }
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {

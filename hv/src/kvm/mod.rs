@@ -41,6 +41,7 @@ mod trial;
 mod versions;
 mod watch;
 
+pub(crate) use command_line::refused;
 pub use command_line::{DiskPath, LaunchPlan, check, command};
 pub use display::Display;
 pub use hypervisor::{KvmConfig, KvmHypervisor};

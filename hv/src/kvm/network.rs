@@ -1,7 +1,7 @@
 //! The network interfaces of a guest on QEMU's command line.
 
 use gantry_host::Command;
-use gantry_model::objects::{GuestSpec, Nic, NicMode};
+use gantry_model::objects::{GuestSpec, Nic};
 use gantry_model::params::KvmParams;
 use serde::{Deserialize, Serialize};
 
@@ -171,34 +171,4 @@ pub(super) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) 
         text.push_str(",vnet_hdr=off");
     }
     text
-}
-
-/// The environment of a network script, with Ganeti's names.
-pub(super) fn script_environment(
-    guest: &str,
-    tags: &[String],
-    nic_idx: usize,
-    nic: &Nic,
-) -> Vec<(&'static str, String)> {
-    let mode = nic.nicparams.mode.map_or("", NicMode::as_str);
-    let link = nic.nicparams.link.clone().unwrap_or_default();
-    let mut env = vec![
-        ("INSTANCE", guest.to_owned()),
-        ("MAC", nic.mac.clone()),
-        ("MODE", mode.to_owned()),
-        ("INTERFACE", tap_name(nic)),
-        ("INTERFACE_INDEX", nic_idx.to_string()),
-        ("INTERFACE_UUID", nic.uuid.to_string()),
-        ("TAGS", tags.join(" ")),
-        ("VLAN", nic.nicparams.vlan.clone().unwrap_or_default()),
-    ];
-    env.extend(nic.ip.map(|ip| ("IP", ip.to_string())));
-    env.extend(nic.name.clone().map(|name| ("INTERFACE_NAME", name)));
-    if nic.nicparams.mode == Some(NicMode::Bridged) {
-        env.push(("BRIDGE", link.clone()));
-    }
-    if !link.is_empty() {
-        env.push(("LINK", link));
-    }
-    env
 }

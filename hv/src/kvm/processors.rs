@@ -16,6 +16,29 @@ use super::watch::Attached;
 use crate::capabilities::Enlarge;
 use crate::error::HvError;
 
+/// The levels of the x86-64 psABI, each with what it adds to the one before. They suit AMD and
+/// Intel alike. AES is not part of them, but every server of such a level has it.
+const LEVELS: [(&str, &str); 3] = [
+    ("x86-64-v2", "+aes,+cx16,+lahf-lm,+pni,+popcnt,+sse4.1,+sse4.2,+ssse3"),
+    ("x86-64-v3", "+abm,+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+movbe,+xsave"),
+    ("x86-64-v4", "+avx512bw,+avx512cd,+avx512dq,+avx512f,+avx512vl"),
+];
+
+/// The value of `-cpu`. Without `enforce` QEMU leaves out what the node lacks, and a guest that
+/// migrates there crashes when it next uses it.
+pub(super) fn model(params: &KvmParams) -> Option<String> {
+    let mut parts: Vec<&str> = params.cpu_type.split_terminator(',').collect();
+    let name = *parts.first()?;
+    if let Some(level) = LEVELS.iter().position(|(known, _)| *known == name) {
+        let features = LEVELS[..=level].iter().map(|(_, features)| *features);
+        parts.splice(..1, std::iter::once("qemu64").chain(features));
+    }
+    if !parts.iter().any(|part| part.starts_with("enforce")) {
+        parts.push("enforce=on");
+    }
+    Some(parts.join(","))
+}
+
 /// How many CPUs the machine has room for.
 pub(super) fn most(spec: &GuestSpec, params: &KvmParams) -> u32 {
     spec.vcpus.max(params.max_vcpus)

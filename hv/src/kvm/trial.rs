@@ -12,7 +12,7 @@ use crate::error::HvError;
 use crate::kvm::command_line::machine;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::probe::Accelerator;
-use crate::kvm::processors::smp;
+use crate::kvm::processors::{model, smp};
 
 /// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -45,8 +45,8 @@ impl KvmHypervisor {
             .args(["-machine", &machine(params), "-accel", accelerator.as_str()])
             .args(["-smp", &smp(spec, params), "-monitor", "stdio"])
             .timeout(TRIAL_TIME_MAX);
-        if !params.cpu_type.is_empty() {
-            command = command.args(["-cpu", &params.cpu_type]);
+        if let Some(model) = model(params) {
+            command = command.args(["-cpu", &model]);
         }
         if has_qxl {
             command = command.args(["-vga", "qxl"]);
@@ -67,9 +67,7 @@ impl KvmHypervisor {
                 known.insert(line);
                 Ok(())
             }
-            Err(CommandError::Failed { stderr_tail, .. }) => {
-                Err(refused(params, stderr_tail.lines().next().unwrap_or_default()))
-            }
+            Err(CommandError::Failed { stderr_tail, .. }) => Err(refused(params, &stderr_tail)),
             Err(source) => Err(HvError::ProgramBroken {
                 program: program.to_owned(),
                 source: Box::new(source),
@@ -80,6 +78,18 @@ impl KvmHypervisor {
 
 /// In QEMU's words, which name the value.
 fn refused(params: &KvmParams, said: &str) -> HvError {
+    // Such as "host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]".
+    let features = said.lines().filter_map(|line| {
+        let (_, feature) = line.split_once("requested feature: ")?;
+        let (_, name) = feature.split(' ').next()?.rsplit_once("X.")?;
+        Some(name)
+    });
+    let features: Vec<&str> = features.collect();
+    if !features.is_empty() {
+        let reason = format!("this node's processors lack {}", features.join(", "));
+        return HvError::Invalid { field: "cpu_type", value: params.cpu_type.clone(), reason };
+    }
+    let said = said.lines().next().unwrap_or_default();
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
         _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),

@@ -22,7 +22,7 @@ use crate::kvm::command_line::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
 use crate::kvm::qmp::{QmpClient, QmpError, QmpEvent};
 use crate::kvm::run_dir::{GuestRecord, RunDir};
-use crate::kvm::taps::Taps;
+use crate::wiring::Wiring;
 
 /// How long after its monitor closed a QEMU may take to be gone. It closes the monitor in its last
 /// milliseconds. Higher only delays the first attempt to talk to one that lives on.
@@ -422,7 +422,7 @@ impl Watcher {
     }
 
     async fn finish(self) {
-        let taps = Taps { runner: &*self.runner, script: None };
+        let taps = Wiring { runner: &*self.runner, script: None };
         if let Err(error) = taps.remove(&self.shared.record().spec.nics).await {
             // The next start of the guest removes them.
             tracing::warn!(

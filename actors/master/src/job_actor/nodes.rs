@@ -35,6 +35,10 @@ const MANY: usize = 3;
 /// through all jobs more often for each call, higher makes whoever does that wait.
 const FORCED_LOOK: Duration = Duration::from_secs(10);
 
+/// Pause before a daemon that is shutting down is asked again. A change of its role restarts it,
+/// which takes some tens of milliseconds.
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+
 /// When a job says which nodes it waits for. It must be before a command shows why a job waits;
 /// lower names nodes whose daemon is only restarting.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -104,10 +108,10 @@ pub(crate) async fn gather_facts(
         let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
         async move {
+            let within = |time| asked.ask(GatherFacts { queries: queries.clone() }, time);
             let ask = || async {
                 // Each job that waits for a dead node would otherwise keep its locks for that long.
                 let patience = if is_gone(context, node) { gone } else { patience(&queries) };
-                let within = |time| asked.ask(GatherFacts { queries: queries.clone() }, time);
                 tokio::select! {
                     biased;
                     answer = within(patience) => answer,
@@ -115,6 +119,9 @@ pub(crate) async fn gather_facts(
                 }
             };
             let mut answer = ask().await;
+            if answer.as_ref().is_err_and(is_stopping) {
+                answer = past_restart(|| within(patience(&queries))).await;
+            }
             // A node that has just started may end its first connections for a newer certificate.
             let may_repeat = !queries.contains(&FactQuery::DelaySocket);
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
@@ -139,6 +146,24 @@ pub(crate) async fn gather_facts(
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
     Facts { now: context.now(), seed: context.system.platform().random_u64(), answers }
+}
+
+fn is_stopping(error: &AskError) -> bool {
+    matches!(error, AskError::NotDelivered(NotDelivered::Stopped(_)))
+}
+
+/// Asks until the daemon is no longer shutting down, at most [`NODE_ANSWER`].
+async fn past_restart<T, F>(ask: impl Fn() -> F) -> Result<T, AskError>
+where
+    F: Future<Output = Result<T, AskError>>,
+{
+    for _ in 0..NODE_ANSWER.as_millis() / RESTART_PAUSE.as_millis() {
+        match ask().await {
+            Err(error) if is_stopping(&error) => tokio::time::sleep(RESTART_PAUSE).await,
+            answer => return answer,
+        }
+    }
+    ask().await
 }
 
 /// Ends when a node that has just lost its connection counts as down; never if it comes back.
@@ -243,7 +268,15 @@ async fn send(
         (false, true) => CallEnd::Late(of_node(fault)),
         (false, false) => CallEnd::Unknown(of_node(fault)),
     };
-    let asked = context.system.remote::<CallNode>(node.into(), path).ask_with(message, options);
+    let callee = context.system.remote::<CallNode>(node.into(), path);
+    let asked = async {
+        match callee.ask_with(message.clone(), options.clone()).await {
+            Err(error) if is_stopping(&error) && is_back(&context, node).await => {
+                callee.ask_with(message, options).await
+            }
+            answer => answer,
+        }
+    };
     let answer = tokio::select! {
         biased;
         answer = asked => answer,
@@ -265,6 +298,12 @@ async fn send(
             CallEnd::NotSent(of_node(Fault::from_ask(&error)))
         }
     }
+}
+
+/// Waits for a daemon that is shutting down; false if it does not restart.
+async fn is_back(context: &MasterContext, node: NodeUuid) -> bool {
+    let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
+    past_restart(|| asked.ask(GatherFacts { queries: Vec::new() }, NODE_ANSWER)).await.is_ok()
 }
 
 /// Ends when somebody marks the node offline by force.
@@ -340,6 +379,20 @@ mod tests {
         let mut ends = ends.iter().map(|end| end(Fault::new(FaultCode::InternalError, "why")));
         let ending = until_answered(|| std::future::ready(ends.next().expect("sent too often")));
         ending.now_or_never().expect("nothing waits")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_daemon_that_restarts_is_waited_for_but_not_for_ever() {
+        for (n_refusals, is_answered) in [(3, true), (u32::MAX, false)] {
+            let n_asked = std::cell::Cell::new(0);
+            let answer = past_restart(|| async {
+                match n_asked.replace(n_asked.get() + 1) < n_refusals {
+                    true => Err(NotDelivered::Stopped("shutting down".into()).into()),
+                    false => Ok(()),
+                }
+            });
+            assert_eq!(answer.await.is_ok(), is_answered);
+        }
     }
 
     #[test]

@@ -446,6 +446,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = instance.hvparams.over(&cluster.hvparams);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
+    hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
     firmware::check(instance, &hvparams)?;
     if beparams.minmem <= beparams.maxmem {
         return Ok(());

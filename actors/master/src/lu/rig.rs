@@ -357,6 +357,7 @@ impl Rig {
                 Fact::Movable(found.map(|report| {
                     let (version, fits) = ("1.0".to_owned(), FittingVersions::Same);
                     Box::new(MovableGuest {
+                        not_live: None,
                         report,
                         machine: None,
                         version,

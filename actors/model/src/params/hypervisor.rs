@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::container::{ChrootParams, LxcParams};
 use super::fake::FakeParams;
 use super::kvm::KvmParams;
 use super::set::{Overrides, ParamSpec, ParameterSet};
 use super::value::{ParamError, ParamRef};
+use super::xen::{XenHvmParams, XenPvmParams};
 
 /// In what an instance under kvm differs from the cluster's defaults.
 pub type KvmOverrides = Overrides<KvmParams>;
@@ -60,7 +62,7 @@ macro_rules! hypervisors {
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct HypervisorDefaults {
-            $($(#[$doc])* pub $field: $Params,)*
+            $($(#[$doc])* #[serde(rename = $word)] pub $field: $Params,)*
         }
 
         impl HypervisorDefaults {
@@ -93,7 +95,7 @@ macro_rules! hypervisors {
         pub struct DefaultsChange {
             $(
                 $(#[$doc])*
-                #[serde(skip_serializing_if = "Option::is_none")]
+                #[serde(rename = $word, skip_serializing_if = "Option::is_none")]
                 pub $field: Option<Overrides<$Params>>,
             )*
         }
@@ -259,9 +261,37 @@ hypervisors! {
     Kvm = "kvm", kvm: KvmParams;
     /// A hypervisor of files, for tests.
     Fake = "fake", fake: FakeParams;
+    /// Xen without emulated hardware: PV and PVH.
+    XenPvm = "xen-pvm", xen_pvm: XenPvmParams;
+    /// Xen with emulated hardware.
+    XenHvm = "xen-hvm", xen_hvm: XenHvmParams;
+    /// Containers.
+    Lxc = "lxc", lxc: LxcParams;
+    /// Processes with another root directory.
+    Chroot = "chroot", chroot: ChrootParams;
 }
 
 impl HypervisorKind {
+    /// Whether its guests can have so many disks (H146).
+    ///
+    /// # Errors
+    /// When they cannot.
+    pub fn check_disks(self, n_disks: usize) -> Result<(), ParamError> {
+        match self {
+            Self::Lxc | Self::Chroot if n_disks != 1 => {
+                let why = format!("needs exactly one disk for its root file system, not {n_disks}");
+                Err(super::kvm_rules::conflict("hypervisor", self.as_str(), why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether disks and interfaces of a running guest can change (H142).
+    #[must_use]
+    pub fn has_hotplug(self) -> bool {
+        matches!(self, Self::Kvm | Self::Fake)
+    }
+
     /// From Ganeti's word.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {

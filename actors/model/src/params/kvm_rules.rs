@@ -9,7 +9,7 @@ use super::kvm::KvmParams;
 use super::set::ParameterSet;
 use super::value::ParamError;
 
-fn conflict(name: &'static str, value: &str, conflict: impl Into<String>) -> ParamError {
+pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<String>) -> ParamError {
     ParamError::Conflict { name, value: value.to_owned(), conflict: conflict.into() }
 }
 

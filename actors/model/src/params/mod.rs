@@ -5,6 +5,7 @@
 //! typed (commands know).
 
 mod backend;
+mod container;
 mod cpu_mask;
 mod fake;
 mod given;
@@ -17,8 +18,10 @@ mod schema;
 mod secret;
 mod set;
 mod value;
+mod xen;
 
 pub use backend::{BackendOverrides, BackendParams};
+pub use container::{ChrootParams, LxcParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
 pub use fake::FakeParams;
 pub use given::GivenParams;
@@ -34,3 +37,4 @@ pub use value::{
     PARAM_TEXT_BYTES_MAX, ParamError, ParamKind, ParamRef, ParamType, ParamValue, is_interface,
     is_plain_path, is_url,
 };
+pub use xen::{XenHvmParams, XenPvmParams};

@@ -11,9 +11,12 @@ pub(crate) struct KeyValuesArgument(pub(crate) KeyValues);
 
 /// What `--help` says of hypervisor parameters: with their names.
 pub(crate) fn hypervisor_help(summary: &str) -> String {
-    let mut names: Vec<_> = HypervisorKind::Kvm.specs().iter().map(|spec| spec.name).collect();
-    names.sort_unstable();
-    format!("{summary}\n\nParameters of kvm: {}", names.join(", "))
+    let of = |kind: HypervisorKind| {
+        let mut names: Vec<_> = kind.specs().iter().map(|spec| spec.name).collect();
+        names.sort_unstable();
+        format!("\n\nParameters of {kind}: {}", names.join(", "))
+    };
+    format!("{summary}{}", HypervisorKind::ALL.map(of).concat())
 }
 
 /// Reads a key=value list for clap.

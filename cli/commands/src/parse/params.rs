@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use gantry_model::params::{
-    BackendOverrides, BackendParams, HvOverrides, HypervisorKind, KvmParams, ParamError, ParamKind,
-    ParamRef, ParamSpec, ParameterSet,
+    BackendOverrides, BackendParams, HvOverrides, HypervisorKind, ParamError, ParamKind, ParamRef,
+    ParamSpec, ParameterSet,
 };
 use gantry_model::units::MiB;
 
 use super::ParseError;
 use super::keyval::{KeyValue, KeyValues};
 use super::size::parse_size;
-use super::template::is_later_hypervisor;
 
 /// The word that leaves a parameter at its default (C201).
 const DEFAULT: &str = "default";
@@ -37,14 +36,6 @@ pub enum ParamsError {
     /// No such hypervisor.
     #[error("unknown hypervisor {name:?}; known hypervisors: {known}")]
     Hypervisor {
-        /// What was given.
-        name: String,
-        /// All there are.
-        known: String,
-    },
-    /// One of Ganeti's that comes with later work.
-    #[error("hypervisor {name} is not available yet; available: {known}")]
-    LaterHypervisor {
         /// What was given.
         name: String,
         /// All there are.
@@ -92,7 +83,10 @@ pub(crate) fn hypervisor_changes(
     pairs: &KeyValues,
 ) -> Result<BTreeMap<String, String>, ParamsError> {
     let change = |(name, value): &(String, KeyValue)| {
-        let text = if is_reset(value) { None } else { text_of(KvmParams::SPECS, name, value)? };
+        let mut all = HypervisorKind::ALL.into_iter().map(HypervisorKind::specs);
+        let specs = all.find(|specs| specs.iter().any(|spec| spec.name == name));
+        let text =
+            if is_reset(value) { None } else { text_of(specs.unwrap_or_default(), name, value)? };
         Ok((name.clone(), text.unwrap_or_else(|| DEFAULT.to_owned())))
     };
     pairs.iter().map(change).collect()
@@ -143,11 +137,7 @@ pub fn hypervisor_overrides(name: &str, pairs: &KeyValues) -> Result<HvOverrides
 pub fn hypervisor(name: &str) -> Result<HypervisorKind, ParamsError> {
     HypervisorKind::from_word(name).ok_or_else(|| {
         let known = HypervisorKind::ALL.map(HypervisorKind::as_str).join(", ");
-        let name = name.to_owned();
-        match is_later_hypervisor(&name) {
-            true => ParamsError::LaterHypervisor { name, known },
-            false => ParamsError::Hypervisor { name, known },
-        }
+        ParamsError::Hypervisor { name: name.to_owned(), known }
     })
 }
 

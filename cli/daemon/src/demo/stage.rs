@@ -106,7 +106,7 @@ impl Stage {
         let (state, address) = self.of(1);
         let hypervisors = match hypervisor {
             HypervisorKind::Kvm => "kvm,fake",
-            HypervisorKind::Fake => "fake",
+            other => other.as_str(),
         };
         let disks = self.directory.join("disks").display().to_string();
         let init = [

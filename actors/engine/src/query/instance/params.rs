@@ -117,6 +117,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "cpu_cap", "hv/cpu_cap", Number;
     "cpu_cores", "hv/cpu_cores", Number;
     "cpu_mask", "hv/cpu_mask", Other;
+    "cpu_pool", "hv/cpu_pool", Other;
     "cpu_sockets", "hv/cpu_sockets", Number;
     "cpu_threads", "hv/cpu_threads", Number;
     "cpu_type", "cpu_type", Other;
@@ -134,6 +135,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "extra_config", "hv/extra_config", Other;
     "firmware", "hv/firmware", Other;
     "floppy_image_path", "hv/floppy_image_path", Other;
+    "guest_type", "hv/guest_type", Other;
     "init_script", "hv/init_script", Other;
     "initrd_path", "Initrd_path", Other;
     "kernel_args", "hv/kernel_args", Other;
@@ -179,6 +181,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "spice_x509_path", "hv/spice_x509_path", Other;
     "spice_zlib_glz_wan_compression", "hv/spice_zlib_glz_wan_compression", Other;
     "startup_timeout", "hv/startup_timeout", Number;
+    "tsc_mode", "hv/tsc_mode", Other;
     "usb_devices", "hv/usb_devices", Other;
     "usb_mouse", "hv/usb_mouse", Other;
     "use_bootloader", "hv/use_bootloader", Bool;

@@ -258,7 +258,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         new: old.clone(),
         node: node.as_ref().clone(),
         runs,
-        hotplugs: runs && op.hotplug,
+        hotplugs: runs && op.hotplug && old.hypervisor().has_hotplug(),
         plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,
         changes: Vec::new(),

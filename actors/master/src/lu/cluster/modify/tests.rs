@@ -147,7 +147,7 @@ fn defaults_and_the_policy_change_where_something_is_said() {
     rig.run(create());
     let before = rig.state.cluster.as_ref().expect("there is one").clone();
     let kvm = KvmOverrides::default();
-    let hvparams = DefaultsChange { kvm: Some(kvm), fake: None };
+    let hvparams = DefaultsChange { kvm: Some(kvm), ..DefaultsChange::default() };
     let std = BTreeMap::from([("disk-size".to_owned(), 2048)]);
     let op = ClusterSetParams {
         hvparams: Some(hvparams),

@@ -7,7 +7,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
 use gantry_model::objects::{Defaults, Instance, Nic};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
-use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step};
 
 use crate::lu::instance::nics::{NICS_MAX, Wiring, check_request, of_nic};
@@ -48,26 +48,27 @@ pub(super) fn reserve_addresses(instance: &Instance) -> Option<Step> {
     Some(Step::new("reserve IP addresses", Act::change(reserve)).undone_by(Act::change(release)))
 }
 
-/// The port for its display. As in Ganeti, every guest of kvm gets one for life, also while it has
-/// no display; where all are taken, only one that needs it is refused.
+/// The port for its display. As in Ganeti, every guest of kvm and xen-hvm gets one for life,
+/// also while it has no display; where all are taken, only one that needs it is refused.
 pub(super) fn network_port(
     state: &ClusterState,
     hvparams: &HvParams,
     facts: &Facts,
 ) -> Result<Option<u16>, Fault> {
-    if hvparams.kind() != HypervisorKind::Kvm {
-        return Ok(None);
-    }
-    let port = free_ports(state, facts).next();
-    match hvparams {
-        HvParams::Kvm(params) if port.is_none() && params.has_display() => {
+    let has_display = match hvparams {
+        HvParams::Kvm(params) => params.has_display(),
+        HvParams::XenHvm(params) => !params.vnc_bind_address.is_empty(),
+        _ => return Ok(None),
+    };
+    match free_ports(state, facts).next() {
+        None if has_display => {
             let text = format!(
                 "no network port is free for a display: all from {PORT_FIRST} to {PORT_LAST} are \
                  taken by instances"
             );
             Err(Fault::new(FaultCode::InsufficientResources, text))
         }
-        _ => Ok(port),
+        port => Ok(port),
     }
 }
 

@@ -91,6 +91,11 @@ pub(super) fn check(
     let (places, dimms) = (movable.places.clone(), movable.dimms.clone());
     notes.extend(check_versions(op, facts, movable, source, target)?);
     let mode = op.wanted_mode().unwrap_or_else(|| MigrationMode::of(&spec.hvparams));
+    if let Some(why) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
+        let name = &instance.name;
+        let text = format!("Instance {name} cannot migrate live: {why}; use --non-live");
+        return Err(Fault::new(FaultCode::WrongState, text));
+    }
     // The default machine type of the new node may differ from that of the running guest.
     let hvparams = match &movable.machine {
         Some(machine) => spec.hvparams.clone().on_machine(machine),
@@ -127,11 +132,12 @@ fn check_versions(
     let to = version(target)?;
     let (from, why) = match &guest.fits {
         FittingVersions::All => return Ok(Vec::new()),
-        FittingVersions::Same => (version(source)?, None),
+        FittingVersions::Same | FittingVersions::Among(_) => (version(source)?, None),
         FittingVersions::Below { why, .. } => (guest.version.clone(), Some(why)),
     };
     let fits = match &guest.fits {
         FittingVersions::Below { major, .. } => first_number(&to).is_none_or(|to| to < *major),
+        FittingVersions::Among(versions) => versions.contains(&to),
         FittingVersions::All | FittingVersions::Same => from == to,
     };
     if fits {

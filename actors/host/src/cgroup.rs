@@ -1,0 +1,127 @@
+//! Groups of processes in cgroup 2. All methods block.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// A group, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cgroup(PathBuf);
+
+impl Cgroup {
+    /// The group with this path below the root.
+    pub fn new(name: impl AsRef<Path>) -> Self {
+        Self(Path::new(ROOT).join(name))
+    }
+
+    /// The controllers of this machine; none if it uses cgroup 1.
+    #[must_use]
+    pub fn controllers() -> Vec<String> {
+        let listed = std::fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
+        listed.unwrap_or_default().split_whitespace().map(str::to_owned).collect()
+    }
+
+    /// Its directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Makes it and the groups above it, all with these controllers.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn create(&self, controllers: &[String]) -> io::Result<()> {
+        std::fs::create_dir_all(&self.0)?;
+        let wanted: String = controllers.iter().map(|name| format!("+{name} ")).collect();
+        let above: Vec<&Path> =
+            self.0.ancestors().skip(1).take_while(|it| it.starts_with(ROOT)).collect();
+        let enable = |it: &&Path| std::fs::write(it.join("cgroup.subtree_control"), &wanted);
+        above.iter().rev().try_for_each(enable)
+    }
+
+    /// Writes one of its files.
+    ///
+    /// # Errors
+    /// What the system says; `NotFound` if there is no such file.
+    pub fn set(&self, file: &str, value: &str) -> io::Result<()> {
+        use io::Write;
+        std::fs::File::options().write(true).open(self.0.join(file))?.write_all(value.as_bytes())
+    }
+
+    /// Bytes of memory that it uses, without the cache of files.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn occupied_bytes(&self) -> io::Result<u64> {
+        let stat = self.read("memory.stat")?;
+        let values = stat.lines().filter_map(|line| line.split_once(' '));
+        let kept = values.filter(|(name, _)| matches!(*name, "anon" | "shmem" | "kernel"));
+        Ok(kept.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum())
+    }
+
+    /// Whether it or a group below it has a process.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn is_populated(&self) -> io::Result<bool> {
+        Ok(self.read("cgroup.events")?.lines().any(|line| line == "populated 1"))
+    }
+
+    /// Its own processes.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn pids(&self) -> io::Result<Vec<u32>> {
+        Ok(self.read("cgroup.procs")?.lines().filter_map(|pid| pid.parse().ok()).collect())
+    }
+
+    /// Kills all processes in and below it, and removes it once they are gone. False until then.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn kill_and_remove(&self) -> io::Result<bool> {
+        if self.is_populated()? {
+            return match self.set("cgroup.kill", "1") {
+                // Linux before 5.14.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => self.kill_each(),
+                killed => killed,
+            }
+            .map(|()| false);
+        }
+        match remove_tree(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(!self.0.exists()),
+            removed => removed.map(|()| true),
+        }
+    }
+
+    fn kill_each(&self) -> io::Result<()> {
+        for pid in self.pids()? {
+            if let Ok(Some(process)) = crate::ProcessIdentity::of(pid) {
+                process.kill().map_err(io::Error::other)?;
+            }
+        }
+        let entries = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let mut below = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
+        below.try_for_each(|path| Self(path).kill_each())
+    }
+
+    /// Empty if the group does not exist.
+    fn read(&self, file: &str) -> io::Result<String> {
+        let bytes = crate::durable::read(&self.0.join(file))?;
+        Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
+    }
+}
+
+/// The files of a group cannot be removed; they go with its directory.
+fn remove_tree(path: &Path) -> io::Result<()> {
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            remove_tree(&entry.path())?;
+        }
+    }
+    std::fs::remove_dir(path)
+}

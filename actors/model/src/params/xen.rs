@@ -1,0 +1,240 @@
+//! Parameters of xen-pvm (H66–H82) and xen-hvm (H83–H106). See `docs/xen.md`.
+
+use std::net::Ipv4Addr;
+
+use super::cpu_mask::CpuMask;
+use super::hypervisor::HypervisorParams;
+use super::kvm_rules::conflict;
+use super::set::{ParamSpec, ParameterSet, parameter_set};
+use super::value::ParamKind::{self, Flag, Number, Path, Text, Token, Word};
+use super::value::{ParamError, ParamRef, ParamType};
+
+const PREFIXES: ParamKind = Word(&["hd", "sd", "xvd"]);
+const MODES: ParamKind = Word(&["live", "non-live"]);
+const ON_REBOOT: ParamKind = Word(&["exit", "reboot"]);
+const TSC_MODES: ParamKind = Word(&["always_emulate", "default", "native"]);
+
+parameter_set! {
+    /// Parameters of Xen guests without emulated hardware.
+    XenPvmParams {
+        /// How the names of disks begin.
+        blockdev_prefix: String = Text("sd"), PREFIXES;
+        /// Arguments of the boot loader.
+        bootloader_args: String = Text(""), Text;
+        /// A program on the node that takes the kernel from the guest's disk, such as pygrub.
+        bootloader_path: String = Text(""), Path;
+        /// Most CPU time, in percent of one processor; 0 is no limit.
+        cpu_cap: u32 = Number(0), Number(0, 65_535);
+        /// Processors of the node that the virtual ones run on.
+        cpu_mask: String = Text("all"), ParamKind::CpuMask;
+        /// Xen's pool of processors; empty is the default one.
+        cpu_pool: String = Text(""), Token;
+        /// Share of CPU time when guests compete for it.
+        cpu_weight: u32 = Number(256), Number(1, 65_535);
+        /// Changes of the processor's features, such as `host,avx=0`.
+        cpuid: String = Text(""), Token;
+        /// `pvh` uses the processor's virtualization and needs Linux 4.11 or later.
+        guest_type: String = Text("pv"), Word(&["pv", "pvh"]);
+        /// Initial RAM disk beside `kernel_path`.
+        initrd_path: String = Text(""), Path;
+        /// Command line of the kernel.
+        kernel_args: String = Text("ro"), Text;
+        /// Kernel on the node, or pvgrub.
+        kernel_path: String = Text("/boot/vmlinuz-3-xenU"), Path;
+        /// Whether a guest goes on while it migrates.
+        migration_mode: String = Text("live"), MODES;
+        /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
+        migration_port: u32 = Number(8_002), Number(1, 65_534);
+        /// PCI devices of the node for the guest, separated by semicolons.
+        pci_pass: String = Text(""), Token;
+        /// Whether a guest that reboots starts again.
+        reboot_behavior: String = Text("reboot"), ON_REBOOT;
+        /// The kernel's `root=`.
+        root_path: String = Text("/dev/xvda1"), Token;
+        /// Must be empty: only xen-hvm has sound.
+        soundhw: String = Text(""), Token;
+        /// Whether the time stamp counter is emulated.
+        tsc_mode: String = Text("default"), TSC_MODES;
+        /// Boots through `bootloader_path` instead of `kernel_path`.
+        use_bootloader: bool = Flag(false), Flag;
+        /// Xen's hotplug script for interfaces; without one Gantry connects them.
+        vif_script: String = Text(""), Path;
+    }
+}
+
+parameter_set! {
+    /// Parameters of Xen guests with emulated hardware.
+    XenHvmParams {
+        /// The guest sees ACPI.
+        acpi: bool = Flag(true), Flag;
+        /// How the names of disks begin.
+        blockdev_prefix: String = Text("hd"), PREFIXES;
+        /// Letters for floppy (`a`), disk (`c`), CD (`d`) and network (`n`).
+        boot_order: String = Text("cd"), Token;
+        /// Image in the CD drive.
+        cdrom_image_path: String = Text(""), Path;
+        /// Most CPU time, in percent of one processor; 0 is no limit.
+        cpu_cap: u32 = Number(0), Number(0, 65_535);
+        /// Processors of the node that the virtual ones run on.
+        cpu_mask: String = Text("all"), ParamKind::CpuMask;
+        /// Xen's pool of processors; empty is the default one.
+        cpu_pool: String = Text(""), Token;
+        /// Share of CPU time when guests compete for it.
+        cpu_weight: u32 = Number(256), Number(1, 65_535);
+        /// Changes of the processor's features, such as `host,avx=0`.
+        cpuid: String = Text(""), Token;
+        /// The QEMU that emulates the devices; empty is Xen's own.
+        device_model: String = Text(""), Path;
+        /// `ioemu` keeps the guest from switching to Xen's drivers.
+        disk_type: String = Text("paravirtual"), Word(&["ioemu", "paravirtual"]);
+        /// The firmware loader; empty is Xen's own hvmloader.
+        kernel_path: String = Text(""), Path;
+        /// Whether a guest goes on while it migrates.
+        migration_mode: String = Text("non-live"), MODES;
+        /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
+        migration_port: u32 = Number(8_002), Number(1, 65_534);
+        /// The emulated network card; `paravirtual` is none.
+        nic_type: String = Text("rtl8139"),
+            Word(&["e1000", "ne2k_isa", "ne2k_pci", "paravirtual", "rtl8139"]);
+        /// The guest sees the Physical Address Extension.
+        pae: bool = Flag(true), Flag;
+        /// PCI devices of the node for the guest, separated by semicolons.
+        pci_pass: String = Text(""), Token;
+        /// Whether a guest that reboots starts again.
+        reboot_behavior: String = Text("reboot"), ON_REBOOT;
+        /// The emulated sound card.
+        soundhw: String = Text(""), Word(&["", "ac97", "es1370", "hda", "sb16"]);
+        /// Whether the time stamp counter is emulated.
+        tsc_mode: String = Text("default"), TSC_MODES;
+        /// The guest's clock has local time instead of UTC.
+        use_localtime: bool = Flag(false), Flag;
+        /// Xen's hotplug script for interfaces; without one Gantry connects them.
+        vif_script: String = Text(""), Path;
+        /// `vif` omits the emulated network card.
+        vif_type: String = Text("ioemu"), Word(&["ioemu", "vif"]);
+        /// The guest sees Hyper-V's interfaces, which speed up Windows.
+        viridian: bool = Flag(false), Flag;
+        /// IPv4 address of the display; empty is none.
+        vnc_bind_address: String = Text("127.0.0.1"), ParamKind::Listen;
+        /// A file on the node with the password of the display.
+        vnc_password_file: String = Text(""), Path;
+    }
+}
+
+impl HypervisorParams for XenPvmParams {
+    fn check(&self, vcpus: Option<u32>) -> Result<(), ParamError> {
+        self.check_values()?;
+        check_cpus(&self.cpu_mask, self.cpu_cap, &self.cpuid, vcpus)?;
+        check_pci(&self.pci_pass)?;
+        if self.use_bootloader && self.bootloader_path.is_empty() {
+            return Err(conflict("use_bootloader", "true", "needs bootloader_path"));
+        }
+        if !self.use_bootloader && self.kernel_path.is_empty() {
+            return Err(conflict("kernel_path", "", "must be set unless use_bootloader is"));
+        }
+        if self.guest_type == "pvh" && !self.pci_pass.is_empty() {
+            return Err(conflict("pci_pass", &self.pci_pass, "needs guest_type=pv or xen-hvm"));
+        }
+        match self.soundhw.as_str() {
+            "" => Ok(()),
+            card => Err(conflict("soundhw", card, "needs the hypervisor xen-hvm")),
+        }
+    }
+}
+
+impl HypervisorParams for XenHvmParams {
+    fn check(&self, vcpus: Option<u32>) -> Result<(), ParamError> {
+        self.check_values()?;
+        check_cpus(&self.cpu_mask, self.cpu_cap, &self.cpuid, vcpus)?;
+        check_pci(&self.pci_pass)?;
+        let order = &self.boot_order;
+        if !(1..=3).contains(&order.len()) || !order.chars().all(|it| "acdn".contains(it)) {
+            return Err(conflict("boot_order", order, "must be one to three of a, c, d and n"));
+        }
+        if self.disk_type == "ioemu" && !self.emulates_nics() {
+            let why = "hides Xen's devices, so it needs an emulated nic_type and vif_type=ioemu";
+            return Err(conflict("disk_type", "ioemu", why));
+        }
+        let bind = &self.vnc_bind_address;
+        match bind.parse::<Ipv4Addr>() {
+            _ if bind.is_empty() => Ok(()),
+            Ok(address) if address.is_loopback() || !self.vnc_password_file.is_empty() => Ok(()),
+            Ok(_) => Err(conflict("vnc_bind_address", bind, "needs vnc_password_file")),
+            Err(_) => Err(conflict("vnc_bind_address", bind, "must be an IPv4 address or none")),
+        }
+    }
+}
+
+impl XenHvmParams {
+    /// Whether each interface also appears as an emulated card.
+    #[must_use]
+    pub fn emulates_nics(&self) -> bool {
+        self.nic_type != "paravirtual" && self.vif_type == "ioemu"
+    }
+}
+
+fn check_cpus(mask: &str, cap: u32, cpuid: &str, vcpus: Option<u32>) -> Result<(), ParamError> {
+    if !cpuid.is_empty() && cpuid.split(',').next() != Some("host") {
+        return Err(conflict("cpuid", cpuid, "must begin with host, as in host,avx=0"));
+    }
+    let Some(vcpus) = vcpus else { return Ok(()) };
+    if cap > vcpus.saturating_mul(100) {
+        let why = format!("is more than 100 for each of the {vcpus} virtual CPUs");
+        return Err(conflict("cpu_cap", &cap.to_string(), why));
+    }
+    match CpuMask::parse(mask).ok().and_then(|mask| mask.n_sets()) {
+        Some(n_sets) if n_sets != vcpus as usize => {
+            let why = format!("has {n_sets} parts, but there are {vcpus} virtual CPUs");
+            Err(conflict("cpu_mask", mask, why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Only the address is checked; Xen knows the options behind it.
+fn check_pci(devices: &str) -> Result<(), ParamError> {
+    let is_device = |device: &&str| {
+        let address = device.split([',', '@']).next().unwrap_or_default();
+        let parts: Vec<&str> = address.split([':', '.']).collect();
+        let is_number = |part: &&str| *part == "*" || u16::from_str_radix(part, 16).is_ok();
+        address.contains('.') && (3..=4).contains(&parts.len()) && parts.iter().all(is_number)
+    };
+    match devices.split_terminator(';').find(|device| !is_device(device)) {
+        Some(device) => Err(conflict("pci_pass", device, "is not an address such as 0000:03:00.0")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::params::{HvOverrides, HypervisorDefaults, HypervisorKind};
+
+    // covers: H66 H69 H77 H82 H83 H87 H96 H107 H108 H111 H114
+    #[test]
+    fn a_wrong_parameter_is_named() {
+        use HypervisorKind::{Chroot, Lxc, XenHvm, XenPvm};
+        for (kind, name, right, wrong) in [
+            (XenPvm, "use_bootloader", "false", "true"),
+            (XenPvm, "kernel_path", "/boot/k", ""),
+            (XenPvm, "cpu_mask", "0:1-2", "0:1:2"),
+            (XenPvm, "cpu_cap", "200", "201"),
+            (XenPvm, "cpuid", "host,avx=0", "hostile"),
+            (XenPvm, "soundhw", "", "sb16"),
+            (XenHvm, "boot_order", "dc", "disk"),
+            (XenHvm, "pci_pass", "03:00.0;0000:04:00.1,permissive=1", "03:00.0;eth0"),
+            (XenHvm, "vnc_bind_address", "", "0.0.0.0"),
+            (Lxc, "cpu_mask", "0,3", "0-2"),
+            (Lxc, "devices", "c 1:3 rw,b 8:* r", "/dev/null"),
+            (Lxc, "extra_config", "lxc.init.cmd = /init", "lxc.rootfs.path = /"),
+            (Chroot, "init_script", "/start", "start"),
+        ] {
+            let check = |value| {
+                let mut given = HvOverrides::none(kind);
+                given.set(name, value)?;
+                given.over(&HypervisorDefaults::default()).check(2)
+            };
+            assert_eq!(check(right), Ok(()), "{kind} {name}");
+            assert!(check(wrong).expect_err(wrong).to_string().contains(name), "{kind} {name}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Processes that a script of the guest starts in its root directory (H196).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, ProcessIdentity};
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::units::MiB;
+
+use super::enclosure::{self, cgroup, entrance, on_cgroup, start_failed};
+use crate::error::HvError;
+use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, on_path, until};
+
+/// How long the guest's script may take.
+const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
+
+const CHROOT: &str = "/usr/sbin/chroot";
+
+pub(super) struct Chroot {
+    config: ManagedConfig,
+}
+
+fn init_script(guest: &Guest) -> &str {
+    match &guest.spec.hvparams {
+        HvParams::Chroot(params) => &params.init_script,
+        _ => "",
+    }
+}
+
+impl Chroot {
+    pub(super) fn new(config: ManagedConfig) -> Self {
+        Self { config }
+    }
+
+    async fn start(&self, guest: &Guest) -> Result<(), HvError> {
+        let script = init_script(guest);
+        let start = Command::new(CHROOT).arg(guest.dir.join("root")).args([script, "start"]);
+        enclosure::launch(&self.config, guest, start).await?;
+        let look = || {
+            let guest = guest.clone();
+            on_path("read", guest.dir.clone(), move |_| Ok(enclosure::status(&guest)))
+        };
+        let why = match until(SCRIPT_TIME_MAX, look).await? {
+            Some(0) => return Ok(()),
+            Some(code) => {
+                format!("mounting the disk or `{script} start` has failed with code {code}")
+            }
+            None => {
+                format!("`{script} start` has not returned; it must start its services and exit")
+            }
+        };
+        Err(start_failed(guest, &why).await)
+    }
+
+    /// Runs the script, then asks the processes that it has left.
+    async fn stop(&self, guest: &Guest) -> Result<(), HvError> {
+        let pids = || on_cgroup("read", entrance(guest), |cgroup| cgroup.pids());
+        let Some(pid) = pids().await?.first().copied() else { return Ok(()) };
+        // In the cgroup, so that it is killed with the guest if it hangs.
+        let join = r#"echo $$ >"$0/cgroup.procs" && exec nsenter --mount --target "$@""#;
+        let stop = Command::new(crate::managed::SHELL)
+            .args(["-c", join])
+            .arg(entrance(guest).path())
+            .args([&pid.to_string(), CHROOT])
+            .arg(guest.dir.join("root"))
+            .args([init_script(guest), "stop"])
+            .timeout(SCRIPT_TIME_MAX);
+        let stopped = self.config.run("run the guest's script", stop).await;
+        for pid in pids().await? {
+            if let Ok(Some(process)) = ProcessIdentity::of(pid) {
+                let _gone_or_killed_later = process.terminate();
+            }
+        }
+        stopped.map(drop)
+    }
+}
+
+impl Driver for Chroot {
+    fn kind(&self) -> HypervisorKind {
+        HypervisorKind::Chroot
+    }
+
+    /// No console: a shell in a chroot is a root shell on the node.
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities { console: false, pause: false, mover: None }
+    }
+
+    fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
+        Box::pin(async { enclosure::check_node().map(|()| "chroot".to_owned()) })
+    }
+
+    fn accelerator(&self) -> &'static str {
+        "native"
+    }
+
+    fn occupied_bytes(&self, guest: &Guest) -> u64 {
+        cgroup(guest).occupied_bytes().unwrap_or_default()
+    }
+
+    fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
+        let warning =
+            "a chroot uses the network of its node; its interfaces only reserve addresses";
+        Box::pin(async { Ok(spec.nics.first().map(|_| warning.to_owned()).into_iter().collect()) })
+    }
+
+    fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(enclosure::create(guest, Vec::new()))
+    }
+
+    fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.start(guest))
+    }
+
+    fn observe<'a>(
+        &'a self,
+        guests: &'a [Arc<Guest>],
+    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
+        Box::pin(enclosure::observe(guests, |_| Seen::Absent))
+    }
+
+    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.stop(guest))
+    }
+
+    fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(enclosure::destroy(guest))
+    }
+
+    fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(enclosure::set_memory(guest, to))
+    }
+}

@@ -1,0 +1,300 @@
+//! Containers of LXC (H195). `lxc-start` stays in the foreground of the enclosure, so its exit code
+//! says how the container has ended.
+
+use std::io::{Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::terminal::Terminal;
+use gantry_host::{Cgroup, Command, Connected};
+use gantry_model::objects::{GuestSpec, NicMode};
+use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
+use gantry_model::units::MiB;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::OnceCell;
+
+use super::enclosure::{self, cgroup, cgroup_name, on_cgroup, start_failed};
+use crate::console::ConsoleHub;
+use crate::error::{HvError, invalid};
+use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Pump, SHELL, Seen, on_path, until};
+use crate::quiet::read_quietly;
+use crate::wiring::{Wiring, program};
+
+/// The first version that can be told the cgroups of a container and of its monitor.
+const VERSION_MIN: u32 = 4;
+
+/// Keeps containers from loading modules and kernels, and from opening the node's files by handle.
+const SECCOMP: &str = "/usr/share/lxc/config/common.seccomp";
+
+/// The exit code of a container that has powered off: the kernel ends its init with SIGINT.
+const POWERED_OFF: u8 = 128 + 2;
+
+/// Ctrl-a, which `lxc-console` passes on only if it is doubled.
+const ESCAPE: u8 = 1;
+
+/// Pause before `lxc-console` is tried again.
+const CONSOLE_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Lxc {
+    config: ManagedConfig,
+    version: OnceCell<String>,
+}
+
+fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
+    match &spec.hvparams {
+        HvParams::Lxc(params) => Ok(params),
+        other => Err(invalid("hypervisor", other.kind(), "lxc")),
+    }
+}
+
+/// One of LXC's programs. The directory of a guest is named after its UUID, and so is the container.
+fn lxc(name: &str, guest: &Guest) -> Command {
+    let all = guest.dir.parent().unwrap_or(&guest.dir);
+    Command::new(Path::new("/usr/bin").join(name))
+        .arg("--lxcpath")
+        .arg(all)
+        .args(["--name", &guest.instance().to_string()])
+}
+
+fn config_file(guest: &Guest, params: &LxcParams) -> String {
+    let (spec, dir, cgroup) = (&guest.spec, guest.dir.display(), cgroup_name(guest));
+    let mut lines = vec![
+        format!("lxc.uts.name = {}", spec.name),
+        format!("lxc.rootfs.path = dir:{dir}/root"),
+        format!("lxc.cgroup.dir.monitor = {cgroup}/monitor"),
+        format!("lxc.cgroup.dir.container = {cgroup}/guest"),
+        // The limit that counts is above; this is the one that its programs can see.
+        format!("lxc.cgroup2.memory.max = {}", spec.memory.bytes()),
+        format!("lxc.console.logfile = {dir}/console"),
+        "lxc.console.size = 1MB".to_owned(),
+        "lxc.pty.max = 255".to_owned(),
+        format!("lxc.tty.max = {}", params.num_ttys),
+        // Without sys_admin its init cannot mount these itself.
+        "lxc.mount.auto = proc:mixed sys:mixed cgroup:rw:force".to_owned(),
+        "lxc.mount.entry = tmpfs run tmpfs mode=755,nosuid,nodev,optional 0 0".to_owned(),
+        "lxc.mount.entry = tmpfs run/lock tmpfs nosuid,nodev,create=dir,optional 0 0".to_owned(),
+        "lxc.mount.entry = tmpfs dev/shm tmpfs nosuid,nodev,create=dir 0 0".to_owned(),
+        format!("lxc.seccomp.profile = {SECCOMP}"),
+        "lxc.cgroup2.devices.deny = a".to_owned(),
+    ];
+    let mut each = |key: &str, list| {
+        lines.extend(LxcParams::items(list).map(|item| format!("{key} = {item}")));
+    };
+    each("lxc.cgroup2.devices.allow", &params.devices);
+    each("lxc.cap.drop", &params.drop_capabilities);
+    if !params.cpu_mask.is_empty() {
+        lines.push(format!("lxc.cgroup2.cpuset.cpus = {}", params.cpu_mask));
+    }
+    // Without any line it would share the node's network.
+    if spec.nics.is_empty() {
+        lines.push("lxc.net.0.type = empty".to_owned());
+    }
+    for (index, nic) in spec.nics.iter().enumerate() {
+        let link = nic.nicparams.link.as_deref().unwrap_or_default();
+        let values = [("type", "veth"), ("link", link), ("hwaddr", &nic.mac), ("flags", "up")];
+        lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
+    }
+    lines.extend(LxcParams::items(&params.extra_config).map(str::to_owned));
+    lines.join("\n") + "\n"
+}
+
+impl Lxc {
+    pub(super) fn new(config: ManagedConfig) -> Self {
+        Self { config, version: OnceCell::new() }
+    }
+
+    async fn probe(&self) -> Result<String, HvError> {
+        let command = Command::new(program(&["/usr/bin/lxc-start"], "lxc")?).arg("--version");
+        enclosure::check_node()?;
+        let version = self.config.run("ask LXC for its version", command).await?.text();
+        let version = version.trim();
+        match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
+            Some(VERSION_MIN..) => Ok(format!("LXC {version}")),
+            _ => Err(invalid("version of LXC", version, &format!("{VERSION_MIN} or later"))),
+        }
+    }
+
+    fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
+        let wiring = Wiring { runner: &*self.config.runner, script: None };
+        for (index, nic) in spec.nics.iter().enumerate() {
+            match nic.nicparams.mode {
+                Some(NicMode::Bridged) => wiring.check_link(index, nic, NicMode::Bridged)?,
+                mode => return Err(invalid("mode", mode.map_or("", NicMode::as_str), "bridged")),
+            }
+        }
+        let known = Cgroup::controllers();
+        let mut wanted = LxcParams::items(&params(spec)?.extra_cgroups);
+        match wanted.find(|name| !known.iter().any(|it| it == name)) {
+            Some(name) => {
+                Err(invalid("extra_cgroups", name, &format!("among {}", known.join(", "))))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn start(&self, guest: &Guest) -> Result<(), HvError> {
+        enclosure::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
+        let look = || async {
+            let ended = guest.clone();
+            let status = on_path("read", guest.dir.clone(), move |_| Ok(enclosure::status(&ended)));
+            if status.await?.is_some() {
+                return Ok(Some(false));
+            }
+            let state = lxc("lxc-info", guest).args(["--state", "--no-humanize"]);
+            let state = self.config.runner.run(state).await;
+            Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
+        };
+        let seconds = params(&guest.spec)?.startup_timeout;
+        let why = match until(Duration::from_secs(seconds.into()), look).await? {
+            Some(true) => return Ok(()),
+            Some(false) => {
+                "the disk could not be mounted, or the container has ended at once".into()
+            }
+            None => format!("the container does not run after {seconds} s (startup_timeout)"),
+        };
+        Err(start_failed(guest, &why).await)
+    }
+}
+
+/// Output comes from LXC's log, which also has what was printed while no daemon ran. `lxc-console`
+/// carries the input, and tells when there is more output.
+async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
+    let mut log = Log { path: guest.dir.join("console"), offset: 0 };
+    loop {
+        let is_over = on_cgroup("read", cgroup(&guest), |it| Ok(!it.path().exists())).await;
+        log.pass_on(&hub).await;
+        if is_over.unwrap_or(true) {
+            return;
+        }
+        if let Err(error) = converse(&guest, &hub, &mut log).await {
+            tracing::debug!(instance = %guest.spec.name, %error, "lxc-console has ended");
+        }
+        log.pass_on(&hub).await;
+        tokio::time::sleep(CONSOLE_PAUSE).await;
+    }
+}
+
+async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Result<()> {
+    let (Terminal { mut output, mut input }, theirs) = Terminal::pair()?;
+    let console = lxc("lxc-console", guest).args(["--tty", "0"]);
+    let command = Command::new(SHELL).args(["-c", r#"exec "$0" "$@" 2>&1"#]);
+    let command = command.arg(console.program()).args(console.arguments());
+    let _ends_with_its_terminal = Connected::start(&command, theirs, Path::new("/dev/null"))
+        .map_err(std::io::Error::other)?;
+    // Its greeting says that it is connected. Input before that would be discarded.
+    read_quietly(&mut output, |_| {}).await?;
+    log.pass_on(hub).await;
+    let reading = async {
+        while read_quietly(&mut output, |_| {}).await? {
+            log.pass_on(hub).await;
+        }
+        Ok(())
+    };
+    let writing = async {
+        loop {
+            let doubled = |byte| std::iter::repeat_n(byte, if byte == ESCAPE { 2 } else { 1 });
+            let bytes: Vec<u8> = hub.take_input().await.into_iter().flat_map(doubled).collect();
+            input.write_all(&bytes).await?;
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = reading => ended,
+        ended = writing => ended,
+    }
+}
+
+struct Log {
+    path: PathBuf,
+    offset: u64,
+}
+
+impl Log {
+    async fn pass_on(&mut self, hub: &ConsoleHub) {
+        let offset = self.offset;
+        let read = on_path("read", self.path.clone(), move |path| {
+            let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+            // LXC empties it when it is full.
+            let offset = if file.metadata()?.len() < offset { 0 } else { offset };
+            file.seek(SeekFrom::Start(offset))?;
+            Ok((offset + file.read_to_end(&mut bytes)? as u64, bytes))
+        });
+        if let Ok((offset, bytes)) = read.await {
+            self.offset = offset;
+            hub.push_output(&bytes);
+        }
+    }
+}
+
+impl Driver for Lxc {
+    fn kind(&self) -> HypervisorKind {
+        HypervisorKind::Lxc
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities { console: true, pause: false, mover: None }
+    }
+
+    fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
+        Box::pin(async { self.version.get_or_try_init(|| self.probe()).await.cloned() })
+    }
+
+    fn accelerator(&self) -> &'static str {
+        "native"
+    }
+
+    fn occupied_bytes(&self, guest: &Guest) -> u64 {
+        cgroup(guest).occupied_bytes().unwrap_or_default()
+    }
+
+    fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
+        Box::pin(async { self.check(spec).map(|()| Vec::new()) })
+    }
+
+    fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async {
+            let params = params(&guest.spec)?;
+            let file = config_file(guest, params);
+            on_path("write", guest.dir.join("config"), |path| std::fs::write(path, file)).await?;
+            let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();
+            enclosure::create(guest, controllers).await
+        })
+    }
+
+    fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.start(guest))
+    }
+
+    fn observe<'a>(
+        &'a self,
+        guests: &'a [Arc<Guest>],
+    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
+        Box::pin(enclosure::observe(guests, |status| match status {
+            0 | POWERED_OFF => Seen::PoweredOff,
+            _ => Seen::Crashed,
+        }))
+    }
+
+    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        let stop = lxc("lxc-stop", guest).args(["--nokill", "--nowait"]);
+        Box::pin(async { self.config.run("ask a container to shut down", stop).await.map(drop) })
+    }
+
+    fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(enclosure::destroy(guest))
+    }
+
+    fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(enclosure::set_memory(guest, to))
+    }
+
+    fn attach<'a>(
+        &'a self,
+        guest: &'a Arc<Guest>,
+        hub: Arc<ConsoleHub>,
+    ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
+        Box::pin(async { Ok(Some(Box::pin(pump(Arc::clone(guest), hub)) as Pump)) })
+    }
+}

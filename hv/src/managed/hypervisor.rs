@@ -1,0 +1,325 @@
+//! The contract of a hypervisor, on top of a driver.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::errors::Fault;
+use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::node_calls::{CallOutcome, InstanceStart, Recovery};
+use gantry_model::objects::{GuestSpec, Volume};
+use gantry_model::params::HypervisorKind;
+use gantry_model::report::GuestReport;
+use gantry_model::units::MiB;
+use gantry_wire::ErrorChain;
+use tokio::sync::broadcast;
+use uuid::Uuid;
+
+use super::driver::{Driver, Seen, facts_of};
+use super::life::{Core, Locked, ends_on_reboot};
+use super::record::{self, Guest, Phase};
+use super::{ManagedConfig, until};
+use crate::capabilities::{
+    Balloon, Capabilities, ConsoleStream, DiskResize, Pause, Reset, SerialConsole,
+};
+use crate::contract::{
+    Device, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started, StoppedBy,
+};
+use crate::epoch::{other_epoch, unknown};
+use crate::error::{HvError, invalid};
+use crate::patience::Patience;
+use crate::resources::{KernelView, Resources};
+
+/// How long a guest may take to shut down for a soft reboot, which is clean in Ganeti's Xen and
+/// LXC (H134). With the new start it must fit into the five minutes of a call.
+const REBOOT_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// Xen, LXC or chroot on one node: see [`crate::xen`] and [`crate::container`]. One of each kind
+/// per state directory at a time.
+pub struct Managed {
+    pub(super) core: Arc<Core>,
+}
+
+impl Managed {
+    pub(crate) fn new(driver: impl Driver, config: ManagedConfig) -> Self {
+        Self { core: Core::new(Arc::new(driver), config) }
+    }
+
+    async fn start_guest(
+        &self,
+        spec: &GuestSpec,
+        disks: &[Device],
+        paused: bool,
+    ) -> Result<Started, HvError> {
+        let instance = spec.instance;
+        let (mut locked, found) = self.core.lock(instance).await?;
+        let found = match found {
+            None => {
+                locked.start(self.core.plan(spec, disks, Phase::Creating).await?, paused).await?
+            }
+            Some((guest, seen)) => match (same_epoch(&guest, spec.epoch)?, seen) {
+                (Phase::Arriving, _) => return Err(HvError::Incoming { instance }),
+                (Phase::Moved, _) => return Err(HvError::MovedOrEnded { instance }),
+                (Phase::Created, _) if !paused => locked.run(&guest, GuestChange::Started).await?,
+                (_, Seen::Paused) if !paused => locked.run(&guest, GuestChange::Resumed).await?,
+                _ => Some((guest, seen)),
+            },
+        };
+        let (guest, seen) = found.ok_or(HvError::NotRunning { instance })?;
+        Ok(Started { report: self.core.report(&guest, seen), notes: Vec::new() })
+    }
+
+    /// The lock of a guest that executes.
+    pub(super) async fn running(&self, id: InstanceUuid) -> Result<(Locked, Arc<Guest>), HvError> {
+        match self.core.lock(id).await? {
+            (locked, Some((guest, Seen::Running))) if guest.phase == Phase::Executing => {
+                Ok((locked, guest))
+            }
+            _ => Err(HvError::NotRunning { instance: id }),
+        }
+    }
+
+    async fn list_guests(&self) -> Result<Listing, HvError> {
+        let instances = self.core.instances().await?;
+        let (guests, mut listing) = (self.core.guests(), Listing::default());
+        let mut seen = BTreeMap::new();
+        if !guests.is_empty() {
+            match self.core.driver.observe(&guests).await {
+                Ok(all) => seen.extend(guests.iter().map(|guest| guest.instance()).zip(all)),
+                Err(error) => {
+                    let failed =
+                        |id| (id, HvError::Unexpected { why: ErrorChain(&error).to_string() });
+                    listing.unreadable.extend(instances.into_iter().map(failed));
+                    return Ok(listing);
+                }
+            }
+        }
+        for instance in instances {
+            match self.core.query(instance, seen.get(&instance).copied()).await {
+                Ok(report) => listing.guests.extend(report),
+                Err(error) => drop(listing.unreadable.insert(instance, error)),
+            }
+        }
+        Ok(listing)
+    }
+
+    async fn recover_intent(&self, intent: GuestIntent<'_>) -> Result<Recovery, HvError> {
+        let done = Recovery::Done(CallOutcome::default());
+        Ok(match intent {
+            GuestIntent::Start(start) => self.recover_start(start).await?,
+            GuestIntent::Stop(stop) => match self.core.lock(stop.instance).await? {
+                (_, Some(_)) => Recovery::NotStarted,
+                (_, None) => done,
+            },
+            // Taking the lock finishes a reset that has begun, or ends the guest.
+            GuestIntent::Reboot(reboot) => match self.core.lock(reboot.instance).await? {
+                (_, Some((guest, _))) if guest.reset == Some(reboot.mark) => done,
+                (_, Some(_)) => Recovery::NotStarted,
+                (_, None) => {
+                    let error = HvError::NotRunning { instance: reboot.instance };
+                    Recovery::Failed(Fault::new(error.code(), error.to_string()))
+                }
+            },
+        })
+    }
+
+    async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
+        let (instance, epoch) = (start.spec.instance, start.spec.epoch);
+        let (mut locked, found) = self.core.lock(instance).await?;
+        let Some((guest, seen)) = found else {
+            return Ok(match record::read_end(&self.core.dir(instance)).await? {
+                Some(ended) if ended.epoch > epoch => other_epoch(epoch, ended.epoch),
+                Some(ended) if ended.epoch == epoch && ended.executed => {
+                    let notes = vec!["the guest was started and has ended since".to_owned()];
+                    Recovery::Done(CallOutcome::with_notes(notes))
+                }
+                _ => Recovery::NotStarted,
+            });
+        };
+        if guest.spec.epoch != epoch {
+            return Ok(other_epoch(epoch, guest.spec.epoch));
+        }
+        if start.paused || seen != Seen::Paused {
+            return Ok(Recovery::Done(CallOutcome::default()));
+        }
+        if guest.phase == Phase::Created {
+            locked.end(&guest, Seen::Absent, "").await?;
+        }
+        Ok(Recovery::NotStarted)
+    }
+
+    async fn reset_guest(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
+        let (mut locked, guest) = self.running(instance).await?;
+        if ends_on_reboot(&guest) {
+            return Err(HvError::EndsOnReset { instance });
+        }
+        let marked = Guest { phase: Phase::Restarting, reset: Some(mark), ..Guest::clone(&guest) };
+        let guest = locked.save(marked).await?;
+        let mut patience = Patience::from(REBOOT_TIME_MAX);
+        self.core.ask(&guest, &mut patience).await;
+        let has_ended =
+            || async { Ok((self.core.observe(&guest).await? != Seen::Running).then_some(())) };
+        patience.wait(Duration::MAX, until(REBOOT_TIME_MAX, has_ended)).await;
+        if locked.restart(&guest).await?.is_some() {
+            return Ok(());
+        }
+        let why = record::read_end(&guest.dir).await?.map(|ended| ended.detail);
+        Err(HvError::Unexpected { why: why.unwrap_or_default() })
+    }
+}
+
+/// The phase of a guest, unless it is of another start.
+pub(super) fn same_epoch(guest: &Guest, asked: RunEpoch) -> Result<Phase, HvError> {
+    match guest.spec.epoch {
+        running if running == asked => Ok(guest.phase),
+        running => Err(HvError::OtherEpochRuns { instance: guest.instance(), asked, running }),
+    }
+}
+
+impl Hypervisor for Managed {
+    fn kind(&self) -> HypervisorKind {
+        self.core.driver.kind()
+    }
+
+    fn capabilities(&self) -> Capabilities<'_> {
+        let abilities = self.core.driver.abilities();
+        Capabilities {
+            console: abilities.console.then_some(self),
+            pause: abilities.pause.then_some(self),
+            live_migration: abilities.mover.is_some().then_some(self),
+            reset: Some(self),
+            balloon: Some(self),
+            disk_resize: Some(self),
+            ..Capabilities::default()
+        }
+    }
+
+    fn node_facts(&self) -> BoxFuture<'_, HvFacts> {
+        Box::pin(facts_of(&*self.core.driver))
+    }
+
+    fn resources<'a>(
+        &'a self,
+        kernel: &'a KernelView,
+    ) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(async { self.core.driver.resources(kernel).await })
+    }
+
+    fn occupied_bytes(&self, instance: InstanceUuid) -> u64 {
+        self.core.guest(instance).map_or(0, |guest| self.core.driver.occupied_bytes(&guest))
+    }
+
+    fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
+        Box::pin(self.core.validate(spec))
+    }
+
+    fn start<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>> {
+        Box::pin(self.start_guest(spec, disks, false))
+    }
+
+    fn stop(
+        &self,
+        instance: InstanceUuid,
+        patience: Patience,
+    ) -> BoxFuture<'_, Result<StoppedBy, HvError>> {
+        Box::pin(self.core.stop(instance, patience))
+    }
+
+    fn query(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Option<GuestReport>, HvError>> {
+        Box::pin(self.core.query(instance, None))
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Listing, HvError>> {
+        Box::pin(self.list_guests())
+    }
+
+    fn events(&self) -> broadcast::Receiver<HvEvent> {
+        self.core.events.subscribe()
+    }
+
+    fn recover<'a>(&'a self, intent: GuestIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(async move {
+            let recovered = self.recover_intent(intent).await;
+            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+        })
+    }
+}
+
+impl SerialConsole for Managed {
+    fn console(
+        &self,
+        instance: InstanceUuid,
+    ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>> {
+        Box::pin(async move {
+            let (mut locked, found) = self.core.lock(instance).await?;
+            found.ok_or(HvError::NotRunning { instance })?;
+            // One that is arriving gets its terminal later.
+            let hub = locked.live.hub.get_or_insert_default();
+            Ok(Box::new(hub.open()) as Box<dyn ConsoleStream>)
+        })
+    }
+
+    fn last_output(&self, instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        Box::pin(async move {
+            match self.core.has_had_guests().await {
+                true => record::last_output(&self.core.dir(instance)).await,
+                false => Vec::new(),
+            }
+        })
+    }
+}
+
+impl Reset for Managed {
+    fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.reset_guest(instance, mark))
+    }
+}
+
+impl Pause for Managed {
+    fn start_paused<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>> {
+        Box::pin(self.start_guest(spec, disks, true))
+    }
+}
+
+impl Balloon for Managed {
+    fn set_memory(
+        &self,
+        instance: InstanceUuid,
+        memory: MiB,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(async move {
+            let (mut locked, guest) = self.running(instance).await?;
+            if memory == MiB(0) || memory > guest.spec.memory {
+                return Err(invalid("memory", memory, &format!("1 MiB to {}", guest.spec.memory)));
+            }
+            self.core.driver.set_memory(&guest, memory).await?;
+            let guest = locked.save(Guest { memory, ..Guest::clone(&guest) }).await?;
+            self.core.tell(&guest, GuestChange::Resized);
+            Ok(())
+        })
+    }
+}
+
+impl DiskResize for Managed {
+    /// The kernel passes the new size of a device on by itself, but not that of a file.
+    fn resize_disk<'a>(&'a self, disk: &'a Volume, _: u64) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async move {
+            let instance = disk.instance;
+            let (_locked, found) = self.core.lock(instance).await?;
+            let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
+            let mut disks = guest.spec.disks.iter().zip(&guest.disks);
+            let found = disks.find(|(known, _)| known.uuid == disk.uuid);
+            let (_, path) = found.ok_or(HvError::NoSuchDisk { instance, disk: disk.uuid })?;
+            self.core.config.on_loops(path, "--set-capacity").await
+        })
+    }
+}

@@ -1,0 +1,276 @@
+//! The two ends of a migration. The records decide where the guest executes; a [`Mover`] only
+//! carries its memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::durable;
+use gantry_model::facts::MovableGuest;
+use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::node_calls::{CallOutcome, Recovery};
+use gantry_model::objects::GuestSpec;
+use gantry_wire::ErrorChain;
+use tokio::net::UnixListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::driver::{Driver, Mover, Seen};
+use super::hypervisor::{Managed, same_epoch};
+use super::life::Locked;
+use super::on_path;
+use super::record::{self, ARRIVED, Guest, Phase};
+use crate::contract::{Device, GuestChange};
+use crate::epoch::{other_epoch, unknown};
+use crate::error::HvError;
+use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
+use crate::patience::Left;
+
+/// Short, because the path of a socket has at most 107 bytes.
+const SOCKET: &str = "in";
+
+/// The connection is there before anybody asks; this only covers a busy node.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// How long the devices of a guest may take to come up after its memory has arrived.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    Receiving,
+    Over(Result<(), String>),
+}
+
+/// The task that receives a guest.
+pub(super) struct Arrival {
+    task: JoinSet<()>,
+    stage: watch::Receiver<Stage>,
+}
+
+impl Arrival {
+    fn begin(driver: Arc<dyn Driver>, guest: Arc<Guest>, listener: UnixListener) -> Self {
+        let ((tell, stage), mut task) = (watch::channel(Stage::Waiting), JoinSet::new());
+        task.spawn(async move {
+            let received = async {
+                let path = guest.dir.join(SOCKET);
+                let accepted = listener.accept().await;
+                let (stream, _) = accepted.map_err(|source| HvError::Io {
+                    attempt: "accept on",
+                    path,
+                    source,
+                })?;
+                drop(listener);
+                tell.send_replace(Stage::Receiving);
+                mover(&*driver)?.receive(&guest, stream).await?;
+                on_path("write", guest.dir.join(ARRIVED), |path| std::fs::write(path, "")).await
+            };
+            let result = received.await.map_err(|error| ErrorChain(&error).to_string());
+            tell.send_replace(Stage::Over(result));
+        });
+        Self { task, stage }
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        match &*self.stage.borrow() {
+            Stage::Over(result) => result.clone().err(),
+            Stage::Waiting | Stage::Receiving => None,
+        }
+    }
+
+    pub(super) async fn cancel(mut self) {
+        self.task.shutdown().await;
+    }
+
+    async fn wait(&mut self) -> Result<(), String> {
+        let connected = self.stage.wait_for(|stage| *stage != Stage::Waiting);
+        if tokio::time::timeout(CONNECT_TIME_MAX, connected).await.is_err() {
+            return Err("nothing was sent".to_owned());
+        }
+        let over = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_)));
+        match tokio::time::timeout(LOAD_TIME_MAX, over).await.ok().and_then(Result::ok).as_deref() {
+            Some(Stage::Over(result)) => result.clone(),
+            _ => Err(format!("it was not loaded within {} s", LOAD_TIME_MAX.as_secs())),
+        }
+    }
+}
+
+fn mover(driver: &dyn Driver) -> Result<&dyn Mover, HvError> {
+    let unsupported = HvError::Unsupported { kind: driver.kind(), what: "move running guests" };
+    driver.abilities().mover.ok_or(unsupported)
+}
+
+impl Managed {
+    async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
+        let socket = self.core.dir(spec.instance).join(SOCKET);
+        let (mut locked, found) = self.core.lock(spec.instance).await?;
+        if let Some((guest, _)) = found {
+            return same_epoch(&guest, spec.epoch).map(|_| Endpoint::Socket(socket));
+        }
+        let guest = locked.begin(self.core.plan(spec, disks, Phase::Arriving).await?).await?;
+        let listening = on_path("listen on", socket.clone(), |path| {
+            durable::remove(&path.with_file_name(ARRIVED))?;
+            durable::remove(path)?;
+            UnixListener::bind(path)
+        });
+        match listening.await {
+            Ok(listener) => {
+                let driver = Arc::clone(&self.core.driver);
+                locked.live.arrival = Some(Arrival::begin(driver, guest, listener));
+                Ok(Endpoint::Socket(socket))
+            }
+            Err(error) => locked.end(&guest, Seen::Absent, "").await.and(Err(error)),
+        }
+    }
+
+    async fn migrate_guest(
+        &self,
+        mut departure: Departure,
+        passage: &dyn Passage,
+    ) -> Result<(), HvError> {
+        let instance = departure.instance;
+        let guest = match self.core.lock(instance).await?.1 {
+            Some((guest, _)) if guest.phase == Phase::Moved => return Ok(()),
+            Some((guest, Seen::Running)) => guest,
+            _ => return Err(HvError::NotRunning { instance }),
+        };
+        if departure.patience.left() == Left::GivenUp {
+            return Err(HvError::Stays { instance });
+        }
+        let to = passage.open().await?;
+        let sent = mover(&*self.core.driver)?.send(&guest, departure, to).await;
+        let (mut locked, found) = self.core.lock(instance).await?;
+        let Some((guest, seen)) = found else {
+            return sent.and(Err(HvError::NotRunning { instance }));
+        };
+        match sent {
+            Ok(sent) if seen != Seen::Running => {
+                locked.enter(&guest, Phase::Moved).await?;
+                locked.live.sent = Some(sent);
+                Ok(())
+            }
+            Ok(_) => Err(HvError::NotSent { instance, why: "it runs again on this node".into() }),
+            Err(error) => {
+                if let Err(error) = self.core.driver.run(&guest).await {
+                    // The job resumes the guest when it rolls back, and reports if that fails too.
+                    tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    async fn resume_guest(&self, instance: InstanceUuid, epoch: RunEpoch) -> Result<(), HvError> {
+        let (mut locked, found) = self.core.lock(instance).await?;
+        let Some((guest, seen)) = found else {
+            return match record::read_end(&self.core.dir(instance)).await? {
+                Some(ended) if ended.epoch == epoch && ended.executed => Ok(()),
+                Some(ended) if ended.epoch == epoch => {
+                    Err(HvError::NotArrived { instance, why: ended.detail })
+                }
+                _ => Err(HvError::NotAccepted { instance, epoch }),
+            };
+        };
+        match same_epoch(&guest, epoch)? {
+            Phase::Arriving => self.let_arrive(&mut locked, &guest).await,
+            Phase::Executing if seen == Seen::Running => Ok(()),
+            _ => {
+                locked.live.sent = None;
+                locked.run(&guest, GuestChange::Resumed).await.map(drop)
+            }
+        }
+    }
+
+    async fn let_arrive(&self, locked: &mut Locked, guest: &Arc<Guest>) -> Result<(), HvError> {
+        let instance = guest.instance();
+        let mut arrived = match &mut locked.live.arrival {
+            Some(arrival) => arrival.wait().await,
+            None => match on_path("read", guest.dir.join(ARRIVED), durable::read).await? {
+                Some(_) => Ok(()),
+                None => Err("the daemon was restarted meanwhile".to_owned()),
+            },
+        };
+        if arrived.is_ok() && self.core.observe(guest).await? != Seen::Paused {
+            arrived = Err("it has disappeared".to_owned());
+        }
+        if let Err(why) = arrived {
+            locked.end(guest, Seen::Absent, &why).await?;
+            return Err(HvError::NotArrived { instance, why });
+        }
+        locked.live.arrival = None;
+        locked.attach(guest).await;
+        let running = locked.run(guest, GuestChange::Started).await;
+        running.map(drop).map_err(|error| HvError::MayHaveRun { instance, source: error.into() })
+    }
+
+    async fn recover_migration(&self, intent: MigrationIntent<'_>) -> Result<Recovery, HvError> {
+        let done = Recovery::Done(CallOutcome::default());
+        match intent {
+            MigrationIntent::Accept(accept) => {
+                Ok(match self.core.lock(accept.spec.instance).await?.1 {
+                    Some((guest, _)) if guest.spec.epoch == accept.spec.epoch => done,
+                    Some((guest, _)) => other_epoch(accept.spec.epoch, guest.spec.epoch),
+                    None => Recovery::NotStarted,
+                })
+            }
+            MigrationIntent::Migrate(migrate) => match self.core.lock(migrate.instance).await?.1 {
+                Some((guest, _)) if guest.phase == Phase::Moved => Ok(done),
+                Some(_) => Ok(Recovery::NotStarted),
+                None => Err(HvError::MovedOrEnded { instance: migrate.instance }),
+            },
+        }
+    }
+}
+
+impl LiveMigration for Managed {
+    fn movable<'a>(
+        &'a self,
+        configured: &'a GuestSpec,
+    ) -> BoxFuture<'a, Result<Option<MovableGuest>, HvError>> {
+        Box::pin(async move {
+            let found = self.core.lock(configured.instance).await?.1;
+            let Some((guest, seen)) = found else { return Ok(None) };
+            let (fits, not_live) = mover(&*self.core.driver)?.fits(&guest, configured).await?;
+            Ok(Some(MovableGuest {
+                report: self.core.report(&guest, seen),
+                machine: None,
+                version: self.core.driver.version().await?,
+                fits,
+                not_live,
+                places: Default::default(),
+                dimms: Vec::new(),
+            }))
+        })
+    }
+
+    fn accept<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Endpoint, HvError>> {
+        Box::pin(self.accept_guest(spec, disks))
+    }
+
+    fn migrate<'a>(
+        &'a self,
+        departure: Departure,
+        passage: &'a dyn Passage,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.migrate_guest(departure, passage))
+    }
+
+    fn resume(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.resume_guest(instance, epoch))
+    }
+
+    fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery> {
+        Box::pin(async move {
+            let recovered = self.recover_migration(intent).await;
+            recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a migration"))
+        })
+    }
+}

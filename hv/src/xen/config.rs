@@ -1,0 +1,190 @@
+//! The configuration file of a domain, in the syntax of xl.cfg(5).
+
+use std::path::{Path, PathBuf};
+
+use gantry_model::objects::{DiskMode, GuestSpec, Nic, NicMode};
+use gantry_model::params::{CpuMask, CpuSet, HvParams, ParamRef, XenHvmParams, XenPvmParams};
+use gantry_model::units::MiB;
+
+/// The port of VNC's display 0.
+const VNC_PORT_FIRST: u16 = 5_900;
+
+/// Xen insists on a hotplug script. With this one the daemon connects the interface.
+const NO_SCRIPT: &str = "/bin/true";
+
+/// Everything that the file depends on.
+pub(super) struct Plan<'a> {
+    pub(super) spec: &'a GuestSpec,
+    pub(super) disks: &'a [PathBuf],
+    pub(super) memory: MiB,
+    pub(super) block_script: &'a Path,
+    pub(super) vif_script: Option<&'a str>,
+    pub(super) vnc_password: Option<&'a str>,
+}
+
+/// A parameter that holds text; empty if this kind of guest lacks it.
+pub(super) fn text<'a>(spec: &'a GuestSpec, name: &str) -> &'a str {
+    match spec.hvparams.get(name) {
+        Some(ParamRef::Text(text)) => text,
+        _ => "",
+    }
+}
+
+#[derive(Default)]
+struct File(String);
+
+impl File {
+    fn raw(&mut self, key: &str, value: &dyn std::fmt::Display) {
+        self.0.push_str(&format!("{key} = {value}\n"));
+    }
+
+    fn flag(&mut self, key: &str, is_on: bool) {
+        self.raw(key, &u8::from(is_on));
+    }
+
+    /// Xen has its own default for an empty one.
+    fn text(&mut self, key: &str, value: &str) {
+        if !value.is_empty() {
+            self.raw(key, &quoted(value));
+        }
+    }
+
+    fn list(&mut self, key: &str, values: &[String]) {
+        if !values.is_empty() {
+            let values: Vec<String> = values.iter().map(|value| quoted(value)).collect();
+            self.raw(key, &format!("[{}]", values.join(", ")));
+        }
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
+}
+
+pub(super) fn file(plan: &Plan<'_>) -> String {
+    let (spec, mut file) = (plan.spec, File::default());
+    file.text("name", spec.name.as_str());
+    file.text("uuid", &spec.instance.to_string());
+    file.raw("memory", &plan.memory.0);
+    file.raw("maxmem", &spec.memory.0);
+    file.raw("vcpus", &spec.vcpus);
+    let cpus = |set: &CpuSet| set.list().unwrap_or_else(|| "all".to_owned());
+    match CpuMask::parse(text(spec, "cpu_mask")) {
+        Ok(CpuMask::Guest(set)) => file.text("cpus", &set.list().unwrap_or_default()),
+        Ok(CpuMask::PerCpu(sets)) => file.list("cpus", &sets.iter().map(cpus).collect::<Vec<_>>()),
+        Err(_) => {}
+    }
+    for (key, name) in [("cap", "cpu_cap"), ("cpu_weight", "cpu_weight")] {
+        if let Some(ParamRef::Number(number @ 1..)) = spec.hvparams.get(name) {
+            file.raw(key, &number);
+        }
+    }
+    file.text("pool", text(spec, "cpu_pool"));
+    file.text("cpuid", text(spec, "cpuid"));
+    file.text("tsc_mode", text(spec, "tsc_mode"));
+    let devices = text(spec, "pci_pass").split_terminator(';').map(str::to_owned);
+    file.list("pci", &devices.collect::<Vec<_>>());
+    file.list("disk", &disks(plan));
+    file.list("vif", &spec.nics.iter().map(|nic| vif(plan, nic)).collect::<Vec<_>>());
+    match &spec.hvparams {
+        HvParams::XenPvm(params) => with_pvm(&mut file, params),
+        HvParams::XenHvm(params) => with_hvm(&mut file, params, plan),
+        _ => {}
+    }
+    file.0
+}
+
+fn with_pvm(file: &mut File, params: &XenPvmParams) {
+    file.text("type", &params.guest_type);
+    if params.use_bootloader {
+        file.text("bootloader", &params.bootloader_path);
+        let args = params.bootloader_args.split_whitespace().map(str::to_owned);
+        file.list("bootloader_args", &args.collect::<Vec<_>>());
+    } else {
+        file.text("kernel", &params.kernel_path);
+        file.text("ramdisk", &params.initrd_path);
+    }
+    file.text("root", &params.root_path);
+    file.text("extra", &params.kernel_args);
+}
+
+fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
+    file.text("type", "hvm");
+    file.text("firmware", &params.kernel_path);
+    if !params.device_model.is_empty() {
+        file.text("device_model_version", "qemu-xen");
+        file.text("device_model_override", &params.device_model);
+    }
+    file.text("boot", &params.boot_order);
+    file.text("serial", "pty");
+    file.text("soundhw", &params.soundhw);
+    file.flag("acpi", params.acpi);
+    file.flag("pae", params.pae);
+    file.flag("viridian", params.viridian);
+    file.flag("localtime", params.use_localtime);
+    file.flag("xen_platform_pci", params.disk_type == "paravirtual");
+    // Also without a display, so that switching one on does not change the machine.
+    file.flag("usb", true);
+    file.list("usbdevice", &["tablet".to_owned()]);
+    let display = plan.spec.network_port.and_then(|port| port.checked_sub(VNC_PORT_FIRST));
+    let display = display.filter(|_| !params.vnc_bind_address.is_empty());
+    file.flag("vnc", display.is_some());
+    if let Some(display) = display {
+        file.text("vnclisten", &params.vnc_bind_address);
+        file.raw("vncdisplay", &display);
+        file.flag("vncunused", false);
+        file.text("vncpasswd", plan.vnc_password.unwrap_or_default());
+    }
+}
+
+/// `target` comes last, because it takes the rest of the text, commas included.
+fn disks(plan: &Plan<'_>) -> Vec<String> {
+    let (prefix, cdrom) = (text(plan.spec, "blockdev_prefix"), text(plan.spec, "cdrom_image_path"));
+    // The CD drive is the third IDE device, as in Ganeti.
+    let letters = ('a'..='z').filter(|letter| *letter != 'c' || cdrom.is_empty());
+    let all = plan.spec.disks.iter().zip(plan.disks).zip(letters).map(|((disk, path), letter)| {
+        let fits = match prefix {
+            "hd" => letter <= 'd',
+            _ => letter <= 'p',
+        };
+        let prefix = if fits { prefix } else { "xvd" };
+        let access = if disk.mode == DiskMode::Ro { "ro" } else { "rw" };
+        let (script, path) = (plan.block_script.display(), path.display());
+        format!("format=raw,vdev={prefix}{letter},access={access},script={script},target={path}")
+    });
+    let drive = format!("format=raw,vdev=hdc,devtype=cdrom,backendtype=qdisk,target={cdrom}");
+    all.chain((!cdrom.is_empty()).then_some(drive)).collect()
+}
+
+fn vif(plan: &Plan<'_>, nic: &Nic) -> String {
+    let mut vif = format!("mac={},script={}", nic.mac, plan.vif_script.unwrap_or(NO_SCRIPT));
+    if let Some(ip) = nic.ip {
+        vif.push_str(&format!(",ip={ip}"));
+    }
+    let link = nic.nicparams.link.as_deref().unwrap_or_default();
+    match (nic.nicparams.mode, nic.nicparams.vlan.as_deref().unwrap_or_default()) {
+        (Some(NicMode::Bridged), _) => vif.push_str(&format!(",bridge={link}")),
+        // Xen's script wants a dot before the untagged VLAN, which is optional in Ganeti.
+        (Some(NicMode::Openvswitch), vlan) => {
+            let dot = if vlan.starts_with(|it: char| it.is_ascii_digit()) { "." } else { "" };
+            vif.push_str(&format!(",bridge={link}{dot}{vlan}"));
+        }
+        (Some(NicMode::Routed) | None, _) => {}
+    }
+    match &plan.spec.hvparams {
+        HvParams::XenHvm(params) if params.emulates_nics() => {
+            format!("{vif},type=ioemu,model={}", params.nic_type)
+        }
+        _ => format!("{vif},type=vif"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_cannot_end_its_quotes() {
+        assert_eq!(quoted("a\" b='c' \\"), r#""a\" b='c' \\""#);
+    }
+}

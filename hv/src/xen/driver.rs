@@ -1,0 +1,456 @@
+//! The life of a domain.
+
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::terminal::Terminal;
+use gantry_host::{Command, ImagePaths, PathList, durable, find_by_arguments, may_execute};
+use gantry_model::objects::{DiskMode, GuestSpec};
+use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::units::MiB;
+use tokio::sync::OnceCell;
+
+use super::config::{self, Plan, text};
+use super::xl::{self, Domain, Info};
+use crate::console::ConsoleHub;
+use crate::error::{HvError, invalid};
+use crate::managed::{
+    Abilities, Driver, Guest, ManagedConfig, Pump, Seen, on_path, pump_terminal, until,
+};
+use crate::resources::{KernelView, Resources};
+use crate::wiring::{Wiring, program};
+
+const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];
+const XENSTORE: [&str; 2] = ["/usr/bin/xenstore", "/usr/local/bin/xenstore"];
+
+/// Connects interfaces instead of the daemon, with the environment of Ganeti's network scripts.
+const NETWORK_SCRIPT: &str = "/etc/gantry/xen-vif-bridge";
+
+/// The hotplug script to which Ganeti's own one hands over (X209).
+const CUSTOM_VIF_SCRIPT: &str = "/etc/xen/scripts/vif-custom";
+
+/// How the paths of Xen's own programs and firmware begin.
+const OWN_FILES: [&str; 5] = [
+    "/usr/lib/xen",
+    "/usr/libexec/xen",
+    "/usr/lib/grub-xen/",
+    "/etc/xen/scripts/",
+    "/usr/bin/pygrub",
+];
+
+/// In the state directory: other programs that parameters may name.
+const PROGRAMS_FILE: &str = "xen-programs";
+
+/// Scrubbing the memory of a large guest takes minutes; a call has five.
+const BUILD_TIME_MAX: Duration = Duration::from_secs(240);
+
+/// How long a guest may take to follow its balloon, to get its terminal, or to leave a suspension.
+const FOLLOW_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// `xl list` rounds, and a guest's drivers hold some pages more or less.
+const BALLOON_SLACK: u64 = 2;
+
+const NICS_MAX: usize = 8;
+
+pub(super) struct Xen {
+    kind: HypervisorKind,
+    pub(super) config: ManagedConfig,
+    is_dom0: bool,
+    /// For what only a reboot changes.
+    info: OnceCell<Info>,
+}
+
+pub(super) fn xl_program() -> Result<PathBuf, HvError> {
+    program(&XL, "xen-utils")
+}
+
+pub(super) fn config_path(guest: &Guest) -> PathBuf {
+    guest.dir.join("xl.cfg")
+}
+
+impl Xen {
+    pub(super) fn new(kind: HypervisorKind, config: ManagedConfig) -> Self {
+        Self { kind, config, is_dom0: gantry_host::is_xen_dom0(), info: OnceCell::new() }
+    }
+
+    pub(super) async fn xl(&self, attempt: &'static str, args: &[&str]) -> Result<String, HvError> {
+        let mut command = Command::new(xl_program()?).args(args);
+        if matches!(args, ["create" | "destroy", ..]) {
+            command = command.timeout(BUILD_TIME_MAX);
+        }
+        Ok(self.config.run(attempt, command).await?.text())
+    }
+
+    async fn xenstore(&self, args: &[&str]) -> Result<String, HvError> {
+        let command = Command::new(program(&XENSTORE, "xenstore-utils")?).args(args);
+        Ok(self.config.run("use Xenstore", command).await?.text().trim().to_owned())
+    }
+
+    async fn fresh_info(&self) -> Result<Info, HvError> {
+        if !self.is_dom0 {
+            return Err(HvError::Unexpected { why: "this node was not booted under Xen".into() });
+        }
+        Ok(Info::new(&self.xl("ask Xen about the node", &["info"]).await?))
+    }
+
+    pub(super) async fn info(&self) -> Result<&Info, HvError> {
+        self.info.get_or_try_init(|| self.fresh_info()).await
+    }
+
+    async fn domains(&self) -> Result<Vec<Domain>, HvError> {
+        match self.is_dom0 {
+            true => xl::domains(&self.xl("list Xen's domains", &["list", "-v"]).await?),
+            false => Ok(Vec::new()),
+        }
+    }
+
+    async fn find(&self, guest: &Guest) -> Result<Option<Domain>, HvError> {
+        Ok(self.domains().await?.into_iter().find(|domain| domain.uuid == guest.instance().0))
+    }
+
+    pub(super) async fn domain(&self, guest: &Guest) -> Result<Domain, HvError> {
+        self.find(guest).await?.ok_or(HvError::NotRunning { instance: guest.instance() })
+    }
+
+    fn wiring(&self) -> Wiring<'_> {
+        let script = Some(Path::new(NETWORK_SCRIPT)).filter(|script| may_execute(script));
+        Wiring { runner: &*self.config.runner, script }
+    }
+
+    async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
+        let guest_type = text(spec, "guest_type");
+        if !self.info().await?.can(if guest_type == "pv" { "pv" } else { "hvm" }) {
+            let what = "run this type of guest on this node; see virt_caps in `xl info`";
+            return Err(HvError::Unsupported { kind: self.kind, what });
+        }
+        if spec.nics.len() > NICS_MAX {
+            let accepted = format!("at most {NICS_MAX}");
+            return Err(invalid("number of interfaces", spec.nics.len(), &accepted));
+        }
+        let is_emulated = |disk: &&gantry_model::objects::Volume| disk.index < 4;
+        let mut emulated = spec.disks.iter().filter(is_emulated);
+        if guest_type.is_empty() && emulated.any(|disk| disk.mode == DiskMode::Ro) {
+            return Err(invalid("mode", "ro", "rw for the first four disks, which are IDE disks"));
+        }
+        for (index, nic) in spec.nics.iter().enumerate().filter(|_| vif_script(spec).is_none()) {
+            nic.nicparams
+                .mode
+                .map(|mode| self.wiring().check_link(index, nic, mode))
+                .transpose()?;
+        }
+        let pool = text(spec, "cpu_pool");
+        if !pool.is_empty() {
+            let pools = self.xl("list Xen's CPU pools", &["cpupool-list"]).await?;
+            if !pools.lines().skip(1).any(|line| line.split(' ').next() == Some(pool)) {
+                return Err(invalid("cpu_pool", pool, "one that `xl cpupool-list` shows"));
+            }
+        }
+        let spec = spec.clone();
+        on_path("check", self.config.base.clone(), move |base| Ok(check_files(&spec, base))).await?
+    }
+
+    /// Writes the configuration of the domain and the script for its disks.
+    pub(super) async fn write_files(&self, guest: &Guest) -> Result<(), HvError> {
+        let guest = guest.clone();
+        on_path("write", config_path(&guest), move |path| {
+            let block_script = guest.dir.join("block");
+            durable::write(&block_script, include_bytes!("block.sh"))?;
+            std::fs::set_permissions(&block_script, PermissionsExt::from_mode(0o700))?;
+            let password = vnc_password(&guest.spec).map_err(io::Error::other)?;
+            let file = config::file(&Plan {
+                spec: &guest.spec,
+                disks: &guest.disks,
+                memory: guest.memory,
+                block_script: &block_script,
+                vif_script: vif_script(&guest.spec),
+                vnc_password: password.as_deref(),
+            });
+            std::fs::set_permissions(&guest.dir, PermissionsExt::from_mode(0o700))?;
+            std::fs::write(path, file)
+        })
+        .await
+    }
+
+    /// Connects the interfaces of a domain that is still paused.
+    pub(super) async fn connect(&self, guest: &Guest) -> Result<(), HvError> {
+        let spec = &guest.spec;
+        if spec.nics.is_empty() || vif_script(spec).is_some() {
+            return Ok(());
+        }
+        let id = self.domain(guest).await?.id;
+        for (index, nic) in spec.nics.iter().enumerate() {
+            for name in interfaces(spec, id, index) {
+                self.wiring().connect(&name, spec, (index, nic)).await?;
+            }
+            let status = format!("/local/domain/0/backend/vif/{id}/{index}/hotplug-status");
+            self.xenstore(&["write", &status, "connected"]).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, guest: &Guest) -> Result<(), HvError> {
+        if !self.is_dom0 {
+            return Ok(());
+        }
+        // An `xl` that has outlived its daemon would make the domain after we have looked.
+        let kill_makers = || async {
+            let n_makers = on_path("end the users of", config_path(guest), |path| {
+                let makers =
+                    find_by_arguments(&[&path.to_string_lossy()]).map_err(io::Error::other)?;
+                makers.iter().try_for_each(|it| it.kill().map(drop)).map_err(io::Error::other)?;
+                Ok(makers.len())
+            });
+            Ok((n_makers.await? == 0).then_some(()))
+        };
+        let why = "an `xl` that creates the guest does not end".to_owned();
+        until(FOLLOW_TIME_MAX, kill_makers).await?.ok_or(HvError::Unexpected { why })?;
+        if let Some(domain) = self.find(guest).await? {
+            let destroyed = self.xl("destroy a domain", &["destroy", &domain.id.to_string()]).await;
+            // It also fails when only a script or the device model was gone already.
+            if self.find(guest).await?.is_some() {
+                destroyed?;
+                return Err(HvError::Unexpected { why: "the domain survived `xl destroy`".into() });
+            }
+            for (index, nic) in guest.spec.nics.iter().enumerate() {
+                for name in interfaces(&guest.spec, domain.id, index) {
+                    self.wiring().forget(&name, nic).await?;
+                }
+            }
+        }
+        for file in guest.disks.iter().filter(|path| !path.starts_with("/dev")) {
+            self.config.on_loops(file, "--detach").await?;
+        }
+        Ok(())
+    }
+
+    async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {
+        // Pauses are counted, and only the `xl` that has suspended a domain ends its suspension.
+        let look = || async {
+            let domain = self.domain(guest).await?;
+            match domain.seen {
+                Seen::Suspended => Ok(None),
+                Seen::Paused => {
+                    self.xl("unpause a domain", &["unpause", &domain.id.to_string()]).await?;
+                    Ok(None)
+                }
+                _ => Ok(Some(())),
+            }
+        };
+        let why = "the domain stays suspended; shut the instance down and start it again".into();
+        until(FOLLOW_TIME_MAX, look).await?.ok_or(HvError::Unexpected { why })
+    }
+
+    async fn balloon(&self, guest: &Guest, wanted: MiB) -> Result<(), HvError> {
+        let before = self.domain(guest).await?;
+        let id = before.id.to_string();
+        let set = async |memory: MiB| {
+            self.xl("set the memory of a domain", &["mem-set", &id, &format!("{}m", memory.0)])
+                .await
+        };
+        set(wanted).await?;
+        let look = || async {
+            let has = self.domain(guest).await?.memory;
+            Ok((has.0.abs_diff(wanted.0) <= BALLOON_SLACK).then_some(()))
+        };
+        if until(FOLLOW_TIME_MAX, look).await?.is_some() {
+            return Ok(());
+        }
+        let has = self.domain(guest).await?.memory;
+        set(guest.memory).await?;
+        Err(HvError::NotResized { has, wanted, seconds: FOLLOW_TIME_MAX.as_secs() })
+    }
+
+    async fn terminal(&self, guest: &Guest) -> Result<Terminal, HvError> {
+        let device = if self.kind == HypervisorKind::XenHvm { "serial/0" } else { "console" };
+        let key = format!("/local/domain/{}/{device}/tty", self.domain(guest).await?.id);
+        let look =
+            || async { Ok(self.xenstore(&["read", &key]).await.ok().filter(|it| !it.is_empty())) };
+        let why = "Xen offers no terminal for it; check that xenconsoled runs".to_owned();
+        let path = until(FOLLOW_TIME_MAX / 12, look).await?.ok_or(HvError::Unexpected { why })?;
+        on_path("open", path.into(), Terminal::open).await
+    }
+
+    async fn machine(&self, kernel: &KernelView) -> Result<Resources, HvError> {
+        let (info, domains) = (self.fresh_info().await?, self.domains().await?);
+        let memory_of =
+            |uuid| domains.iter().find(|it| it.uuid == uuid).map_or(0, |it| it.memory.0);
+        let memory_guests = kernel.resources().memory_guests;
+        // A guest that is arriving or being built has only a part of its memory so far.
+        let promised: u64 =
+            memory_guests.iter().map(|(id, all)| all.0.saturating_sub(memory_of(id.0))).sum();
+        let cpus = info.number("nr_cpus")?;
+        let per_socket = info.number("cores_per_socket")? * info.number("threads_per_core")?;
+        Ok(Resources {
+            memory_total: MiB(info.number("total_memory")?.into()),
+            memory_free: MiB(u64::from(info.number("free_memory")?).saturating_sub(promised)),
+            memory_node: domains.iter().find(|it| it.id == 0).map_or(MiB(0), |it| it.memory),
+            memory_guests,
+            cpus,
+            cpu_sockets: cpus.checked_div(per_socket).unwrap_or_default(),
+            numa_nodes: info.number("nr_nodes")?,
+        })
+    }
+}
+
+/// The node's ends of an interface. A route can lead to the last one only, so that is the one which
+/// the guest ends up with.
+fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
+    let (own, emulated) = (format!("vif{domain}.{index}"), format!("vif{domain}.{index}-emu"));
+    match &spec.hvparams {
+        HvParams::XenHvm(params) if params.disk_type == "ioemu" => vec![own, emulated],
+        HvParams::XenHvm(params) if params.emulates_nics() => vec![emulated, own],
+        _ => vec![own],
+    }
+}
+
+fn vif_script(spec: &GuestSpec) -> Option<&str> {
+    let custom = || Some(CUSTOM_VIF_SCRIPT).filter(|script| may_execute(Path::new(script)));
+    Some(text(spec, "vif_script")).filter(|script| !script.is_empty()).or_else(custom)
+}
+
+/// An empty one would let everybody in.
+fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
+    let path = text(spec, "vnc_password_file");
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let is_file = Path::new(path).metadata().is_ok_and(|it| it.is_file() && it.len() <= 4_096);
+    let content = is_file.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default();
+    match content.lines().next().filter(|line| !line.is_empty()) {
+        Some(password) => Ok(Some(password.to_owned())),
+        None => Err(invalid("vnc_password_file", path, "a file with a password in its first line")),
+    }
+}
+
+/// Whoever sets parameters must not run any program of the node as root, nor read any file.
+fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
+    let boots: &[&'static str] = match &spec.hvparams {
+        HvParams::XenPvm(params) if params.use_bootloader => &["bootloader_path"],
+        _ => &["kernel_path", "initrd_path", "cdrom_image_path", "device_model"],
+    };
+    for field in boots.iter().copied().chain(["vif_script"]) {
+        let path = text(spec, field);
+        if path.is_empty() {
+            continue;
+        }
+        if !Path::new(path).exists() || Path::new(path).is_dir() {
+            return Err(invalid(field, path, "a file on this node"));
+        }
+        if field == "vif_script" && path.contains(',') {
+            return Err(invalid(field, path, "a path without commas"));
+        }
+        if OWN_FILES.iter().any(|own| path.starts_with(own)) {
+            continue;
+        }
+        if matches!(field, "bootloader_path" | "device_model" | "vif_script") {
+            let list = PathList::new(base.join(PROGRAMS_FILE));
+            if !list
+                .read()
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+                .iter()
+                .any(|it| it == Path::new(path))
+            {
+                let accepted = format!("one of Xen's own, or listed in {}", list.file().display());
+                return Err(invalid(field, path, &accepted));
+            }
+        } else if let Err(accepted) = ImagePaths::of_node(base).check(Path::new(path)) {
+            return Err(invalid(field, path, &accepted));
+        }
+    }
+    vnc_password(spec).map(drop)
+}
+
+impl Driver for Xen {
+    fn kind(&self) -> HypervisorKind {
+        self.kind
+    }
+
+    fn abilities(&self) -> Abilities<'_> {
+        Abilities { console: true, pause: true, mover: Some(self) }
+    }
+
+    fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
+        Box::pin(async {
+            let info = self.info().await?;
+            Ok(format!("Xen {}.{}", info.number("xen_major")?, info.number("xen_minor")?))
+        })
+    }
+
+    fn accelerator(&self) -> &'static str {
+        "xen"
+    }
+
+    fn resources<'a>(
+        &'a self,
+        kernel: &'a KernelView,
+    ) -> BoxFuture<'a, Result<Resources, HvError>> {
+        Box::pin(self.machine(kernel))
+    }
+
+    fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
+        Box::pin(async { self.check(spec).await.map(|()| Vec::new()) })
+    }
+
+    fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async {
+            self.write_files(guest).await?;
+            let file = config_path(guest);
+            self.xl("create a domain", &["create", "-q", "-e", "-p", &file.to_string_lossy()])
+                .await?;
+            self.connect(guest).await
+        })
+    }
+
+    fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.unpause(guest))
+    }
+
+    fn observe<'a>(
+        &'a self,
+        guests: &'a [Arc<Guest>],
+    ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
+        Box::pin(async {
+            let domains = self.domains().await?;
+            let find = |guest: &Arc<Guest>| domains.iter().find(|it| it.uuid == guest.instance().0);
+            Ok(guests.iter().map(|guest| find(guest).map_or(Seen::Absent, |it| it.seen)).collect())
+        })
+    }
+
+    fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async {
+            let id = self.domain(guest).await?.id.to_string();
+            // -F presses the power button of a guest without Xen's drivers. Otherwise `xl` waits a
+            // minute for the guest to acknowledge, and the guest's lock must not be held that long.
+            let args = ["shutdown", "-F", &id];
+            let asking = self.xl("ask a domain to shut down", &args);
+            tokio::time::timeout(FOLLOW_TIME_MAX / 12, asking)
+                .await
+                .map_or(Ok(()), |it| it.map(drop))
+        })
+    }
+
+    fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.remove(guest))
+    }
+
+    fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(self.balloon(guest, to))
+    }
+
+    fn attach<'a>(
+        &'a self,
+        guest: &'a Arc<Guest>,
+        hub: Arc<ConsoleHub>,
+    ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
+        Box::pin(async {
+            let terminal = self.terminal(guest).await?;
+            Ok(Some(Box::pin(async move { pump_terminal(terminal, &hub).await }) as Pump))
+        })
+    }
+}

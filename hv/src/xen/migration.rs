@@ -1,0 +1,209 @@
+//! Domains that move to another node.
+//!
+//! `xl migrate` and `xl migrate-receive` would decide between them where the guest runs, and leave
+//! it suspended for ever if the connection breaks at the wrong moment. So they never talk to each
+//! other. The new node runs `xl restore`, paused and with its own configuration. On the old node
+//! the daemon plays the receiver and never confirms the image: `xl migrate` waits, and ends the
+//! suspension when the daemon hangs up or dies. By then the daemon has paused the domain.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, Connected};
+use gantry_model::facts::FittingVersions;
+use gantry_model::objects::GuestSpec;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+use super::config::text;
+use super::driver::{Xen, config_path, xl_program};
+use super::stream::Image;
+use crate::error::{HvError, invalid};
+use crate::managed::{Guest, Mover, SHELL, Sent};
+use crate::migration::{Departure, Progress};
+use crate::patience::Left;
+
+/// What `xl migrate` expects before it sends.
+const GREETING: &[u8] = b"xl migration receiver ready, send binary domain data.\n";
+
+// In these scripts $0 is `xl`, and input and output are one socket, which `xl` cannot open by name.
+const SEND_LIVE: &str = r#"exec "$0" migrate -s '' "$1" 'cat <&3 & exec cat >&3' 3<&0 <&- >&2"#;
+/// If SIGPIPE killed `xl`, nothing would end the suspension.
+const SEND_PAUSED: &str = r#"trap '' PIPE; "$0" save -p "$1" /proc/self/fd/1 | cat"#;
+const RECEIVE: &str = r#"cat | "$0" restore -e -p "$1" /proc/self/fd/0 >&2"#;
+
+/// A guest has a minute to acknowledge its suspension, during which nothing is sent.
+const STALLED_MAX: Duration = Duration::from_secs(90);
+
+/// How long `xl` is waited for to say why it has stopped.
+const FAREWELL_MAX: Duration = Duration::from_secs(10);
+
+const PIECE_BYTES: usize = 256 * 1024;
+
+/// Parameters that a running guest would notice. Its kernel, for one, is only read at a start.
+const OF_THE_MACHINE: [&str; 11] = [
+    "acpi",
+    "blockdev_prefix",
+    "cdrom_image_path",
+    "cpuid",
+    "disk_type",
+    "guest_type",
+    "nic_type",
+    "pae",
+    "soundhw",
+    "vif_type",
+    "viridian",
+];
+
+fn is_same_machine(old: &GuestSpec, new: &GuestSpec) -> bool {
+    let devices = |spec: &GuestSpec| {
+        let disks: Vec<_> = spec.disks.iter().map(|disk| (disk.uuid, disk.mode)).collect();
+        (disks, spec.nics.iter().map(|nic| nic.mac.clone()).collect::<Vec<_>>())
+    };
+    (old.memory, old.vcpus, devices(old)) == (new.memory, new.vcpus, devices(new))
+        && OF_THE_MACHINE.iter().all(|name| old.hvparams.get(name) == new.hvparams.get(name))
+}
+
+fn start(
+    script: &str,
+    argument: &str,
+    end: UnixStream,
+    guest: &Guest,
+) -> Result<Connected, HvError> {
+    let log = guest.dir.join("migration.log");
+    let end =
+        end.into_std().and_then(|end| end.set_nonblocking(false).map(|()| OwnedFd::from(end)));
+    let end =
+        end.map_err(|source| HvError::Io { attempt: "connect", path: log.clone(), source })?;
+    let command = Command::new(SHELL).args(["-c", script]).arg(xl_program()?).arg(argument);
+    Connected::start(&command, end, &log)
+        .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
+}
+
+/// Passes one image on.
+async fn carry(
+    from: &mut UnixStream,
+    to: &mut UnixStream,
+    tell: impl Fn(u64),
+) -> Result<(), String> {
+    let (mut image, mut piece, mut n_sent) = (Image::default(), vec![0; PIECE_BYTES], 0);
+    loop {
+        let passing = async {
+            let n_bytes = from.read(&mut piece).await.unwrap_or_default();
+            to.write_all(&piece[..n_bytes]).await.map(|()| n_bytes)
+        };
+        let n_bytes = match tokio::time::timeout(STALLED_MAX, passing).await {
+            Err(_) => return Err(format!("nothing was sent for {} s", STALLED_MAX.as_secs())),
+            Ok(Err(error)) => return Err(format!("the other node does not take it: {error}")),
+            Ok(Ok(0)) => return Err("xl has stopped".to_owned()),
+            Ok(Ok(n_bytes)) => n_bytes,
+        };
+        n_sent += n_bytes as u64;
+        tell(n_sent);
+        if image.follow(&piece[..n_bytes]).map_err(|_| "xl sends an unknown format".to_owned())? {
+            return to.shutdown().await.map_err(|error| error.to_string());
+        }
+    }
+}
+
+impl Xen {
+    async fn send_domain(
+        &self,
+        guest: &Guest,
+        departure: Departure,
+        mut to: UnixStream,
+    ) -> Result<Sent, HvError> {
+        let Departure { instance, live, mut patience, progress, .. } = departure;
+        let failed = |why: String| HvError::NotSent { instance, why };
+        let id = self.domain(guest).await?.id.to_string();
+        let (mut ours, theirs) = UnixStream::pair().map_err(|error| failed(error.to_string()))?;
+        let mut xl = start(if live { SEND_LIVE } else { SEND_PAUSED }, &id, theirs, guest)?;
+        if live {
+            ours.write_all(GREETING).await.map_err(|error| failed(error.to_string()))?;
+        }
+        let total_bytes = guest.memory.bytes();
+        let tell =
+            |sent_bytes| progress.send_modify(|it| *it = Progress { sent_bytes, total_bytes });
+        let canceled = async {
+            while patience.left() != Left::GivenUp {
+                patience.wait(STALLED_MAX, std::future::pending::<()>()).await;
+                // Without time left, `wait` returns at once.
+                tokio::time::sleep(crate::managed::LOOK_PAUSE).await;
+            }
+        };
+        let carried = tokio::select! {
+            biased;
+            carried = carry(&mut ours, &mut to, tell) => carried.map_err(failed),
+            // Its transport may keep the socket open.
+            Err(why) = xl.ended() => return Err(failed(why)),
+            () = canceled => Err(HvError::Stays { instance }),
+        };
+        if let Err(error) = carried {
+            drop(ours);
+            let said = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
+            tracing::warn!(%instance, ?said, "xl has not sent a guest");
+            return Err(error);
+        }
+        if live {
+            self.xl("pause a domain", &["pause", &id]).await?;
+        } else {
+            let ended = tokio::time::timeout(STALLED_MAX, xl.ended()).await;
+            ended.unwrap_or_else(|_| Err("xl does not end".to_owned())).map_err(failed)?;
+        }
+        match self.domain(guest).await?.is_paused {
+            true => Ok(Box::new(ours)),
+            false => Err(failed("xl has resumed it".to_owned())),
+        }
+    }
+}
+
+impl Mover for Xen {
+    fn fits<'a>(
+        &'a self,
+        guest: &'a Guest,
+        configured: &'a GuestSpec,
+    ) -> BoxFuture<'a, Result<(FittingVersions, Option<String>), HvError>> {
+        Box::pin(async move {
+            let devices = text(&guest.spec, "pci_pass");
+            if !devices.is_empty() {
+                return Err(invalid("pci_pass", devices, "empty for a migration; use a failover"));
+            }
+            if !is_same_machine(&guest.spec, configured) {
+                return Err(HvError::Changed { instance: guest.instance() });
+            }
+            // Xen supports the way to its next release, and not the way back.
+            let info = self.info().await?;
+            let (major, minor) = (info.number("xen_major")?, info.number("xen_minor")?);
+            let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
+            let not_live = (text(&guest.spec, "guest_type") == "pv" && !info.can("shadow")).then(|| {
+                "this Xen was built without shadow paging, which PV guests need for that and PVH \
+                 guests (guest_type=pvh) do not"
+                    .to_owned()
+            });
+            Ok((FittingVersions::Among(versions.into()), not_live))
+        })
+    }
+
+    fn send<'a>(
+        &'a self,
+        guest: &'a Guest,
+        departure: Departure,
+        to: UnixStream,
+    ) -> BoxFuture<'a, Result<Sent, HvError>> {
+        Box::pin(self.send_domain(guest, departure, to))
+    }
+
+    fn receive<'a>(
+        &'a self,
+        guest: &'a Guest,
+        from: UnixStream,
+    ) -> BoxFuture<'a, Result<(), HvError>> {
+        Box::pin(async move {
+            self.write_files(guest).await?;
+            let mut xl = start(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
+            xl.ended().await.map_err(|why| HvError::Unexpected { why })?;
+            self.connect(guest).await
+        })
+    }
+}

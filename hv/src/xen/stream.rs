@@ -1,0 +1,108 @@
+//! Finds the end of a saved domain in a stream of bytes.
+//!
+//! `xl migrate` does not close its output; it waits for the other side's answer. The guest's memory
+//! is in the stream, so only the framing can be trusted. Source: Xen's specifications
+//! libxl-migration-stream and libxc-migration-stream, version 2 and 3, on a little-endian machine.
+
+/// `xl`'s own header. Its last four bytes are the length of the configuration that follows.
+const FILE_HEADER: usize = 48;
+const MAGIC: &[u8] = b"Xen saved domain, xl format\n";
+const LIBXL_HEADER: u64 = 16;
+
+/// The headers of the image and of the domain.
+const LIBXC_HEADERS: u64 = 24 + 16;
+
+/// Type and length.
+const RECORD_HEADER: usize = 8;
+const END: u32 = 0;
+const LIBXC_CONTEXT: u32 = 1;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Part {
+    #[default]
+    File,
+    Libxl,
+    /// Inside a libxl stream.
+    Libxc,
+    Over,
+}
+
+/// The stream is not what `xl` writes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NotAnImage;
+
+#[derive(Debug, Default)]
+pub(super) struct Image {
+    part: Part,
+    header: Vec<u8>,
+    /// Bytes until the next header.
+    skip: u64,
+}
+
+impl Image {
+    /// Takes the next bytes; true once the image is complete.
+    pub(super) fn follow(&mut self, mut bytes: &[u8]) -> Result<bool, NotAnImage> {
+        while !bytes.is_empty() && self.part != Part::Over {
+            let n_skipped = self.skip.min(bytes.len() as u64);
+            self.skip -= n_skipped;
+            bytes = &bytes[n_skipped as usize..];
+            let size = if self.part == Part::File { FILE_HEADER } else { RECORD_HEADER };
+            let (header, rest) = bytes.split_at(bytes.len().min(size - self.header.len()));
+            self.header.extend(header);
+            bytes = rest;
+            if self.header.len() == size {
+                self.read_header()?;
+                self.header.clear();
+            }
+        }
+        Ok(self.part == Part::Over)
+    }
+
+    fn read_header(&mut self) -> Result<(), NotAnImage> {
+        let word =
+            |bytes: Option<&[u8; 4]>| bytes.map(|it| u32::from_le_bytes(*it)).ok_or(NotAnImage);
+        let (kind, length) = (word(self.header.first_chunk())?, word(self.header.last_chunk())?);
+        let length = u64::from(length);
+        (self.part, self.skip) = match (self.part, kind) {
+            (Part::File, _) if !self.header.starts_with(MAGIC) => return Err(NotAnImage),
+            (Part::File, _) => (Part::Libxl, length + LIBXL_HEADER),
+            (Part::Libxl, END) => (Part::Over, 0),
+            (Part::Libxl, LIBXC_CONTEXT) => (Part::Libxc, LIBXC_HEADERS),
+            (Part::Libxc, END) => (Part::Libxl, 0),
+            (part, _) => (part, length.next_multiple_of(8)),
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Bodies are zeros, which look like the end to a reader that has lost its place.
+    fn image() -> Vec<u8> {
+        let record = |kind: u32, length: u32, n_bytes: usize| {
+            [&kind.to_le_bytes()[..], &length.to_le_bytes(), &vec![0; n_bytes]].concat()
+        };
+        let mut file = MAGIC.to_vec();
+        file.resize(FILE_HEADER - 8, 0);
+        let (config, libxc) = (record(0, 5, 5 + 16), record(LIBXC_CONTEXT, 0, 40));
+        let (pages, emulator, end) = (record(1, 4_100, 4_104), record(3, 9, 16), record(END, 0, 0));
+        [file, config, libxc, pages, end.clone(), emulator, end].concat()
+    }
+
+    #[test]
+    fn the_last_byte_is_the_end_however_the_stream_is_cut() {
+        for size in [1, 3, 8, 47, 4_096, 9_999] {
+            let (bytes, mut image) = (image(), Image::default());
+            let mut ends: Vec<_> = bytes.chunks(size).map(|piece| image.follow(piece)).collect();
+            assert_eq!(ends.pop(), Some(Ok(true)), "{size}");
+            assert!(ends.iter().all(|end| *end == Ok(false)), "{size}");
+        }
+    }
+
+    #[test]
+    fn another_format_is_refused() {
+        assert_eq!(Image::default().follow(&[b'x'; 64]), Err(NotAnImage));
+    }
+}

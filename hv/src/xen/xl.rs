@@ -1,0 +1,116 @@
+//! What `xl` prints.
+
+use std::collections::BTreeMap;
+
+use gantry_model::units::MiB;
+use uuid::Uuid;
+
+use crate::error::HvError;
+use crate::managed::Seen;
+
+/// A line of `xl list -v`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Domain {
+    pub(super) id: u32,
+    pub(super) uuid: Uuid,
+    pub(super) memory: MiB,
+    pub(super) seen: Seen,
+    /// A suspended domain can be paused as well.
+    pub(super) is_paused: bool,
+}
+
+/// All domains but those that are destroyed and wait for a backend to release their last pages.
+pub(super) fn domains(listed: &str) -> Result<Vec<Domain>, HvError> {
+    let read = |line| domain(line).ok_or_else(|| unexpected("xl list", line));
+    let all: Vec<Domain> = listed.lines().skip(1).map(read).collect::<Result<_, _>>()?;
+    // A list without dom0 must not be taken for a node whose guests have ended.
+    if all.is_empty() {
+        return Err(unexpected("xl list", listed));
+    }
+    Ok(all.into_iter().filter(|domain| domain.seen != Seen::Absent).collect())
+}
+
+fn unexpected(program: &str, text: &str) -> HvError {
+    HvError::Unexpected { why: format!("`{program}` has printed something unexpected: {text:?}") }
+}
+
+/// From the right, because a name may contain blanks.
+fn domain(line: &str) -> Option<Domain> {
+    let [_, .., id, memory, _vcpus, state, _time, uuid, reason, _label] =
+        line.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    let [_running, _blocked, paused, shutdown, _crashed, dying] = *state.as_bytes() else {
+        return None;
+    };
+    // The reasons are Xen's SHUTDOWN_* numbers; 5 is a soft reset, as for kexec.
+    let seen = match (shutdown, reason) {
+        _ if dying == b'd' => Seen::Absent,
+        (b's', "0") => Seen::PoweredOff,
+        (b's', "1" | "5") => Seen::Rebooted,
+        (b's', "2") => Seen::Suspended,
+        (b's', _) => Seen::Crashed,
+        _ if paused == b'p' => Seen::Paused,
+        _ => Seen::Running,
+    };
+    let (id, memory) = (id.parse().ok()?, MiB(memory.parse().ok()?));
+    Some(Domain { id, uuid: uuid.parse().ok()?, memory, seen, is_paused: paused == b'p' })
+}
+
+/// The answer of `xl info`.
+#[derive(Debug)]
+pub(super) struct Info(BTreeMap<String, String>);
+
+impl Info {
+    pub(super) fn new(printed: &str) -> Self {
+        let pairs = printed.lines().filter_map(|line| line.split_once(':'));
+        Self(pairs.map(|(key, value)| (key.trim().into(), value.trim().into())).collect())
+    }
+
+    pub(super) fn number(&self, key: &str) -> Result<u32, HvError> {
+        let value = self.0.get(key).map_or("", String::as_str);
+        value.parse().map_err(|_| unexpected("xl info", &format!("{key}: {value}")))
+    }
+
+    /// Whether Xen was built with this and the machine supports it: `pv`, `hvm`, `shadow`.
+    pub(super) fn can(&self, what: &str) -> bool {
+        self.0.get("virt_caps").is_some_and(|all| all.split(' ').any(|it| it == what))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(state: &str, reason: &str) -> Result<Vec<Domain>, HvError> {
+        let uuid = Uuid::max();
+        domains(&format!(
+            "Name ID\nan odd name   7   128   1   {state}   1.4 {uuid}   {reason}   -"
+        ))
+    }
+
+    // covers: H185
+    #[test]
+    fn the_reason_of_a_shutdown_decides() {
+        for (state, reason, seen) in [
+            ("------", "-", Some(Seen::Running)),
+            ("-b----", "-", Some(Seen::Running)),
+            ("--p---", "-", Some(Seen::Paused)),
+            ("---s--", "0", Some(Seen::PoweredOff)),
+            ("---sr-", "1", Some(Seen::Rebooted)),
+            ("--pss-", "2", Some(Seen::Suspended)),
+            ("---sc-", "3", Some(Seen::Crashed)),
+            ("--ps-d", "0", None),
+        ] {
+            let domains = listed(state, reason).expect("valid");
+            assert_eq!(domains.first().map(|domain| domain.seen), seen, "{state}");
+        }
+    }
+
+    #[test]
+    fn a_list_that_is_not_understood_is_not_an_empty_one() {
+        assert!(listed("running", "-").is_err());
+        assert!(domains("").is_err());
+    }
+}
