@@ -63,7 +63,7 @@ impl CommandRunner for RealRunner {
     }
 }
 
-/// A program that talks to us through a socket or terminal, which is its input and output. It has
+/// A program that talks to us through a socket, which is its input and output. It has
 /// no deadline, and runs on when this is dropped: closing the other end is what tells it to stop.
 #[derive(Debug)]
 pub struct Connected {

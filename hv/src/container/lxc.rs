@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::terminal::Terminal;
 use gantry_host::{Cgroup, Command, Connected};
 use gantry_model::objects::{GuestSpec, NicMode};
 use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
 use gantry_model::units::MiB;
 use tokio::io::AsyncWriteExt;
+use tokio::net::UnixStream;
 use tokio::sync::OnceCell;
 
 use super::enclosure::{self, cgroup, cgroup_name, on_cgroup, start_failed};
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
-use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Pump, SHELL, Seen, on_path, until};
+use crate::managed::{
+    Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, on_path, until,
+};
 use crate::quiet::read_quietly;
 use crate::wiring::{Wiring, program};
 
@@ -177,20 +179,26 @@ async fn pump(guest: Arc<Guest>, hub: Arc<ConsoleHub>) {
 }
 
 async fn converse(guest: &Guest, hub: &ConsoleHub, log: &mut Log) -> std::io::Result<()> {
-    let (Terminal { mut output, mut input }, theirs) = Terminal::pair()?;
+    // On a terminal it would discard the input that comes before it has set that up.
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    let (mut output, mut input) = UnixStream::from_std(ours)?.into_split();
     let console = lxc("lxc-console", guest).args(["--tty", "0"]);
     let command = Command::new(SHELL).args(["-c", r#"exec "$0" "$@" 2>&1"#]);
     let command = command.arg(console.program()).args(console.arguments());
-    let _ends_with_its_terminal = Connected::start(&command, theirs, Path::new("/dev/null"))
+    let _ends_with_its_socket = Connected::start(&command, theirs.into(), Path::new("/dev/null"))
         .map_err(std::io::Error::other)?;
-    // Its greeting says that it is connected. Input before that would be discarded.
-    read_quietly(&mut output, |_| {}).await?;
-    log.pass_on(hub).await;
     let reading = async {
-        while read_quietly(&mut output, |_| {}).await? {
+        let mut pause = LOOK_PAUSE;
+        loop {
+            // LXC writes to its log after it has told us, so the log is read again, ever later.
+            pause = match tokio::time::timeout(pause, read_quietly(&mut output, |_| {})).await {
+                Ok(Ok(true)) => LOOK_PAUSE / 10,
+                Ok(ended) => return ended.map(drop),
+                Err(_) => (pause * 2).min(CONSOLE_PAUSE * 10),
+            };
             log.pass_on(hub).await;
         }
-        Ok(())
     };
     let writing = async {
         loop {

@@ -192,6 +192,29 @@ impl Xen {
         Ok(())
     }
 
+    async fn build(&self, guest: &Guest) -> Result<(), HvError> {
+        self.write_files(guest).await?;
+        let file = config_path(guest);
+        match self
+            .xl("create a domain", &["create", "-q", "-e", "-p", &file.to_string_lossy()])
+            .await
+        {
+            Ok(_) => self.connect(guest).await,
+            // `xl` only says that QEMU has gone.
+            Err(HvError::Tool { source, .. }) if self.kind == HypervisorKind::XenHvm => {
+                let log = format!("/var/log/xen/qemu-dm-{}.log", guest.spec.name);
+                let log = on_path("read", log.into(), |path| std::fs::read(path)).await;
+                let log_tail = gantry_host::tail(&log.unwrap_or_default());
+                Err(HvError::StartFailed {
+                    instance: guest.instance(),
+                    log_tail,
+                    source: Some(source),
+                })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     async fn remove(&self, guest: &Guest) -> Result<(), HvError> {
         if !self.is_dom0 {
             return Ok(());
@@ -398,13 +421,7 @@ impl Driver for Xen {
     }
 
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(async {
-            self.write_files(guest).await?;
-            let file = config_path(guest);
-            self.xl("create a domain", &["create", "-q", "-e", "-p", &file.to_string_lossy()])
-                .await?;
-            self.connect(guest).await
-        })
+        Box::pin(self.build(guest))
     }
 
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
