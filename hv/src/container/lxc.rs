@@ -51,7 +51,7 @@ fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
     }
 }
 
-/// One of LXC's programs. The directory of a guest is named after its UUID, and so is the container.
+/// One of the programs of LXC. A container is named like its directory: after its UUID.
 fn lxc(name: &str, guest: &Guest) -> Command {
     let all = guest.dir.parent().unwrap_or(&guest.dir);
     Command::new(Path::new("/usr/bin").join(name))

@@ -153,7 +153,7 @@ impl Managed {
             Err(error) => {
                 if let Err(error) = self.core.driver.run(&guest).await {
                     // The job resumes the guest when it rolls back, and reports if that fails too.
-                    tracing::warn!(%instance, %error, "cannot resume a guest after a failed migration");
+                    tracing::warn!(%instance, %error, "cannot resume a guest that was not sent");
                 }
                 Err(error)
             }

@@ -20,7 +20,7 @@ use super::config::text;
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::Image;
 use crate::error::{HvError, invalid};
-use crate::managed::{Guest, Mover, SHELL, Sent};
+use crate::managed::{Guest, Mover, SHELL, Sent, on_path};
 use crate::migration::{Departure, Progress};
 use crate::patience::Left;
 
@@ -38,6 +38,9 @@ const STALLED_MAX: Duration = Duration::from_secs(90);
 
 /// How long `xl` is waited for to say why it has stopped.
 const FAREWELL_MAX: Duration = Duration::from_secs(10);
+
+const LOG: &str = "migration.log";
+const STOPPED: &str = "xl has stopped";
 
 const PIECE_BYTES: usize = 256 * 1024;
 
@@ -71,7 +74,7 @@ fn start(
     end: UnixStream,
     guest: &Guest,
 ) -> Result<Connected, HvError> {
-    let log = guest.dir.join("migration.log");
+    let log = guest.dir.join(LOG);
     let end =
         end.into_std().and_then(|end| end.set_nonblocking(false).map(|()| OwnedFd::from(end)));
     let end =
@@ -96,7 +99,7 @@ async fn carry(
         let n_bytes = match tokio::time::timeout(STALLED_MAX, passing).await {
             Err(_) => return Err(format!("nothing was sent for {} s", STALLED_MAX.as_secs())),
             Ok(Err(error)) => return Err(format!("the other node does not take it: {error}")),
-            Ok(Ok(0)) => return Err("xl has stopped".to_owned()),
+            Ok(Ok(0)) => return Err(STOPPED.to_owned()),
             Ok(Ok(n_bytes)) => n_bytes,
         };
         n_sent += n_bytes as u64;
@@ -141,9 +144,15 @@ impl Xen {
         };
         if let Err(error) = carried {
             drop(ours);
-            let said = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
-            tracing::warn!(%instance, ?said, "xl has not sent a guest");
-            return Err(error);
+            let _it_resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
+            return Err(match error {
+                HvError::NotSent { why, .. } if why == STOPPED => {
+                    let log =
+                        on_path("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
+                    failed(format!("{why}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
+                }
+                error => error,
+            });
         }
         if live {
             self.xl("pause a domain", &["pause", &id]).await?;
@@ -176,11 +185,10 @@ impl Mover for Xen {
             let info = self.info().await?;
             let (major, minor) = (info.number("xen_major")?, info.number("xen_minor")?);
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
-            let not_live = (text(&guest.spec, "guest_type") == "pv" && !info.can("shadow")).then(|| {
-                "this Xen was built without shadow paging, which PV guests need for that and PVH \
-                 guests (guest_type=pvh) do not"
-                    .to_owned()
-            });
+            let is_untracked = text(&guest.spec, "guest_type") == "pv" && !info.can("shadow");
+            let why = "this Xen was built without shadow paging, which PV guests need for that and \
+                       PVH guests (guest_type=pvh) do not";
+            let not_live = is_untracked.then(|| why.to_owned());
             Ok((FittingVersions::Among(versions.into()), not_live))
         })
     }

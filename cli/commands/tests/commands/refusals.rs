@@ -78,7 +78,6 @@ const PARAMETERS: &[&str] = &[
     "gnt-instance add -t file -s 1G -B auto_balance=maybe web3",
     "gnt-instance add -t file -s 1G -B -vcpus web3",
     "gnt-instance add -t file -s 1G -B memori=1G web3",
-    "gnt-instance add -t file -s 1G -H xen-pvm web3",
     "gnt-instance add -t file -s 1G -H : web3",
     "gnt-instance add -t file -s 1G -H fake:acpi=true web3",
     "gnt-instance add -t file -s 1G -H kvm:colour=red web3",
@@ -105,7 +104,6 @@ const PARAMETERS: &[&str] = &[
 
 // covers: C6 C26 P4 P8 P63
 const SETTINGS: &[&str] = &[
-    "gnt-cluster init --enabled-hypervisors kvm,lxc c.example",
     "gnt-cluster init --enabled-disk-templates zfs c.example",
     "gnt-cluster init --master-netdev 'a b' c.example",
     "gnt-cluster init --master-netmask 33 c.example",

@@ -53,7 +53,9 @@ pub(super) fn transport_config() -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(UDP_PAYLOAD_BYTES_MAX);
-    let idle = IdleTimeout::try_from(PEER_SILENCE).expect("two seconds fit into a VarInt");
+    // For the lab: an emulated Xen stops its dom0 for seconds at a time.
+    let factor = if std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() { 15 } else { 1 };
+    let idle = IdleTimeout::try_from(PEER_SILENCE * factor).expect("seconds fit into a VarInt");
     config
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(KEEP_ALIVE))

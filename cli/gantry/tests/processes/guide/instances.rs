@@ -110,10 +110,11 @@ fn an_instance_follows_the_clusters_hypervisor_parameters_unless_it_has_its_own(
     }
     let shell = with_guest(Cluster::of_one());
     let values = || shell.list("instance", "hv/cpu_type,hv/boot_order");
-    shell.ok("gnt-cluster modify -H kvm:cpu_type=Cooperlake,boot_order=network");
-    assert_eq!(values(), "Cooperlake network");
+    // An emulated processor lacks some features of this model.
+    shell.ok(r"gnt-cluster modify -H 'kvm:cpu_type=Cooperlake\,enforce=off,boot_order=network'");
+    assert_eq!(values(), "Cooperlake,enforce=off network");
     shell.ok("gnt-instance modify -H cpu_type=qemu64,boot_order=disk instance1");
-    shell.ok("gnt-cluster modify -H kvm:cpu_type=Nehalem");
+    shell.ok("gnt-cluster modify -H kvm:cpu_type=x86-64-v2");
     assert_eq!(values(), "qemu64 disk");
     let known = shell.ok("gnt-cluster command 'qemu-system-x86_64 -cpu help'");
     assert!(known.contains("Cooperlake"), "{known}");
