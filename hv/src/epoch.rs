@@ -2,13 +2,26 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::Recovery;
+use gantry_model::node_calls::{CallOutcome, Recovery};
 
 use crate::error::HvError;
 
 /// The answer if asking what became of an intent has failed.
 pub(crate) fn unknown(error: &HvError, attempted: &str) -> Recovery {
     Recovery::Unknown(Fault::from_error(error.code(), attempted, error).one_line())
+}
+
+/// What became of a start when no guest is there. `ended` is the epoch of the last one, and whether
+/// it may have executed.
+pub(crate) fn without_guest(asked: RunEpoch, ended: Option<(RunEpoch, bool)>) -> Recovery {
+    match ended {
+        Some((epoch, _)) if epoch > asked => other_epoch(asked, epoch),
+        Some((epoch, true)) if epoch == asked => {
+            let notes = vec!["the guest was started and has ended since".to_owned()];
+            Recovery::Done(CallOutcome::with_notes(notes))
+        }
+        _ => Recovery::NotStarted,
+    }
 }
 
 /// What became of a start when one of another epoch is there instead: an older one may still be

@@ -5,7 +5,7 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
 
 use crate::contract::GuestIntent;
-use crate::epoch::{other_epoch, unknown};
+use crate::epoch::{other_epoch, unknown, without_guest};
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::run_dir::RunDir;
@@ -45,14 +45,8 @@ impl KvmHypervisor {
             self.take_back(&dir, spec).await?;
             return Ok(Recovery::NotStarted);
         }
-        Ok(match self.on_disk(&dir, RunDir::ended).await? {
-            Some(ended) if ended.epoch > spec.epoch => other_epoch(spec.epoch, ended.epoch),
-            Some(ended) if ended.epoch == spec.epoch && ended.executed => {
-                let notes = vec!["the guest was started and has ended since".to_owned()];
-                Recovery::Done(CallOutcome::with_notes(notes))
-            }
-            _ => Recovery::NotStarted,
-        })
+        let ended = self.on_disk(&dir, RunDir::ended).await?;
+        Ok(without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
     }
 
     /// QEMU keeps no trace of a reset; what is known is whether it was about to be told, and

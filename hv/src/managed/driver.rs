@@ -19,7 +19,7 @@ use crate::migration::Departure;
 use crate::quiet::read_quietly;
 use crate::resources::{KernelView, Resources};
 
-/// The state of a guest in the world.
+/// The state of a guest as its hypervisor reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Absent,

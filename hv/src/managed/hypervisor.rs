@@ -26,7 +26,7 @@ use crate::capabilities::{
 use crate::contract::{
     Device, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started, StoppedBy,
 };
-use crate::epoch::{other_epoch, unknown};
+use crate::epoch::{other_epoch, unknown, without_guest};
 use crate::error::{HvError, invalid};
 use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
@@ -128,14 +128,8 @@ impl Managed {
         let (instance, epoch) = (start.spec.instance, start.spec.epoch);
         let (mut locked, found) = self.core.lock(instance).await?;
         let Some((guest, seen)) = found else {
-            return Ok(match record::read_end(&self.core.dir(instance)).await? {
-                Some(ended) if ended.epoch > epoch => other_epoch(epoch, ended.epoch),
-                Some(ended) if ended.epoch == epoch && ended.executed => {
-                    let notes = vec!["the guest was started and has ended since".to_owned()];
-                    Recovery::Done(CallOutcome::with_notes(notes))
-                }
-                _ => Recovery::NotStarted,
-            });
+            let ended = record::read_end(&self.core.dir(instance)).await?;
+            return Ok(without_guest(epoch, ended.map(|ended| (ended.epoch, ended.executed))));
         };
         if guest.spec.epoch != epoch {
             return Ok(other_epoch(epoch, guest.spec.epoch));
@@ -310,7 +304,7 @@ impl Balloon for Managed {
 }
 
 impl DiskResize for Managed {
-    /// The kernel passes the new size of a device on by itself, but not that of a file.
+    /// The kernel notices when a block device grows, but a loop device must be told.
     fn resize_disk<'a>(&'a self, disk: &'a Volume, _: u64) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async move {
             let instance = disk.instance;

@@ -119,7 +119,7 @@ impl Core {
         Ok(self.slots().keys().copied().collect())
     }
 
-    /// Takes the lock of a guest, and brings its record and the world together.
+    /// Takes the lock of a guest, and reconciles its record with its actual state.
     pub(super) async fn lock(
         self: &Arc<Self>,
         instance: InstanceUuid,
@@ -143,7 +143,7 @@ impl Core {
         if let Some(guest) = &slot.guest {
             let is_adopted = slot.live.try_lock().map(|live| live.hub.is_some());
             let known = match (guest.phase, is_adopted) {
-                // These take long, and whoever has the lock is at it.
+                // These phases are slow, so a query does not wait for the lock.
                 (Phase::Creating | Phase::Arriving, Err(_)) => Some(Seen::Paused),
                 (Phase::Restarting, Err(_)) => Some(Seen::Running),
                 (Phase::Executing, Ok(true) | Err(_)) => match seen {

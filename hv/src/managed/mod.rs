@@ -2,7 +2,7 @@
 //!
 //! Such programs know nothing of epochs, crashes of the daemon or events. This module adds all that
 //! once; a [`Driver`] only creates, observes and destroys. Each guest has a record, which is
-//! written before the change that it announces. Whoever finds record and world apart settles it.
+//! written before the change that it announces. Taking a guest's lock reconciles the two.
 //!
 //! A guest that reboots is created again by the daemon, not by a background process of its
 //! hypervisor: that process would bring it back after we have reported it gone.

@@ -83,7 +83,7 @@ impl Guest {
         .await
     }
 
-    /// Replaces the record by that of its end. The logs of its driver stay.
+    /// Records that the guest has ended. The driver's logs are kept.
     pub(super) async fn save_end(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
         let (epoch, executed) = (self.spec.epoch, self.may_have_executed());
         let bytes = serde_json::to_vec(&Ended { epoch, executed, detail: detail.to_owned() });

@@ -349,7 +349,7 @@ fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
     }
 }
 
-/// Whoever sets parameters must not run any program of the node as root, nor read any file.
+/// Parameters must not let a user run arbitrary programs as root or read the node's files.
 fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
     let boots: &[&'static str] = match &spec.hvparams {
         HvParams::XenPvm(params) if params.use_bootloader => &["bootloader_path"],

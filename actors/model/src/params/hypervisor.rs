@@ -272,10 +272,10 @@ hypervisors! {
 }
 
 impl HypervisorKind {
-    /// Whether its guests can have so many disks (H146).
+    /// Checks the number of disks of a guest (H146).
     ///
     /// # Errors
-    /// When they cannot.
+    /// When this hypervisor needs another number.
     pub fn check_disks(self, n_disks: usize) -> Result<(), ParamError> {
         match self {
             Self::Lxc | Self::Chroot if n_disks != 1 => {

@@ -41,7 +41,7 @@ parameter_set! {
         kernel_args: String = Text("ro"), Text;
         /// Kernel on the node, or pvgrub.
         kernel_path: String = Text("/boot/vmlinuz-3-xenU"), Path;
-        /// Whether a guest goes on while it migrates.
+        /// Whether a guest keeps running while it migrates.
         migration_mode: String = Text("live"), MODES;
         /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
@@ -89,7 +89,7 @@ parameter_set! {
         disk_type: String = Text("paravirtual"), Word(&["ioemu", "paravirtual"]);
         /// The firmware loader; empty is Xen's own hvmloader.
         kernel_path: String = Text(""), Path;
-        /// Whether a guest goes on while it migrates.
+        /// Whether a guest keeps running while it migrates.
         migration_mode: String = Text("non-live"), MODES;
         /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
