@@ -19,6 +19,8 @@ N_QUERIES = 150
 N_CONNECTIONS = 200
 # A node that was killed, frozen or cut off must answer again after this time.
 HEALED_SECONDS = 120
+# libfaketime reads its file again when two whole seconds have begun.
+CLOCK_LAG_SECONDS = 2.1
 # A node joins again only after jobs that wait for it have failed, which takes 10 seconds for each of them.
 READD_SECONDS = 40
 EMPTIED = ("log/raft.redb", "agent.redb")
@@ -140,6 +142,8 @@ class Faults:
         self.cluster.set_clock(node, self.random.choice(CLOCKS))
         self.ends.wait(lasts)
         self.cluster.set_clock(node, 0)
+        # Until then the daemon may still see the wrong time, and issue a token that has expired.
+        time.sleep(CLOCK_LAG_SECONDS)
 
     def full_disk(self, node, lasts):
         filler = os.path.join(node.state_dir, "filler")
