@@ -133,6 +133,13 @@ pub enum HvError {
         /// What it says.
         why: String,
     },
+    /// A guest runs on another node, and waits for memory that this node cannot send.
+    #[error(
+        "the guest waits for a part of its memory that is still on its old node ({why}); when both \
+         nodes reach each other, run `gnt-instance migrate --cleanup`. If one has crashed, shut \
+         the instance down and start it again"
+    )]
+    RestNotSent { why: String },
     /// A guest that was being moved is not here any more, and did not say goodbye.
     #[error(
         "instance {instance} was being moved from here and is gone: it either runs on the other \
@@ -146,6 +153,9 @@ pub enum HvError {
         /// What failed.
         source: Box<HvError>,
     },
+    /// QEMU was told to switch to post-copy, and has not said that it has or that it cannot.
+    #[error("the guest may have switched to post-copy; run `gnt-instance migrate --cleanup`")]
+    MayHaveSwitched { source: Box<HvError> },
     /// A process of this guest is there whose start is not on record.
     #[error(
         "process {pid} runs instance {instance}, but the record of its start cannot be read; shut \
@@ -345,7 +355,7 @@ impl HvError {
             | Self::NotResized { .. }
             | Self::NoConsole { .. } => FaultCode::WrongState,
             Self::StaleEpoch { .. } => FaultCode::StaleToken,
-            Self::MayHaveRun { .. } => FaultCode::OutcomeUnknown,
+            Self::MayHaveRun { .. } | Self::MayHaveSwitched { .. } => FaultCode::OutcomeUnknown,
             Self::NotRegistered(_)
             | Self::ProgramMissing { .. }
             | Self::ProgramBroken { .. }
@@ -362,6 +372,7 @@ impl HvError {
             | Self::NoThread { .. }
             | Self::NotArrived { .. }
             | Self::NotSent { .. }
+            | Self::RestNotSent { .. }
             | Self::NotCopied { .. }
             | Self::NotThawed { .. }
             | Self::Agent { .. }

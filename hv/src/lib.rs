@@ -44,7 +44,9 @@ pub use contract::{
 pub use error::HvError;
 pub use live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
 pub use managed::{Managed, ManagedConfig};
-pub use migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
+pub use migration::{
+    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
+};
 pub use patience::{Left, Patience, Urge};
 pub use quiet::read_quietly;
 pub use registry::HypervisorRegistry;

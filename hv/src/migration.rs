@@ -8,7 +8,8 @@
 //!    sent everything although the other one could not use it.
 //!
 //! If the last step fails, nothing of the guest is left on the new node, and the old node resumes
-//! it. So it never runs twice, and never ends because of a migration.
+//! it. So it never runs twice, and never ends because of a migration. [`PostCopy`] gives up the
+//! second promise for a migration that always comes to an end.
 
 use std::path::{Path, PathBuf};
 
@@ -74,6 +75,8 @@ pub struct Progress {
     pub sent_bytes: u64,
     /// Size of its memory; 0 until that is known.
     pub total_bytes: u64,
+    /// Whether it is time to [switch](PostCopy::switch). Only if the limits allow that.
+    pub is_behind: bool,
 }
 
 /// A guest that is to leave this node.
@@ -142,4 +145,51 @@ pub trait LiveMigration: Send + Sync {
 
     /// How an intent ended, according to the actual state of the guest.
     fn recover<'a>(&'a self, intent: MigrationIntent<'a>) -> BoxFuture<'a, Recovery>;
+
+    /// Post-copy, if the hypervisor has it.
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
+        None
+    }
+}
+
+/// Lets a guest begin on its new node and fetch the rest of its memory from the old one. The
+/// [`Passage`] must carry both directions, and outlast the calls.
+///
+/// From the switch until the rest is sent, the guest needs both hypervisors. It waits while they
+/// have no connection, and is lost if one of them ends.
+pub trait PostCopy: Send + Sync {
+    /// On the old node, instead of waiting for [`LiveMigration::migrate`]: stops the guest for
+    /// good. The new node can then resume it. Repeated, it changes nothing.
+    ///
+    /// # Errors
+    /// When the migration has failed before. The guest can stay then.
+    fn switch(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// On the old node: returns when the new one has everything. Opens `passage` whenever the
+    /// connection is lost. Its patience is ignored, because there is no way back.
+    ///
+    /// # Errors
+    /// When nothing could be sent for minutes. A later call continues.
+    fn send_rest<'a>(
+        &'a self,
+        departure: Departure,
+        passage: &'a dyn Passage,
+    ) -> BoxFuture<'a, Result<(), HvError>>;
+
+    /// On the new node: whether the guest still lacks memory. The old node may never hear that it
+    /// has everything, because that is the last message before the connection ends.
+    ///
+    /// # Errors
+    /// When the hypervisor does not say.
+    fn lacks_memory(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<bool, HvError>>;
+
+    /// On the new node: replaces the connection of a guest that lacks memory.
+    ///
+    /// # Errors
+    /// When no guest of this epoch waits for memory.
+    fn reconnect(
+        &self,
+        instance: InstanceUuid,
+        epoch: RunEpoch,
+    ) -> BoxFuture<'_, Result<UnixStream, HvError>>;
 }

@@ -47,7 +47,7 @@ impl Bench for FakeBench {
             size: MiB(1),
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::Fake,
         };
         let spec = GuestSpec {
@@ -66,6 +66,7 @@ impl Bench for FakeBench {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         };
         (spec, vec![Device::Record])
     }

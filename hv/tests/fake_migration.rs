@@ -36,6 +36,7 @@ fn spec(epoch: u64) -> GuestSpec {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     }
 }
 
@@ -116,6 +117,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
         target_address: String::new(),
         limits: MigrationLimits::of(&spec(1).hvparams),
         report_after: Millis(0),
+        stage: gantry_model::node_calls::MigrationStage::Send,
     };
     let intent = MigrationIntent::Migrate(&migrate);
     world.injector().set_crash_hook(Some(Arc::new(|effect, point| {

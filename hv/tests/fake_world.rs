@@ -32,6 +32,7 @@ fn guest(epoch: u64) -> GuestSpec {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     }
 }
 

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{GuestSpec, Volume};
+use gantry_model::objects::{FirmwareDisk, GuestSpec, Volume};
 use gantry_model::units::MiB;
 use kvm_bench::KvmBench;
 use kvm_guest::{boot, with};
@@ -68,7 +68,12 @@ async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
 fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
     let ((mut spec, mut disks), (mut other, mut more)) = (bench.guest(), bench.guest());
     let uuid = DiskUuid(uuid::Uuid::from_u128(7 << 96));
-    spec.disks.push(Volume { uuid, index: 1, is_firmware: true, ..other.disks.remove(0) });
+    spec.disks.push(Volume {
+        uuid,
+        index: 1,
+        firmware: Some(FirmwareDisk::Variables),
+        ..other.disks.remove(0)
+    });
     let Device::Path(store) = more[0].clone() else { panic!("a file") };
     disks.append(&mut more);
     (with(spec, |params| params.firmware = "uefi".into()), disks, store)

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
 use gantry_model::ids::{DiskUuid, NicUuid};
-use gantry_model::objects::{DiskLocation, GuestSpec, Nic, NicOverrides, Volume};
+use gantry_model::objects::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::params::{KvmOverrides, KvmParams, ParamKind, ParamSpec, ParameterSet};
 use gantry_model::units::MiB;
 use kvm_bench::KvmBench;
@@ -114,6 +114,7 @@ impl Matrix {
             }
             // The guests here have two disks.
             (ParamKind::Number(..), "kvm_pci_reservations") => &["12", "26"],
+            (ParamKind::Number(..), "migration_port") => &["8102"],
             (ParamKind::Number(least, most), _) => {
                 return vec![least.to_string(), most.to_string()];
             }
@@ -205,7 +206,7 @@ impl Matrix {
             spec.disks.push(Volume {
                 uuid: DiskUuid(Uuid::from_u128((u128::from(index) << 96) + 0xd15c)),
                 index,
-                is_firmware: params.has_uefi() && index == 1,
+                firmware: FirmwareDisk::ALL.into_iter().find(|it| params.uses(*it) && index == 1),
                 location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
                 ..first.clone()
             });
@@ -269,9 +270,10 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
         }
     }
     matrix.say();
-    // Only root can isolate a guest, and not every QEMU has SPICE and its QXL card.
-    let varies =
-        |what: &str| what.starts_with("security_") || matches!(what, "use_chroot=true" | "vga=qxl");
+    // Only root can isolate a guest or give it a TPM, and not every QEMU has SPICE and QXL.
+    let varies = |what: &str| {
+        what.starts_with("security_") || matches!(what, "tpm=true" | "use_chroot=true" | "vga=qxl")
+    };
     let lacks_spice = matrix.refused.contains("vga=qxl");
     matrix.refused.retain(|what| !(varies(what) || lacks_spice && what.starts_with("spice_")));
     assert_eq!(matrix.refused, REFUSED.map(str::to_owned).into());

@@ -55,7 +55,7 @@ impl Bench for Lab {
             size,
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
         };
         let spec = GuestSpec {
@@ -74,6 +74,7 @@ impl Bench for Lab {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         };
         (spec, vec![Device::Path(path)])
     }

@@ -75,7 +75,7 @@ impl Bench for FakeBench {
             size,
             mode: DiskMode::Rw,
             replica: self.mirrored.then_some(Replica::Primary),
-            is_firmware: false,
+            firmware: None,
             location: match self.mirrored {
                 true => DiskLocation::FakeMirrored,
                 false => DiskLocation::Fake,

@@ -37,7 +37,7 @@ impl Pair {
             size: MiB(1),
             mode: DiskMode::Rw,
             replica: Some(Replica::Primary),
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::FakeMirrored,
         };
         Self { world, one, two, disk }

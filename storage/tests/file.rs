@@ -67,7 +67,7 @@ impl FileBench {
             size,
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: match self.shared {
                 true => DiskLocation::SharedFile { path: path.display().to_string() },
                 false => DiskLocation::File { path: path.display().to_string() },
@@ -321,7 +321,7 @@ async fn a_disk_does_not_count_as_removed_where_its_directory_is_not_mounted() {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: None,
-        is_firmware: false,
+        firmware: None,
         location: DiskLocation::SharedFile { path: format!("{}/web1/disk0", dir.path().display()) },
     };
     let error = storage.remove(&disk).await.expect_err("not mounted");

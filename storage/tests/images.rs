@@ -45,7 +45,7 @@ impl Bench {
             size,
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::File { path },
         };
         storage.create(&new_disk(&disk)).await.expect("has room");

@@ -116,7 +116,7 @@ impl Bench for LabBench {
             size,
             mode,
             replica,
-            is_firmware: false,
+            firmware: None,
             location: self.locate(uuid.0),
         }
     }

@@ -55,7 +55,7 @@ impl Bench for LvmBench {
             size,
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::Plain { group, name, stripes: 2, spindles: None },
         }
     }

@@ -43,6 +43,19 @@ const FORBIDDEN_NAMES: &[&str] =
 /// short, never add.
 const RATCHET: &[(&str, usize)] = &[];
 
+/// Parameters whose probes in `tests/lab/xen` have not produced a row yet. May only shrink.
+const NOT_OBSERVED: &[&str] = &[
+    "xen-hvm | cdrom_image_path",
+    "xen-hvm | migration_mode",
+    "xen-hvm | pci_pass",
+    "xen-hvm | reboot_behavior",
+    "xen-hvm | soundhw",
+    "xen-hvm | tsc_mode",
+    "xen-hvm | vif_type",
+    "xen-pvm | migration_mode",
+    "xen-pvm | tsc_mode",
+];
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root").to_owned()
 }
@@ -253,6 +266,19 @@ fn every_row_of_ganeti_that_a_test_covers_can_be_looked_up() {
         }
     }
     assert!(found.is_empty(), "not in docs/ganeti-rows.md:\n{}", found.join("\n"));
+}
+
+#[test]
+fn every_parameter_of_a_real_hypervisor_has_an_observed_effect() {
+    use gantry_model::params::HypervisorKind;
+    let table = fs::read_to_string(root().join("docs/parameters.md")).expect("the table");
+    let real = HypervisorKind::ALL.into_iter().filter(|kind| *kind != HypervisorKind::Fake);
+    let rows = real
+        .flat_map(|kind| kind.specs().iter().map(move |it| format!("| {kind} | {} |", it.name)));
+    let is_known_gap = |row: &str| NOT_OBSERVED.iter().any(|gap| row == format!("| {gap} |"));
+    let missing: Vec<String> =
+        rows.filter(|row| table.contains(row) == is_known_gap(row)).collect();
+    assert!(missing.is_empty(), "update docs/parameters.md or NOT_OBSERVED for {missing:#?}");
 }
 
 #[test]

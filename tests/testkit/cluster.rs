@@ -198,6 +198,7 @@ impl SimCluster {
             is_address_guessed: false,
             levels: STATE_LEVELS,
             keeps: None,
+            cpu_level: 0,
         }
     }
 

@@ -60,8 +60,8 @@ pub use process::{
 pub use recording::{Recorded, RecordingRunner};
 pub use records::{RecordStore, Records};
 pub use resources::{
-    DiskSpace, NodeResources, ResourceError, has_loop_device, is_xen_dom0, occupied_memory_bytes,
-    own_memory_bytes,
+    DiskSpace, NodeResources, ResourceError, cpu_level, has_loop_device, is_xen_dom0,
+    occupied_memory_bytes, own_memory_bytes,
 };
 pub use runner::{CommandRunner, Connected, RealRunner};
 pub use scripted::ScriptedRunner;

@@ -42,6 +42,8 @@ pub struct NodeResources {
     pub memory_total_bytes: u64,
     /// Memory that is free or can be freed.
     pub memory_available_bytes: u64,
+    /// Huge pages of the default size that nobody has or has reserved.
+    pub memory_huge_free_bytes: u64,
     /// Processors that are online.
     pub cpus: u32,
     /// When it was booted, in seconds since 1970.
@@ -95,7 +97,11 @@ impl NodeResources {
             .lines()
             .find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok())
             .ok_or_else(|| missing("/proc/stat", "btime"))?;
+        // A kernel without huge pages has no such lines.
+        let [free, reserved, page_kib] = ["HugePages_Free", "HugePages_Rsvd", "Hugepagesize"]
+            .map(|field| kib(meminfo, field).unwrap_or_default());
         Ok(Self {
+            memory_huge_free_bytes: free.saturating_sub(reserved) * page_kib * 1024,
             memory_total_bytes: memory("MemTotal")?,
             memory_available_bytes: memory("MemAvailable")?,
             cpus: u32::try_from(stat.lines().filter(is_cpu).count()).unwrap_or(u32::MAX),
@@ -103,6 +109,25 @@ impl NodeResources {
             ..Self::default()
         })
     }
+}
+
+/// The level of this machine's processors in the x86-64 psABI, from 1 to 4; 0 for other processors.
+/// Level 2 includes AES here and level 3 XSAVEOPT, as they do for guests.
+#[must_use]
+pub fn cpu_level() -> u8 {
+    level_in(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
+}
+
+fn level_in(cpuinfo: &str) -> u8 {
+    const LEVELS: [&str; 4] = [
+        "lm",
+        "aes cx16 lahf_lm pni popcnt sse4_1 sse4_2 ssse3",
+        "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt",
+        "avx512bw avx512cd avx512dq avx512f avx512vl",
+    ];
+    let flags = cpuinfo.lines().find_map(|line| line.strip_prefix("flags")).unwrap_or_default();
+    let has = |flag| flags.split_ascii_whitespace().any(|known| known == flag);
+    LEVELS.iter().take_while(|level| level.split(' ').all(has)).map(|_| 1).sum()
 }
 
 /// Memory that a process occupies, with huge pages and without what it has mapped of files; none if
@@ -208,6 +233,22 @@ pub fn has_loop_device(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_level_needs_all_its_flags_and_those_of_the_levels_below() {
+        let v2 = "flags\t: lm aes cx16 lahf_lm pni popcnt sse4_1 sse4_2 ssse3";
+        let v3 = format!("{v2} abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt");
+        assert_eq!([v2, &v3, &v3.replace(" avx ", " ")].map(level_in), [2, 3, 2]);
+        assert_eq!([&v3.replace("aes", "vaes"), "Features\t: fp asimd"].map(level_in), [1, 0]);
+    }
+
+    #[test]
+    fn reserved_huge_pages_are_not_free() {
+        let meminfo = "MemTotal: 1 kB\nMemAvailable: 1 kB\nHugePages_Free: 10\nHugePages_Rsvd: 3\n\
+                       Hugepagesize: 2048 kB\n";
+        let parsed = NodeResources::parse(meminfo, "btime 1").expect("complete");
+        assert_eq!(parsed.memory_huge_free_bytes, 14 << 20);
+    }
 
     const MEMINFO: &str = "MemTotal:       2000 kB\nMemFree:  5 kB\nMemAvailable:   1000 kB\n";
     const STAT: &str = "cpu  1 2 3\ncpu0 1 2\ncpu1 1 2\nintr 5\nbtime 1700000000\n";

@@ -275,6 +275,8 @@ pub struct MovableGuest {
     pub places: std::collections::BTreeMap<uuid::Uuid, u32>,
     /// See [`GuestSpec::dimms`].
     pub dimms: Vec<MiB>,
+    /// See [`GuestSpec::cpu_level`]. The nodes of its group may have changed since its start.
+    pub cpu_level: u8,
 }
 
 /// The versions of a hypervisor that can take a running guest.

@@ -22,6 +22,9 @@ pub struct NodeInfo {
     pub memory_total: MiB,
     /// Memory that no guest has. What a guest may use counts in full, touched or not.
     pub memory_free: MiB,
+    /// Huge pages that no guest has. They are not in `memory_free`: only guests with `mem_path` can
+    /// use them.
+    pub memory_huge_free: MiB,
     /// Memory used by the node itself.
     pub memory_node: MiB,
     /// Memory that each guest on the node may use.
@@ -85,6 +88,9 @@ pub enum GuestState {
     /// Stopped, because another node got its memory. It may have executed there and changed its
     /// disks, so it continues here only if that is out of the question.
     Moved,
+    /// Stopped for good, but the guest on another node still fetches memory from it (post-copy).
+    /// That guest is lost if this one is ended.
+    Leaving,
     /// Has ended by itself; its hypervisor still holds it or has just said so.
     Shutdown,
 }
@@ -93,7 +99,7 @@ impl GuestState {
     /// Whether the guest must be started again before it can run.
     #[must_use]
     pub fn is_over(self) -> bool {
-        matches!(self, Self::Shutdown | Self::Moved)
+        matches!(self, Self::Shutdown | Self::Moved | Self::Leaving)
     }
 }
 

@@ -8,7 +8,9 @@ use crate::errors::{Fault, FaultCode};
 use crate::hooks::{HookPhase, HookPlan};
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::locks::{LockMode, LockName};
-use crate::node_calls::{Answered, CallOutcome, CopyStage, NodeCall, SnapshotAction};
+use crate::node_calls::{
+    Answered, CallOutcome, CopyStage, MigrationStage, NodeCall, SnapshotAction,
+};
 use crate::units::Millis;
 
 /// Most steps of one opcode. The longest real plan (16 disks created, imaged, started) has under
@@ -83,7 +85,9 @@ impl Act {
         let Self::Call { node, call } = self else { return None };
         match call.as_ref() {
             NodeCall::InstanceStop(stop) if stop.timeout.0 > 0 => Some((*node, stop.instance)),
-            NodeCall::InstanceMigrate(migrate) => Some((*node, migrate.instance)),
+            NodeCall::InstanceMigrate(migrate) if migrate.stage == MigrationStage::Send => {
+                Some((*node, migrate.instance))
+            }
             NodeCall::InstanceCopyDisks(copy) if matches!(copy.stage, CopyStage::Run { .. }) => {
                 Some((*node, copy.instance))
             }

@@ -3,6 +3,7 @@
 //! The stream carries what the hypervisor of the old node writes, and the hypervisor of this node
 //! reads it. Only the node that the master has named may open it, and only once. If the daemon
 //! restarts, it awaits nobody any more: the migration fails, and the guest stays where it is.
+//! With post-copy the stream carries both directions, and the old node may open further ones.
 //! Deliberately absent: whether the guest may execute here. That is for the master to say.
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 
 use crate::env::NodeEnv;
+use crate::tunnel::{Tunnels, post_copy, tunnel};
 
 /// The memory of a guest on its way to another node.
 pub(crate) struct GuestMemory;
@@ -32,6 +34,15 @@ pub(crate) struct Coming {
 
 impl BulkKind for GuestMemory {
     const KIND: &'static str = "guest-memory";
+    const ACCESS: Access = Access::Peer;
+    type Header = Coming;
+}
+
+/// The memory of a guest that may begin before it is complete, and its requests for pages.
+pub(crate) struct GuestPages;
+
+impl BulkKind for GuestPages {
+    const KIND: &'static str = "guest-pages";
     const ACCESS: Access = Access::Peer;
     type Header = Coming;
 }
@@ -53,7 +64,8 @@ pub(crate) struct Arrival {
     /// The node that sends it.
     pub(crate) from: NodeUuid,
     pub(crate) hypervisor: HypervisorKind,
-    pub(crate) endpoint: Endpoint,
+    /// `None` if the guest executes already, and only lacks memory.
+    pub(crate) endpoint: Option<Endpoint>,
     /// Where its disks are written, if they come too.
     pub(crate) disks: Option<Endpoint>,
 }
@@ -89,8 +101,12 @@ impl Arrivals {
         found.ok_or_else(|| format!("instance {} is expected without disks", coming.instance))
     }
 
+    /// An endpoint takes only one stream.
     fn take(&self, instance: InstanceUuid) -> Option<Arrival> {
-        self.with(|awaited| awaited.remove(&instance))
+        self.with(|awaited| match awaited.get(&instance)? {
+            again @ Arrival { endpoint: None, .. } => Some(again.clone()),
+            _ => awaited.remove(&instance),
+        })
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Arrival>) -> T) -> T {
@@ -114,7 +130,8 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkS
     let instance = coming.instance;
     // Another one may have been faster.
     let Some(arrival) = env.arrivals.take(instance) else { return };
-    let received = hand_on(&arrival.endpoint, &mut stream).await;
+    let Some(endpoint) = &arrival.endpoint else { return };
+    let received = hand_on(endpoint, &mut stream).await;
     let Err(error) = received else {
         return tracing::info!(%instance, "the memory of a guest has arrived");
     };
@@ -126,6 +143,22 @@ pub(crate) async fn receive(env: Arc<NodeEnv>, coming: Coming, mut stream: BulkS
             let _known_anyway = stream.writer.finish().await;
         }
     }
+}
+
+/// Connects a stream of post-copy to the hypervisor.
+pub(crate) fn receive_pages(env: &NodeEnv, coming: Coming, stream: BulkStream) {
+    let Some(arrival) = env.arrivals.take(coming.instance) else { return };
+    let hypervisors = env.hypervisors.clone();
+    Tunnels::of(env).keep_open(async move {
+        let socket = match &arrival.endpoint {
+            Some(endpoint) => endpoint.open().await?,
+            None => {
+                let hypervisor = hypervisors.get(arrival.hypervisor)?;
+                post_copy(&*hypervisor)?.reconnect(coming.instance, coming.epoch).await?
+            }
+        };
+        tunnel(socket, stream).await
+    });
 }
 
 async fn hand_on(endpoint: &Endpoint, stream: &mut BulkStream) -> Result<(), ReceiveError> {
@@ -173,7 +206,7 @@ mod tests {
     fn a_guest_comes_only_from_the_node_and_in_the_epoch_that_were_named() {
         let [from, other] = [1, 2].map(|n| NodeUuid(Uuid::from_u128(n)));
         let (instance, epoch) = (InstanceUuid(Uuid::from_u128(3)), RunEpoch(2));
-        let (hypervisor, endpoint) = (HypervisorKind::Fake, Endpoint::SharedWorld);
+        let (hypervisor, endpoint) = (HypervisorKind::Fake, Some(Endpoint::SharedWorld));
         let arrivals = Arrivals::default();
         let coming = Coming { instance, epoch };
         arrivals.check(&peer(from), &coming).expect_err("it is not awaited yet");

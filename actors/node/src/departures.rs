@@ -2,7 +2,8 @@
 //!
 //! A migration may take hours, and its call returns now and then to say how far it is. Between two
 //! calls the work waits here. If it is dropped, the connection to the other node ends, and with it
-//! the migration: the guest stays. Deliberately absent: what happens on the other node.
+//! the migration: the guest stays. Only the connection of post-copy outlasts it, because the guest
+//! needs that between the calls too. Deliberately absent: what happens on the other node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -14,15 +15,16 @@ use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
 use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
-use gantry_model::node_calls::InstanceMigrate;
+use gantry_model::node_calls::{InstanceMigrate, MigrationStage};
 use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::sync::{oneshot, watch};
 
-use crate::arrivals::{Coming, GuestMemory};
+use crate::arrivals::{Coming, GuestMemory, GuestPages};
 use crate::calls::{cannot_move, guest_fault};
+use crate::tunnel::{Tunnels, post_copy};
 
 /// Bytes taken from a hypervisor at once. Lower costs a system call more often; higher is memory
 /// for each guest that moves.
@@ -39,7 +41,8 @@ type Work = BoxFuture<'static, Result<(), Fault>>;
 
 /// A guest that is being sent.
 struct Leaving {
-    epoch: RunEpoch,
+    /// Which calls wait for it.
+    call: (RunEpoch, MigrationStage),
     urge: Urge,
     progress: watch::Receiver<Progress>,
     /// Nothing while a call waits for it.
@@ -52,44 +55,46 @@ pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
 
 impl Departures {
     /// Sends a guest, or continues with that. Nothing if it is still under way when it is time to
-    /// report.
+    /// report, or to switch to post-copy.
     pub(crate) async fn send(
         &self,
         call: &InstanceMigrate,
         hypervisor: Arc<dyn Hypervisor>,
-        link: Option<Weak<dyn Link>>,
+        tunnels: Tunnels,
     ) -> Result<Option<Progress>, Fault> {
         let instance = call.instance;
         let parked = self.with(|all| {
-            let leaving = all.get_mut(&instance).filter(|leaving| leaving.epoch == call.epoch);
-            leaving.and_then(|leaving| leaving.work.take())
+            let leaving =
+                all.get_mut(&instance).filter(|it| it.call == (call.epoch, call.stage))?;
+            Some((leaving.work.take()?, leaving.progress.clone()))
         });
-        let mut work = match parked {
-            Some(work) => work,
-            None => self.begin(call, hypervisor, link),
-        };
-        match tokio::time::timeout(call.report_after.into(), &mut work).await {
-            Ok(sent) => {
+        let (mut work, mut progress) =
+            parked.unwrap_or_else(|| self.begin(call, hypervisor, tunnels));
+        tokio::select! {
+            biased;
+            sent = &mut work => {
                 self.end(instance);
-                sent.map(|()| None)
+                return sent.map(|()| None);
             }
-            Err(_) => Ok(self.with(|all| {
-                let leaving = all.get_mut(&instance)?;
-                leaving.work = Some(work);
-                Some(*leaving.progress.borrow())
-            })),
+            Ok(()) = progress.wait_for(|it| it.is_behind).map(|it| it.map(drop)) => {}
+            () = tokio::time::sleep(call.report_after.into()) => {}
         }
+        let park = |leaving: &mut Leaving| leaving.work = Some(work);
+        let parked = self.with(|all| all.get_mut(&instance).map(park));
+        parked
+            .map(|()| Some(*progress.borrow()))
+            .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
     }
 
     fn begin(
         &self,
         call: &InstanceMigrate,
         hypervisor: Arc<dyn Hypervisor>,
-        link: Option<Weak<dyn Link>>,
-    ) -> Work {
+        tunnels: Tunnels,
+    ) -> (Work, watch::Receiver<Progress>) {
         let (urge, progress) = (Urge::default(), watch::Sender::new(Progress::default()));
-        let leaving =
-            Leaving { epoch: call.epoch, progress: progress.subscribe(), urge, work: None };
+        let (key, told) = ((call.epoch, call.stage), progress.subscribe());
+        let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
         let departure = Departure {
             instance: call.instance,
             epoch: call.epoch,
@@ -101,8 +106,12 @@ impl Departures {
         };
         self.with(|all| all.insert(call.instance, leaving));
         let (opened, way) = oneshot::channel();
-        let passage = LinkPassage { link, call: call.clone(), opened: Mutex::new(Some(opened)) };
-        depart(hypervisor, departure, passage, way).boxed()
+        let passage = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+        let work = match call.stage {
+            MigrationStage::Send => depart(hypervisor, departure, passage, way).boxed(),
+            _ => finish(hypervisor, departure, passage).boxed(),
+        };
+        (work, told)
     }
 
     /// The guest is to stay. False if it is not being sent.
@@ -123,7 +132,7 @@ impl Departures {
 
 /// The way to the node that has accepted a guest: a socket for the hypervisor, and a bulk stream.
 struct LinkPassage {
-    link: Option<Weak<dyn Link>>,
+    tunnels: Tunnels,
     call: InstanceMigrate,
     opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
 }
@@ -155,7 +164,11 @@ impl Passage for LinkPassage {
             };
             let to = (self.call.target, &*self.call.target_address);
             let coming = Coming { instance, epoch: self.call.epoch };
-            let stream = connect::<GuestMemory>(self.link.as_ref(), to, coming).await;
+            if self.call.limits.post_copy {
+                let opened = self.tunnels.open::<GuestPages>(to, coming).await;
+                return opened.map_err(|error| not_sent(&*error));
+            }
+            let stream = connect::<GuestMemory>(self.tunnels.link.as_ref(), to, coming).await;
             let stream = stream.map_err(|error| not_sent(&error))?;
             let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
             let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -167,6 +180,17 @@ impl Passage for LinkPassage {
         }
         .boxed()
     }
+}
+
+/// The last stage of post-copy.
+async fn finish(
+    hypervisor: Arc<dyn Hypervisor>,
+    departure: Departure,
+    passage: LinkPassage,
+) -> Result<(), Fault> {
+    let attempted = format!("move instance {} to another node", departure.instance);
+    let sent = async { post_copy(&*hypervisor)?.send_rest(departure, &passage).await };
+    sent.await.map_err(|error| guest_fault(&error, &attempted))
 }
 
 /// Sends a guest. The other node is told that this was all only if the hypervisor says so.

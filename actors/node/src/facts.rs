@@ -301,6 +301,7 @@ pub(crate) async fn node_info(
     Ok(NodeInfo {
         memory_total: resources.memory_total,
         memory_free: resources.memory_free,
+        memory_huge_free: MiB::whole(machine.memory_huge_free_bytes),
         memory_node: resources.memory_node,
         memory_guests: resources.memory_guests,
         pools: pools(env).await,

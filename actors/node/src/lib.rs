@@ -26,6 +26,7 @@ mod master_ip;
 mod scripts;
 mod side;
 mod stops;
+mod tunnel;
 
 pub use config::{
     FixedMachine, JOURNAL_FILE, Machine, MasterAddress, Membership, NodeConfig, ThisMachine,

@@ -144,6 +144,7 @@ impl NodeSide {
         )?;
         self.offer_disks()?;
         self.receive_disks()?;
+        self.receive_pages()?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));
@@ -162,6 +163,20 @@ impl NodeSide {
                 let Some(env) = take.upgrade() else { return };
                 let Ok(endpoint) = env.arrivals.disks(peer, &coming) else { return };
                 receive_disk(&env, endpoint, stream);
+            },
+        )
+    }
+
+    fn receive_pages(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<crate::arrivals::GuestPages>(
+            move |peer, coming| match check.upgrade() {
+                Some(env) => env.arrivals.check(peer, coming),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |_, coming, stream| {
+                let Some(env) = take.upgrade() else { return };
+                crate::arrivals::receive_pages(&env, coming, stream);
             },
         )
     }

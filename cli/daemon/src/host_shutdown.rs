@@ -106,6 +106,7 @@ mod tests {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         }
     }
 

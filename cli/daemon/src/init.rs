@@ -211,6 +211,7 @@ pub(crate) fn first_entry(
         node: Node {
             master_candidate: true,
             secondary_ip: options.secondary_ip,
+            cpu_level: gantry_host::cpu_level(),
             ..Node::new(node, options.node_name.clone(), options.address.clone(), group.uuid, now)
         },
         group,

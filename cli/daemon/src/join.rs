@@ -62,6 +62,7 @@ pub async fn join(
         address,
         is_address_guessed,
         levels: STATE_LEVELS,
+        cpu_level: gantry_host::cpu_level(),
         keeps: before.as_ref().map(|before| (before.cluster, before.node)),
     };
     let joined = present(token, &request).await.map_err(|error| match (&before, error) {

@@ -217,6 +217,7 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn Pair) {
         target_address: String::new(),
         limits: MigrationLimits::of(&guest.spec.hvparams),
         report_after: Millis(0),
+        stage: gantry_model::node_calls::MigrationStage::Send,
     };
     let intent = MigrationIntent::Migrate(&migrate);
     assert_eq!(moves(&guest.old).recover(intent).await, Recovery::NotStarted);

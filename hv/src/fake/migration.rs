@@ -124,6 +124,7 @@ impl LiveMigration for FakeHypervisor {
                 return Err(HvError::Changed { instance: configured.instance });
             }
             Ok(guest.map(|guest| MovableGuest {
+                cpu_level: 0,
                 not_live: None,
                 places: Default::default(),
                 dimms: Vec::new(),

@@ -156,7 +156,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         .arg(dir.log())
         .args(["-chardev", &socket("monitor0", &dir.qmp())])
         .args(["-mon", "chardev=monitor0,mode=control"]);
-    if let Some(model) = super::processors::model(params) {
+    if let Some(model) = super::processors::model(spec, params) {
         command = command.args(["-cpu", &model]);
     }
 
@@ -170,6 +170,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
         command = command.env("TZ", ":/etc/localtime");
     }
     command = with_firmware(with_memory(command, plan), plan);
+    command = super::tpm::with_tpm(command, params, dir);
     command = with_display(boot(command, params), plan);
     command = with_nics(with_devices(command, plan), plan);
     if params.use_guest_agent {

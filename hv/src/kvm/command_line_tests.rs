@@ -21,7 +21,7 @@ fn disk(index: u32) -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: None,
-        is_firmware: false,
+        firmware: None,
         location: DiskLocation::Fake,
     }
 }
@@ -54,6 +54,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     }
 }
 

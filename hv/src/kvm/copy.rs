@@ -236,6 +236,7 @@ impl KvmHypervisor {
     }
 
     async fn begin_copies(&self, guest: &Attached, all: &[DiskCopy<'_>]) -> Result<(), HvError> {
+        super::tpm::refuse_copy(&guest.record().spec, |disk| all.iter().any(|it| it.from == disk))?;
         let wanted = all.iter().map(|copy| (copy.from, copy.id)).collect();
         if guest.record().work.copies != wanted {
             self.abandon_copies(guest, &[]).await?;
@@ -278,6 +279,7 @@ impl KvmHypervisor {
     }
 
     async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
+        super::tpm::refuse_copy(&guest.record().spec, |_| true)?;
         let path = self.dir(guest.instance()).exports();
         // There is none, unless an earlier attempt has started one.
         let _not_running = guest.execute("nbd-server-stop").await;

@@ -2,7 +2,7 @@
 
 use gantry_host::Command;
 use gantry_model::objects::DiskTemplate;
-use gantry_model::objects::{DiskMode, GuestSpec, Volume};
+use gantry_model::objects::{DiskMode, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
 
@@ -149,6 +149,9 @@ pub(super) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
     let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
     disks.sort_by_key(|((place, _), _)| *place);
     for ((place, disk), path) in disks {
+        if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
+            continue;
+        }
         command = command.args(["-blockdev", &blockdev(params, disk, path, place).to_string()]);
         if !is_store(params, disk) {
             command = command.args(["-device", &disk_device(params, disk, place)]);

@@ -1,5 +1,6 @@
 //! Files that a running QEMU needs and may not open itself; see `run_as.rs`.
 
+use std::fs::Metadata;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -49,33 +50,47 @@ impl KvmHypervisor {
     /// Connects QEMU to a tap. It has the devices for that only during this command, and its user
     /// owns no other guest's tap.
     pub(super) async fn open_tap(&self, guest: &Attached, backend: Value) -> Result<(), HvError> {
+        self.tell_with_devices(guest, &NETWORK_DEVICES, ("netdev_add", backend)).await
+    }
+
+    /// Lends QEMU those of these devices that the node has, for one command.
+    pub(super) async fn tell_with_devices(
+        &self,
+        guest: &Attached,
+        devices: &'static [&str],
+        (command, arguments): (&'static str, Value),
+    ) -> Result<(), HvError> {
         let (isolation, dir) = (guest.record().isolation, self.dir(guest.instance()));
         if !isolation.is_jailed {
-            return guest.tell("netdev_add", Some(backend)).await.map(drop);
+            return guest.tell(command, Some(arguments)).await.map(drop);
         }
-        self.on_disk(&dir, move |dir| lend_devices(dir, isolation.user())).await?;
-        let added = guest.tell("netdev_add", Some(backend)).await;
-        added.and(self.on_disk(&dir, RunDir::empty_jail).await)
+        self.on_disk(&dir, move |dir| lend_devices(dir, devices, isolation.user())).await?;
+        let told = guest.tell(command, Some(arguments)).await;
+        told.and(self.on_disk(&dir, RunDir::empty_jail).await)
     }
 }
 
-fn lend_devices(dir: &RunDir, user: u32) -> Result<(), HvError> {
+fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError> {
     dir.empty_jail()?;
     let net = dir.jail().join("dev/net");
     std::fs::create_dir_all(&net).map_err(io_error("create", &net))?;
     for place in ["dev", "dev/net"] {
         open_to_all(&dir.jail().join(place))?;
     }
-    for device in NETWORK_DEVICES {
+    for device in devices {
         let Ok(original) = Path::new("/").join(device).metadata() else { continue };
-        let copy = dir.jail().join(device);
-        let made = mknod(&copy, SFlag::S_IFCHR, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
-        let made = made
-            .map_err(Into::into)
-            .and_then(|()| std::os::unix::fs::chown(&copy, Some(user), None));
-        made.map_err(io_error("create", &copy))?;
+        copy_device(&original, &dir.jail().join(device), user)?;
     }
     Ok(())
+}
+
+/// Makes a node for the same device that belongs to `user`.
+pub(super) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result<(), HvError> {
+    let kind = SFlag::from_bits_truncate(original.mode()) & SFlag::S_IFMT;
+    let made = mknod(copy, kind, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
+    let made =
+        made.map_err(Into::into).and_then(|()| std::os::unix::fs::chown(copy, Some(user), None));
+    made.map_err(io_error("create", copy))
 }
 
 /// Lets everybody enter a directory, whatever the daemon's umask is.

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use gantry_host::Command;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{FIRMWARE_DISK, FIRMWARE_DISK_SIZE_MAX, GuestSpec, Volume};
+use gantry_model::objects::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
 
 use serde_json::json;
@@ -44,9 +44,9 @@ fn files(params: &KvmParams) -> [&'static str; 2] {
     }
 }
 
-/// Whether the guest has this disk as its flash memory.
+/// Whether this disk holds the state of the machine's flash memory or TPM.
 pub(super) fn is_store(params: &KvmParams, disk: &Volume) -> bool {
-    params.has_uefi() && disk.is_firmware
+    disk.firmware.is_some_and(|kind| params.uses(kind))
 }
 
 /// The same by id.
@@ -64,7 +64,9 @@ pub(super) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
 /// Adds the flash memories.
 pub(super) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
-    let Some((place, _)) = placed_disks(plan.spec).find(|(_, disk)| is_store(params, disk)) else {
+    let mut disks = placed_disks(plan.spec).filter(|_| params.has_uefi());
+    let Some((place, _)) = disks.find(|(_, it)| it.firmware == Some(FirmwareDisk::Variables))
+    else {
         return command;
     };
     let code = json!({
@@ -80,24 +82,31 @@ pub(super) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
         .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
 }
 
+/// The disk of this kind, if it is fit to be overwritten.
+pub(super) fn path_of<'a>(
+    kind: FirmwareDisk,
+    spec: &GuestSpec,
+    paths: &'a [DiskPath],
+) -> Result<&'a Path, HvError> {
+    let why = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.firmware == Some(kind)) {
+        None => "does not exist".to_owned(),
+        Some((disk, _)) if disk.size > FIRMWARE_DISK_SIZE_MAX => {
+            format!("must not be larger than {FIRMWARE_DISK_SIZE_MAX}")
+        }
+        Some((_, DiskPath::Rbd(_))) => "needs access=kernelspace".to_owned(),
+        Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => return Ok(path),
+    };
+    let reason = format!("it is for {}, and {why}", kind.content());
+    Err(HvError::Invalid { field: "disk", value: kind.name().to_owned(), reason })
+}
+
 /// Gives a store that has no variables yet those of OVMF. Returns a warning. Blocks.
 pub(super) fn prepare_store(
     spec: &GuestSpec,
     params: &KvmParams,
     paths: &[DiskPath],
 ) -> Result<Option<String>, HvError> {
-    let refuse = |why: &str| {
-        let reason = format!("it keeps its variables on a disk named {FIRMWARE_DISK}, {why}");
-        HvError::Invalid { field: "firmware", value: params.firmware.clone(), reason }
-    };
-    let path = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.is_firmware) {
-        None => return Err(refuse("which the instance does not have")),
-        Some((disk, _)) if disk.size > FIRMWARE_DISK_SIZE_MAX => {
-            return Err(refuse(&format!("which must not be larger than {FIRMWARE_DISK_SIZE_MAX}")));
-        }
-        Some((_, DiskPath::Rbd(_))) => return Err(refuse("which needs access=kernelspace")),
-        Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => path,
-    };
+    let path = path_of(FirmwareDisk::Variables, spec, paths)?;
     let new = Path::new(files(params)[1]);
     let template = std::fs::read(new).map_err(io_error("read", new))?;
     if template.len() as u64 != STORE_BYTES {
@@ -108,8 +117,9 @@ pub(super) fn prepare_store(
     let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);
     Ok((is_secure(params) && !has_key).then(|| {
         format!(
-            "secure boot is not enforced: disk {FIRMWARE_DISK} has no keys. Enroll some in the \
-             guest, or replace the disk with a new one"
+            "secure boot is not enforced: disk {} has no keys. Enroll some in the guest, or \
+             replace the disk with a new one",
+            FirmwareDisk::Variables.name()
         )
     }))
 }

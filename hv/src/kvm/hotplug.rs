@@ -248,7 +248,9 @@ impl KvmHypervisor {
             let (name, spec) = (name_of(guest, device), &guest.record().spec);
             let params = kvm_params(spec)?;
             if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {
-                return Err(HvError::NoHotplug { why: "for UEFI's variables".to_owned() });
+                return Err(HvError::NoHotplug {
+                    why: "for UEFI's variables and the TPM's state".to_owned(),
+                });
             }
             if !present(guest).await?.contains(&name) {
                 return self.forget_device(guest, device).await;

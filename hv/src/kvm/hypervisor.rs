@@ -9,9 +9,9 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, CommandRunner, ImagePaths, PathList, Pool, RealRunner, run_blocking};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::names::InstanceName;
+
 use gantry_model::node_calls::Recovery;
-use gantry_model::objects::{GuestSpec, Nic};
+use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HypervisorKind, KvmParams};
 use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
@@ -26,7 +26,7 @@ use crate::error::HvError;
 use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe, version};
 use crate::kvm::run_as::Reserved;
 use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
-use crate::kvm::scope::GuestScopes;
+use crate::kvm::scope::{GuestScopes, remove_around};
 use crate::kvm::taps;
 use crate::kvm::watch::{Attached, signal_in};
 use crate::patience::Patience;
@@ -211,8 +211,12 @@ impl KvmHypervisor {
             Found::Alive { record, process } => {
                 *slot = Some(self.adopt(dir, *record, process).await);
             }
-            Found::Died { event, name, nics } => {
-                if let Err(error) = self.taps().remove(&nics).await {
+            Found::Died { event, record } => {
+                let name = &record.spec.name;
+                if let Err(error) = remove_around(&*self.config.blocking, dir, &record).await {
+                    tracing::warn!(instance = %name, %error, "could not clean up after a guest");
+                }
+                if let Err(error) = self.taps().remove(&record.spec.nics).await {
                     tracing::warn!(instance = %name, %error, "could not remove a tap interface");
                 }
                 tracing::info!(instance = %name, "a guest stopped while the daemon was down");
@@ -246,7 +250,7 @@ impl KvmHypervisor {
             Ok(state) if state != "running" && self.is_arriving(attached).await? => {
                 GuestState::Arriving
             }
-            Ok(state) => guest_state(&state),
+            Ok(state) => attached.state(&state).await,
             Err(_) if !attached.is_alive()? => return Ok(None),
             Err(error) => {
                 // It exists: never say that it does not because it would not talk.
@@ -435,7 +439,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
 
 enum Found {
     Alive { record: Box<super::GuestRecord>, process: gantry_host::ProcessIdentity },
-    Died { event: HvEvent, name: InstanceName, nics: Vec<Nic> },
+    Died { event: HvEvent, record: Box<super::GuestRecord> },
 }
 
 /// What a run directory and the process table say of a guest. Notes the end of one that died.
@@ -472,21 +476,10 @@ fn look(dir: &RunDir) -> Result<Option<Found>, HvError> {
             let signal = signal_in(&detail);
             let change = GuestChange::Exited { detail, signal };
             let event = HvEvent { instance: dir.instance(), epoch, change };
-            let GuestSpec { name, nics, .. } = record.spec;
-            // One that never executed was never announced.
-            Ok(ended.executed.then_some(Found::Died { event, name, nics }))
-        }
-    }
-}
 
-/// QEMU's words for what a virtual machine does. An unknown one exists and may execute.
-fn guest_state(run_state: &str) -> GuestState {
-    match run_state {
-        "shutdown" | "guest-panicked" | "internal-error" => GuestState::Shutdown,
-        "debug" | "inmigrate" | "io-error" | "paused" | "prelaunch" | "finish-migrate"
-        | "restore-vm" | "save-vm" | "suspended" | "watchdog" | "colo" => GuestState::Paused,
-        "postmigrate" => GuestState::Moved,
-        _ => GuestState::Running,
+            // One that never executed was never announced.
+            Ok(ended.executed.then_some(Found::Died { event, record: Box::new(record) }))
+        }
     }
 }
 

@@ -26,6 +26,7 @@ fn record(n: u128) -> GuestRecord {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     };
     GuestRecord {
         spec,
@@ -63,6 +64,7 @@ async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
 
 #[test]
 fn an_unknown_run_state_exists_and_may_execute() {
+    use crate::kvm::watch::guest_state;
     assert_eq!(guest_state("running"), GuestState::Running);
     assert_eq!(guest_state("prelaunch"), GuestState::Paused);
     assert_eq!(guest_state("guest-panicked"), GuestState::Shutdown);

@@ -5,15 +5,13 @@
 //! the new node it is started stopped, and continues only when [`LiveMigration::resume`] says so.
 //! QEMU's own `completed` means only that everything was written to the connection.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::facts::MovableGuest;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{CallOutcome, Recovery};
+use gantry_model::node_calls::{CallOutcome, MigrationStage, Recovery};
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::KvmParams;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -21,16 +19,16 @@ use tokio::time::Instant;
 use crate::contract::Device;
 use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
-use crate::kvm::command_line::{DiskPath, LaunchPlan, command, kvm_params};
-use crate::kvm::display::Display;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::network::Cable;
-use crate::kvm::probe::Accelerator;
+use crate::kvm::movable::{is_same_machine, refuse_lossy};
+use crate::kvm::post_copy::{self, PASSES_MAX, is_switched};
 use crate::kvm::qmp::QmpError;
 use crate::kvm::run_dir::{GuestRecord, RunDir};
-use crate::kvm::versions::{fitting, misses_writes};
+use crate::kvm::versions::fitting;
 use crate::kvm::watch::Attached;
-use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage, Progress};
+use crate::migration::{
+    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
+};
 use crate::patience::Left;
 
 /// How long a migration may take in which nothing is sent. Lower gives up where a network or a disk
@@ -39,7 +37,7 @@ const STALLED_MAX: Duration = Duration::from_secs(60);
 
 /// How often a migration is looked at. QEMU tells when its state changes, so this only limits how
 /// old the reported progress is, and how late a stalled one is noticed.
-const LOOK_PAUSE: Duration = Duration::from_millis(250);
+pub(super) const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
 /// The same while QEMU changes its state, which takes milliseconds and stops the guest.
 const SETTLE_PAUSE: Duration = Duration::from_millis(2);
@@ -53,13 +51,26 @@ const LOAD_TIME_MAX: Duration = Duration::from_secs(30);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The name of the connection in QEMU.
-const CONNECTION: &str = "migration";
+pub(super) const CONNECTION: &str = "migration";
 
 /// What QEMU says of a migration.
-struct Status {
-    name: String,
+pub(super) struct Status {
+    pub(super) name: String,
     why: String,
-    progress: Progress,
+    pub(super) progress: Progress,
+    /// How often it has begun to send the memory.
+    passes: u64,
+}
+
+impl Status {
+    /// Of a migration that has ended without success.
+    pub(super) fn failure(&self, instance: InstanceUuid) -> HvError {
+        let why = match self.why.as_str() {
+            "" => "QEMU gives no reason; the other node may have refused the guest",
+            why => why,
+        };
+        HvError::NotSent { instance, why: why.to_owned() }
+    }
 }
 
 impl KvmHypervisor {
@@ -81,9 +92,18 @@ impl KvmHypervisor {
         let version = format!("{}.{}.{}", number("major"), number("minor"), number("micro"));
         let spec = &attached.record().spec;
         let (fits, places, dimms) = (fitting(&version), spec.places.clone(), spec.dimms.clone());
-        let machine = machine.map(str::to_owned);
+        let (machine, cpu_level) = (machine.map(str::to_owned), spec.cpu_level);
         let Some(report) = self.report(attached).await? else { return Ok(None) };
-        Ok(Some(MovableGuest { report, machine, version, fits, not_live: None, places, dimms }))
+        Ok(Some(MovableGuest {
+            report,
+            machine,
+            version,
+            fits,
+            not_live: None,
+            places,
+            dimms,
+            cpu_level,
+        }))
     }
 
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {
@@ -103,7 +123,11 @@ impl KvmHypervisor {
         let record = GuestRecord { incoming: true, ..prepared.record(spec) };
         let launched = self.launch(&dir, &record, prepared.outside()).await;
         let ready = match launched {
-            Ok(attached) => tell_changes(slot.insert(attached), false).await,
+            Ok(attached) => {
+                let attached = &*slot.insert(attached);
+                let told = set_capabilities(attached, &[]).await;
+                told.and(self.expect_post_copy(attached).await)
+            }
             Err(error) => Err(error),
         };
         if let Err(error) = ready {
@@ -173,15 +197,19 @@ impl KvmHypervisor {
             // A job that lost this node may have left some.
             self.abandon_copies(attached, &[]).await?;
         }
-        tell_changes(attached, departure.with_disks).await?;
-        let wanted = json!({ "capabilities": [
-            { "capability": "auto-converge", "state": departure.limits.throttles },
-            { "capability": "xbzrle", "state": departure.limits.sends_differences },
-        ]});
-        attached.tell("migrate-set-capabilities", Some(wanted)).await?;
+        let wanted = [
+            // QEMU then stops the guest, and waits before it gives up the disks.
+            ("pause-before-switchover", departure.with_disks),
+            ("auto-converge", departure.limits.throttles),
+            ("xbzrle", departure.limits.sends_differences),
+            ("postcopy-ram", departure.limits.post_copy),
+        ];
+        set_capabilities(attached, &wanted).await?;
         let limits = json!({
             "downtime-limit": departure.limits.downtime.0,
             "max-bandwidth": departure.limits.bandwidth.bytes(),
+            // Pages that the guest waits for are sent regardless.
+            "max-postcopy-bandwidth": departure.limits.bandwidth.bytes(),
         });
         attached.tell("migrate-set-parameters", Some(limits)).await?;
         if !departure.live {
@@ -203,7 +231,11 @@ impl KvmHypervisor {
                 // Also of one that is over before it was looked at the first time.
                 if status.progress != last {
                     (last, moved_at) = (status.progress, Instant::now());
-                    departure.progress.send_replace(last);
+                    let is_behind = departure.limits.post_copy
+                        && departure.patience.left() != Left::GivenUp
+                        && status.name == "active"
+                        && status.passes > PASSES_MAX;
+                    departure.progress.send_replace(Progress { is_behind, ..last });
                 }
                 if status.name == "pre-switchover" {
                     match self.on_guest(instance, switch_over).await {
@@ -235,13 +267,7 @@ impl KvmHypervisor {
     async fn is_sent(&self, instance: InstanceUuid, status: &Status) -> Result<bool, HvError> {
         match status.name.as_str() {
             "completed" => Ok(self.run_state_of(instance).await? == "postmigrate"),
-            "cancelled" | "failed" => {
-                let why = match status.why.as_str() {
-                    "" => "QEMU gives no reason; the other node may have refused the guest",
-                    why => why,
-                };
-                Err(HvError::NotSent { instance, why: why.to_owned() })
-            }
+            "cancelled" | "failed" => Err(status.failure(instance)),
             // Other versions have other names for what is under way.
             _ => Ok(false),
         }
@@ -258,7 +284,7 @@ impl KvmHypervisor {
     }
 
     /// What QEMU says of the migration; nothing if it is too busy with it to answer.
-    async fn migration_of(
+    pub(super) async fn migration_of(
         &self,
         instance: InstanceUuid,
     ) -> Result<Option<(Status, std::sync::Arc<tokio::sync::Notify>)>, HvError> {
@@ -332,8 +358,16 @@ impl KvmHypervisor {
             return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
         }
         if !self.is_arriving(attached).await? {
+            let has_switched = is_switched(&post_copy::state(attached).await?);
+            if has_switched && attached.ask("query-status").await?["status"] == "finish-migrate" {
+                let why = "it has switched to post-copy, and cannot continue here".to_owned();
+                return Err(HvError::NotSent { instance, why });
+            }
             drop(slot);
-            self.end_migration(instance).await?;
+            // Such a migration is the one that brings the guest's memory.
+            if !has_switched {
+                self.end_migration(instance).await?;
+            }
             return self.continue_here(instance).await;
         }
         let Err(error) = until_loaded(attached).await else {
@@ -381,15 +415,18 @@ impl KvmHypervisor {
         let (dir, slot) = (self.dir(instance), self.slot(instance));
         let mut slot = slot.lock().await;
         let here = self.current(&dir, &mut slot).await?;
-        let MigrationIntent::Accept(accept) = intent else {
-            return Ok(match here {
-                Some(attached) if attached.run_state().await.is_ok_and(|s| s == "postmigrate") => {
-                    done()
-                }
-                Some(_) => Recovery::NotStarted,
-                // It may have ended here before it was sent, or after.
-                None => Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()),
-            });
+        let accept = match (intent, here) {
+            (MigrationIntent::Accept(accept), _) => accept,
+            (MigrationIntent::Migrate(call), Some(guest)) => {
+                let is_done = guest.run_state().await.is_ok_and(|state| state == "postmigrate")
+                    || (call.stage == MigrationStage::Switch
+                        && is_switched(&post_copy::state(guest).await?));
+                return Ok(if is_done { done() } else { Recovery::NotStarted });
+            }
+            // It may have ended here before it was sent, or after.
+            (MigrationIntent::Migrate(_), None) => {
+                return Ok(Recovery::Unknown(HvError::MovedOrEnded { instance }.to_string()));
+            }
         };
         let asked = accept.spec.epoch;
         if let Some(attached) = here {
@@ -403,45 +440,8 @@ impl KvmHypervisor {
     }
 }
 
-/// Whether QEMU would be told to make the same machine. What only concerns the node may differ: how
-/// it reads disks and shows displays, and as whom QEMU runs.
-fn is_same_machine(
-    record: &GuestRecord,
-    configured: &GuestSpec,
-    dir: &RunDir,
-) -> Result<bool, HvError> {
-    let started = kvm_params(&record.spec)?;
-    let params = kvm_params(configured)?;
-    let params = KvmParams {
-        kvm_path: started.kvm_path.clone(),
-        machine_version: started.machine_version.clone(),
-        mem_path: started.mem_path.clone(),
-        disk_aio: started.disk_aio.clone(),
-        disk_cache: started.disk_cache.clone(),
-        disk_discard: started.disk_discard.clone(),
-        disk_error: started.disk_error.clone(),
-        ..params.clone()
-    };
-    let line = |spec: &GuestSpec, params: &KvmParams| {
-        let disk = DiskPath::File(PathBuf::from("/disk"));
-        let plan = LaunchPlan {
-            spec,
-            params,
-            disks: &vec![disk; spec.disks.len()],
-            cables: &vec![Cable::Nowhere; spec.nics.len()],
-            display: &Display::None,
-            dir,
-            accelerator: record.accelerator,
-        };
-        command(&plan).line()
-    };
-    let (places, dimms) = (record.spec.places.clone(), record.spec.dimms.clone());
-    let configured = GuestSpec { places, dimms, ..configured.clone() };
-    Ok(line(&record.spec, started) == line(&configured, &params))
-}
-
 /// Pauses while QEMU ends a migration, and fails when that has taken too long since `begun`.
-async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
+pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
     if begun.elapsed() > STALLED_MAX {
         let why = format!("QEMU did not end the migration in {} seconds", STALLED_MAX.as_secs());
         return Err(HvError::NotSent { instance, why });
@@ -450,29 +450,11 @@ async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(), HvError> {
     Ok(())
 }
 
-/// Fails if a live migration would corrupt the guest's memory.
-async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
-    let record = attached.record();
-    let major = attached.ask("query-version").await?["qemu"]["major"].as_u64().unwrap_or_default();
-    let is_plain = super::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
-    if record.accelerator == Accelerator::Tcg && misses_writes(major, record.spec.vcpus, is_plain) {
-        let why = format!(
-            "QEMU {major} would corrupt the memory of an emulated guest with mem_path, numa_nodes \
-             or added memory; use --non-live"
-        );
-        return Err(HvError::NotSent { instance: attached.instance(), why });
-    }
-    Ok(())
-}
-
-/// QEMU tells when a migration reaches another state. With `waits`, it stops the guest and waits
-/// before it gives up the disks and sends the last part.
-async fn tell_changes(attached: &Attached, waits: bool) -> Result<(), HvError> {
-    let wanted = json!({ "capabilities": [
-        { "capability": "events", "state": true },
-        { "capability": "pause-before-switchover", "state": waits },
-    ]});
-    attached.tell("migrate-set-capabilities", Some(wanted)).await.map(|_| ())
+/// Besides these, QEMU tells when a migration reaches another state.
+async fn set_capabilities(attached: &Attached, wanted: &[(&str, bool)]) -> Result<(), HvError> {
+    let all = wanted.iter().chain(&[("events", true)]);
+    let all: Vec<_> = all.map(|(name, on)| json!({ "capability": name, "state": on })).collect();
+    attached.tell("migrate-set-capabilities", Some(json!({ "capabilities": all }))).await.map(drop)
 }
 
 /// The other node never gets the last part of the memory unless it has the disks.
@@ -495,8 +477,8 @@ pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
         if status["status"] != "inmigrate" {
             return Ok(());
         }
-        let is_coming = status_of(&attached.ask("query-migrate").await?).name == "active";
-        let (limit, what) = match is_coming {
+        let state = post_copy::state(attached).await?;
+        let (limit, what) = match state == "active" || is_switched(&state) {
             true => (LOAD_TIME_MAX, "not all of its memory arrived"),
             false => (CONNECT_TIME_MAX, "its memory was not sent"),
         };
@@ -514,11 +496,13 @@ fn not_arrived(instance: InstanceUuid, last_words: String) -> HvError {
     HvError::NotArrived { instance, why }
 }
 
-fn status_of(answer: &Value) -> Status {
+pub(super) fn status_of(answer: &Value) -> Status {
     let text = |field: &str| answer[field].as_str().unwrap_or_default().to_owned();
     let bytes = |field: &str| answer["ram"][field].as_u64().unwrap_or_default();
-    let progress = Progress { sent_bytes: bytes("transferred"), total_bytes: bytes("total") };
-    Status { name: text("status"), why: text("error-desc"), progress }
+    let (sent_bytes, total_bytes) = (bytes("transferred"), bytes("total"));
+    let progress = Progress { sent_bytes, total_bytes, is_behind: false };
+    let passes = bytes("dirty-sync-count");
+    Status { name: text("status"), why: text("error-desc"), progress, passes }
 }
 
 impl LiveMigration for KvmHypervisor {
@@ -558,5 +542,9 @@ impl LiveMigration for KvmHypervisor {
             let recovered = self.recover_migration(intent).await;
             recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a migration"))
         })
+    }
+
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
+        Some(self)
     }
 }

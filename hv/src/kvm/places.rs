@@ -54,6 +54,7 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         return Err(invalid("numa_nodes", node, "a NUMA node of this machine; see `lscpu`"));
     }
     super::firmware::check_installed(params)?;
+    super::tpm::check_installed(params)?;
     check_display(params)
 }
 

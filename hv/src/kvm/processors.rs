@@ -17,17 +17,24 @@ use crate::capabilities::Enlarge;
 use crate::error::HvError;
 
 /// The levels of the x86-64 psABI, each with what it adds to the one before. They suit AMD and
-/// Intel alike. AES is not part of them, but every server of such a level has it.
+/// Intel alike. AES and XSAVEOPT are not part of them, but every server of such a level has them,
+/// and an emulated Linux does not boot with XSAVE alone.
 const LEVELS: [(&str, &str); 3] = [
     ("x86-64-v2", "+aes,+cx16,+lahf-lm,+pni,+popcnt,+sse4.1,+sse4.2,+ssse3"),
-    ("x86-64-v3", "+abm,+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+movbe,+xsave"),
+    ("x86-64-v3", "+abm,+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+movbe,+xsave,+xsaveopt"),
     ("x86-64-v4", "+avx512bw,+avx512cd,+avx512dq,+avx512f,+avx512vl"),
 ];
 
+/// The model that the parameters name, or else that of the guest's group. Empty is QEMU's own.
+pub(super) fn cpu_type<'a>(spec: &GuestSpec, params: &'a KvmParams) -> &'a str {
+    let common = usize::from(spec.cpu_level).checked_sub(2).and_then(|at| LEVELS.get(at));
+    common.filter(|_| params.cpu_type.is_empty()).map_or(&params.cpu_type, |(name, _)| name)
+}
+
 /// The value of `-cpu`. Without `enforce` QEMU leaves out what the node lacks, and a guest that
 /// migrates there crashes when it next uses it.
-pub(super) fn model(params: &KvmParams) -> Option<String> {
-    let mut parts: Vec<&str> = params.cpu_type.split_terminator(',').collect();
+pub(super) fn model(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
+    let mut parts: Vec<&str> = cpu_type(spec, params).split_terminator(',').collect();
     let name = *parts.first()?;
     if let Some(level) = LEVELS.iter().position(|(known, _)| *known == name) {
         let features = LEVELS[..=level].iter().map(|(_, features)| *features);

@@ -99,7 +99,8 @@ struct Request {
 /// A connection to one QEMU; clones share it, and it ends with the last of them.
 #[derive(Clone, Debug)]
 pub struct QmpClient {
-    requests: mpsc::Sender<Request>,
+    /// Boxed, because even an empty channel has room for 32.
+    requests: mpsc::Sender<Box<Request>>,
     ended: Arc<OnceLock<QmpError>>,
 }
 
@@ -189,7 +190,7 @@ impl QmpClient {
     ) -> Answer {
         tracing::debug!(command, "qmp command");
         let (answer, answered) = oneshot::channel();
-        let request = Request { command, arguments, file, answer };
+        let request = Box::new(Request { command, arguments, file, answer });
         let exchange = async {
             self.requests.send(request).await.map_err(|_| self.why_ended())?;
             answered.await.map_err(|_| self.why_ended())?
@@ -284,6 +285,9 @@ impl Lines {
             };
             let line: Vec<u8> = self.received.drain(..=end).collect();
             self.searched = 0;
+            if self.received.is_empty() {
+                self.received = Vec::new();
+            }
             if line.iter().all(u8::is_ascii_whitespace) {
                 continue;
             }
@@ -305,7 +309,7 @@ fn closed(error: std::io::Error) -> QmpError {
 /// The owner of a connection.
 struct Task {
     wire: Wire,
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<Box<Request>>,
     events: mpsc::Sender<QmpEvent>,
     pending: BTreeMap<u64, oneshot::Sender<Answer>>,
     next_id: u64,
@@ -321,7 +325,7 @@ impl Task {
                     Err(error) => Err(error),
                 },
                 request = self.requests.recv() => match request {
-                    Some(request) => self.ask(request).await,
+                    Some(request) => Box::pin(self.ask(*request)).await,
                     None => Err(QmpError::Closed { reason: "nobody uses it any more".into() }),
                 },
             };

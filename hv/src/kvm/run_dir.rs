@@ -224,6 +224,11 @@ impl RunDir {
         self.path.join("root")
     }
 
+    /// The directory of the guest's TPM, which belongs to the guest's user.
+    pub(super) fn tpm(&self) -> PathBuf {
+        self.path.join("tpm")
+    }
+
     /// Removes the devices that QEMU was lent.
     pub(super) fn empty_jail(&self) -> Result<(), HvError> {
         remove_all(&self.jail().join("dev"))
@@ -281,7 +286,7 @@ impl RunDir {
         }
         // Its end is forgotten last: until the new record is there, the old start counts.
         self.remove_volatile()?;
-        durable::remove(&self.console()).map_err(io_error("remove", &self.console()))?;
+        remove_file(&self.console())?;
         if record.isolation.is_jailed {
             std::fs::create_dir(self.jail()).map_err(io_error("create", &self.jail()))?;
             super::files::open_to_all(&self.jail())?;
@@ -386,6 +391,16 @@ impl RunDir {
         Ok(ours)
     }
 
+    /// The QEMU that has just daemonized itself. Its pid file spares a look at all processes.
+    pub(super) fn launched(&self, mark: Uuid) -> Result<Option<ProcessIdentity>, HvError> {
+        let pid = std::fs::read_to_string(self.pid()).ok().and_then(|it| it.trim().parse().ok());
+        let process = pid.and_then(|pid| ProcessIdentity::of(pid).ok()?);
+        let is_ours = |it: &ProcessIdentity| {
+            was_started_with(it.pid, MARK, &mark.to_string()).is_ok_and(|was| was == Some(true))
+        };
+        process.filter(is_ours).map_or_else(|| Ok(self.locate()?.pop()), |it| Ok(Some(it)))
+    }
+
     /// The last lines of QEMU's log; empty if there is none.
     pub(super) fn log_tail(&self) -> String {
         let read = || -> io::Result<Vec<u8>> {
@@ -405,12 +420,14 @@ impl RunDir {
         remove_all(&self.path)
     }
 
+    /// Not flushed: the end on record outranks these files, and the next start removes them again.
     fn remove_volatile(&self) -> Result<(), HvError> {
         let sockets = [self.qmp(), self.serial(), self.guest_agent(), self.incoming()];
         let files = [self.process(), self.reset_path(), self.pid(), self.log(), self.exports()];
         for path in files.into_iter().chain(sockets) {
-            durable::remove(&path).map_err(io_error("remove", &path))?;
+            remove_file(&path)?;
         }
+        remove_all(&self.tpm())?;
         remove_all(&self.jail())
     }
 
@@ -427,6 +444,15 @@ impl RunDir {
         gantry_wire::decode(&bytes)
             .map(Some)
             .map_err(|error| io_error("decode", path)(io::Error::other(error)))
+    }
+}
+
+fn remove_file(path: &Path) -> Result<(), HvError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("remove", path)(error))
+        }
+        _ => Ok(()),
     }
 }
 

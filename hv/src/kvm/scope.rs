@@ -1,14 +1,23 @@
-//! Where the processes of a guest belong: to a scope of systemd, apart from the daemon's cgroup,
-//! where systemd runs; to a session of their own everywhere.
+//! Where the processes of a guest belong: to a cgroup of their own, which is a scope where systemd
+//! runs, and to a session of their own.
 //!
-//! In a scope a guest has its own accounts and limits, is not counted to the daemon's, and is ended
-//! by whoever stops the scope, never by whoever stops the daemon. Without systemd, QEMU's own
-//! `-daemonize` makes the session.
+//! There a guest has its own accounts and limits, is not counted to the daemon's, and is never
+//! ended by whoever stops the daemon. QEMU's own `-daemonize` makes the session.
 
 use std::path::{Path, PathBuf};
 
-use gantry_host::Command;
-use gantry_model::objects::GuestSpec;
+use gantry_host::{Blocking, Cgroup, Command};
+use nix::unistd::{AccessFlags, access};
+
+use super::hypervisor::on_disk;
+use super::run_dir::{GuestRecord, RunDir, io_error};
+use crate::error::HvError;
+
+/// Without systemd, the cgroups of all guests are below this one.
+const CGROUPS: &str = "gantry-kvm";
+
+/// Runs a program in the cgroup with this directory.
+const IN_CGROUP: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
 
 /// There where systemd is the first process.
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
@@ -32,6 +41,8 @@ const SLICE: &str = "gantry.slice";
 pub enum GuestScopes {
     /// In the cgroup of the daemon.
     Daemons,
+    /// In cgroups that the daemon makes.
+    Cgroups,
     /// In scopes that this program makes.
     Systemd {
         /// `systemd-run`.
@@ -46,23 +57,36 @@ impl GuestScopes {
     pub fn of_this_machine() -> Self {
         let is_root = gantry_host::accounts::own_uid() == 0;
         let program = Path::new(SYSTEMD_RUN);
-        match is_root && Path::new(SYSTEMD_RUNS).is_dir() && program.exists() {
-            true => Self::Systemd { program: program.to_owned() },
-            false => Self::Daemons,
+        // Not with cgroup 1, and not in a container that may not make any.
+        let root = Cgroup::new("cgroup.subtree_control");
+        match Path::new(SYSTEMD_RUNS).is_dir() {
+            true if is_root && program.exists() => Self::Systemd { program: program.to_owned() },
+            false if access(root.path(), AccessFlags::W_OK).is_ok() => Self::Cgroups,
+            _ => Self::Daemons,
         }
     }
 
-    /// The command that does the same in the scope of this start of a guest.
-    pub(super) fn wrap(&self, command: Command, spec: &GuestSpec) -> Command {
-        let Self::Systemd { program } = self else { return command };
-        // The epoch, because what is left of an earlier start may still hold its name.
-        let unit = format!("gantry-guest-{}-{}.scope", spec.instance, spec.epoch);
-        // Otherwise it is the whole command line, in every line that systemd writes of the scope.
-        let description = format!("Gantry guest {}", spec.name);
-        let mut wrapped = Command::new(program)
-            .args(["--scope", "--quiet", "--collect", "--slice", SLICE])
-            .args(["--unit", &unit, "--description", &description])
-            .args(["--property", TASKS, "--property", ENDS_AFTER, "--"])
+    /// The command that does the same in the cgroup of this start of a guest. `role` tells its
+    /// programs apart, because a scope begins with exactly one.
+    pub(super) fn wrap(&self, command: Command, record: &GuestRecord, role: &str) -> Command {
+        let spec = &record.spec;
+        let outer = match self {
+            Self::Daemons => return command,
+            Self::Cgroups => {
+                Command::new("/bin/sh").args(["-c", IN_CGROUP]).arg(cgroup(record).path())
+            }
+            Self::Systemd { program } => {
+                // The epoch, because what is left of an earlier start may still hold its name.
+                let unit = format!("gantry-{role}-{}-{}.scope", spec.instance, spec.epoch);
+                // Otherwise it is the whole command line, in every line of systemd's about it.
+                let description = format!("Gantry {role} {}", spec.name);
+                Command::new(program)
+                    .args(["--scope", "--quiet", "--collect", "--slice", SLICE])
+                    .args(["--unit", &unit, "--description", &description])
+                    .args(["--property", TASKS, "--property", ENDS_AFTER, "--"])
+            }
+        };
+        let mut wrapped = outer
             .arg(command.program())
             .args(command.arguments().iter().cloned())
             .cwd(command.directory())
@@ -74,12 +98,30 @@ impl GuestScopes {
     }
 }
 
+fn cgroup(record: &GuestRecord) -> Cgroup {
+    Cgroup::new(format!("{CGROUPS}/{}-{:.8}", record.spec.instance, record.mark.to_string()))
+}
+
+/// Removes what a QEMU that has ended leaves: its TPM, which has a disk open, and its cgroup.
+pub(super) async fn remove_around(
+    blocking: &dyn Blocking,
+    dir: &RunDir,
+    record: &GuestRecord,
+) -> Result<(), HvError> {
+    super::tpm::end(blocking, dir, record).await?;
+    let group = cgroup(record);
+    let remove =
+        move |_: &RunDir| group.kill_and_remove().map_err(io_error("remove", group.path()));
+    on_disk(blocking, dir, remove).await.map(drop)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use gantry_model::ids::{InstanceUuid, RunEpoch};
     use gantry_model::names::InstanceName;
+    use gantry_model::objects::GuestSpec;
     use gantry_model::params::KvmParams;
     use gantry_model::units::MiB;
     use uuid::Uuid;
@@ -107,8 +149,19 @@ mod tests {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         };
-        scopes.wrap(qemu(), &spec)
+        let record = GuestRecord {
+            spec,
+            accelerator: crate::kvm::Accelerator::Tcg,
+            notes: Vec::new(),
+            paused: false,
+            incoming: false,
+            mark: Uuid::from_u128(0xb2 << 96),
+            isolation: Default::default(),
+            work: Default::default(),
+        };
+        scopes.wrap(qemu(), &record, "guest")
     }
 
     #[test]
@@ -125,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn without_systemd_the_command_is_what_it_was() {
+    fn without_cgroups_the_command_is_what_it_was() {
         assert_eq!(wrapped(&GuestScopes::Daemons).line(), qemu().line());
     }
 }

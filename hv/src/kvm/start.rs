@@ -175,13 +175,15 @@ impl KvmHypervisor {
         self.on_disk(dir, move |dir| dir.begin(&to_write)).await?;
 
         self.taps().make(record, params, cables).await?;
+        self.start_tpm(dir, record, disks).await?;
         let accelerator = record.accelerator;
         let plan = LaunchPlan { spec, params, disks, cables, display, dir, accelerator };
         let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIME_MAX);
         if record.incoming {
             command = command.arg("-incoming").arg(format!("unix:{}", dir.incoming().display()));
         }
-        let command = self.config.scopes.wrap(command, spec).env(MARK, record.mark.to_string());
+        let command = self.config.scopes.wrap(command, record, "guest");
+        let command = command.env(MARK, record.mark.to_string());
         match self.config.runner.run(command).await {
             Ok(_) => {}
             Err(CommandError::NotFound { program }) => {
@@ -189,7 +191,8 @@ impl KvmHypervisor {
             }
             Err(source) => return Err(self.start_failed(dir, Some(source)).await),
         }
-        let Some(process) = self.on_disk(dir, RunDir::locate).await?.pop() else {
+        let mark = record.mark;
+        let Some(process) = self.on_disk(dir, move |dir| dir.launched(mark)).await? else {
             return Err(self.start_failed(dir, None).await);
         };
         let monitor = connect_monitor(dir).await?;
@@ -249,6 +252,9 @@ impl KvmHypervisor {
         let instance = dir.instance();
         for process in self.on_disk(dir, RunDir::locate).await? {
             self.kill_process(instance, &process).await?;
+        }
+        if let Ok(Some(record)) = self.on_disk(dir, RunDir::record).await {
+            super::scope::remove_around(&*self.config.blocking, dir, &record).await?;
         }
         self.taps().remove(&spec.nics).await?;
         let epoch = spec.epoch;

@@ -82,6 +82,8 @@ impl KvmHypervisor {
         let (process, name) = (attached.process(), &attached.record().spec.name);
         let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
         attached.note_asked();
+        // Before QEMU asks it to end.
+        super::tpm::end(&*self.config.blocking, &self.dir(instance), &attached.record()).await?;
         process.terminate().map_err(failed("terminate"))?;
         if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {
             tracing::warn!(instance = %name, pid = process.pid, "qemu did not exit, killing it");

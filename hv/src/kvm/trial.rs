@@ -12,7 +12,7 @@ use crate::error::HvError;
 use crate::kvm::command_line::machine;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::probe::Accelerator;
-use crate::kvm::processors::{model, smp};
+use crate::kvm::processors::{cpu_type, model, smp};
 
 /// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -35,8 +35,8 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         // Since Debian 13 these are in a package of their own.
         let (has_qxl, has_spice) = (params.vga == "qxl", !params.spice_bind.is_empty());
-        if params.machine_version.is_empty() && params.cpu_type.is_empty() && !has_qxl && !has_spice
-        {
+        let cpu = cpu_type(spec, params);
+        if params.machine_version.is_empty() && cpu.is_empty() && !has_qxl && !has_spice {
             return Ok(());
         }
         let mut command = Command::new("/bin/sh").args(["-c", SCRIPT]).arg(program);
@@ -45,7 +45,7 @@ impl KvmHypervisor {
             .args(["-machine", &machine(params), "-accel", accelerator.as_str()])
             .args(["-smp", &smp(spec, params), "-monitor", "stdio"])
             .timeout(TRIAL_TIME_MAX);
-        if let Some(model) = model(params) {
+        if let Some(model) = model(spec, params) {
             command = command.args(["-cpu", &model]);
         }
         if has_qxl {
@@ -67,7 +67,9 @@ impl KvmHypervisor {
                 known.insert(line);
                 Ok(())
             }
-            Err(CommandError::Failed { stderr_tail, .. }) => Err(refused(params, &stderr_tail)),
+            Err(CommandError::Failed { stderr_tail, .. }) => {
+                Err(refused(params, cpu, &stderr_tail))
+            }
             Err(source) => Err(HvError::ProgramBroken {
                 program: program.to_owned(),
                 source: Box::new(source),
@@ -77,7 +79,7 @@ impl KvmHypervisor {
 }
 
 /// In QEMU's words, which name the value.
-fn refused(params: &KvmParams, said: &str) -> HvError {
+fn refused(params: &KvmParams, cpu: &str, said: &str) -> HvError {
     // Such as "host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]".
     let features = said.lines().filter_map(|line| {
         let (_, feature) = line.split_once("requested feature: ")?;
@@ -86,8 +88,14 @@ fn refused(params: &KvmParams, said: &str) -> HvError {
     });
     let features: Vec<&str> = features.collect();
     if !features.is_empty() {
-        let reason = format!("this node's processors lack {}", features.join(", "));
-        return HvError::Invalid { field: "cpu_type", value: params.cpu_type.clone(), reason };
+        let mut reason = format!("this node's processors lack {}", features.join(", "));
+        if params.cpu_type.is_empty() {
+            reason.push_str(
+                ". That model was chosen for the nodes of the group: restart a running instance, \
+                 add a node with other processors again (--readd), or set cpu_type",
+            );
+        }
+        return HvError::Invalid { field: "cpu_type", value: cpu.to_owned(), reason };
     }
     let said = said.lines().next().unwrap_or_default();
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);

@@ -20,8 +20,10 @@ use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
 use crate::kvm::command_line::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
+use crate::kvm::post_copy::{self, is_switched};
 use crate::kvm::qmp::{QmpClient, QmpError, QmpEvent};
 use crate::kvm::run_dir::{GuestRecord, RunDir};
+use crate::kvm::scope::remove_around;
 use crate::wiring::Wiring;
 
 /// How long after its monitor closed a QEMU may take to be gone. It closes the monitor in its last
@@ -317,7 +319,7 @@ impl Watcher {
                 }
                 tracing::warn!(%instance, "the monitor of a running guest closed");
             }
-            match QmpClient::connect(&self.shared.dir.qmp(), MONITOR_TIME_MAX).await {
+            match Box::pin(QmpClient::connect(&self.shared.dir.qmp(), MONITOR_TIME_MAX)).await {
                 Ok((client, events)) => {
                     tracing::info!(%instance, "connected to the monitor of a guest again");
                     self.set_monitor(Some(client));
@@ -331,8 +333,9 @@ impl Watcher {
                 }
             }
         }
-        self.keep_output().await;
-        self.finish().await;
+        // Boxed, here and above, so that a guest that runs does not have room for these futures.
+        Box::pin(self.keep_output()).await;
+        Box::pin(self.finish()).await;
     }
 
     /// It often says why the guest has died, so it should survive a restart of the daemon.
@@ -431,7 +434,12 @@ impl Watcher {
                 "could not remove a tap interface"
             );
         }
-        let epoch = self.shared.record().spec.epoch;
+        let record = self.shared.record();
+        if let Err(error) = remove_around(&*self.blocking, &self.shared.dir, &record).await {
+            let instance = &record.spec.name;
+            tracing::warn!(%instance, %error, "could not clean up after a guest");
+        }
+        let epoch = record.spec.epoch;
         let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
             let detail = dir.log_tail();
             dir.mark_ended(epoch).map(|_| detail)
@@ -453,6 +461,26 @@ impl Watcher {
             hub.close();
         }
         self.shared.ended.send_replace(true);
+    }
+}
+
+impl Attached {
+    /// What the guest does, given QEMU's word for it.
+    pub(super) async fn state(&self, run_state: &str) -> GuestState {
+        let is_leaving = run_state == "finish-migrate"
+            && post_copy::state(self).await.is_ok_and(|state| is_switched(&state));
+        if is_leaving { GuestState::Leaving } else { guest_state(run_state) }
+    }
+}
+
+/// QEMU's words for what a virtual machine does. An unknown one exists and may execute.
+pub(super) fn guest_state(run_state: &str) -> GuestState {
+    match run_state {
+        "shutdown" | "guest-panicked" | "internal-error" => GuestState::Shutdown,
+        "debug" | "inmigrate" | "io-error" | "paused" | "prelaunch" | "finish-migrate"
+        | "restore-vm" | "save-vm" | "suspended" | "watchdog" | "colo" => GuestState::Paused,
+        "postmigrate" => GuestState::Moved,
+        _ => GuestState::Running,
     }
 }
 

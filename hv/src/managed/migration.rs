@@ -132,7 +132,11 @@ impl Managed {
         let guest = match self.core.lock(instance).await?.1 {
             Some((guest, _)) if guest.phase == Phase::Moved => return Ok(()),
             Some((guest, Seen::Running)) => guest,
-            _ => return Err(HvError::NotRunning { instance }),
+            Some(_) => {
+                let why = "it is paused, or an interrupted migration has suspended it".to_owned();
+                return Err(HvError::NotSent { instance, why });
+            }
+            None => return Err(HvError::NotRunning { instance }),
         };
         if departure.patience.left() == Left::GivenUp {
             return Err(HvError::Stays { instance });
@@ -232,6 +236,7 @@ impl LiveMigration for Managed {
             let Some((guest, seen)) = found else { return Ok(None) };
             let (fits, not_live) = mover(&*self.core.driver)?.fits(&guest, configured).await?;
             Ok(Some(MovableGuest {
+                cpu_level: 0,
                 report: self.core.report(&guest, seen),
                 machine: None,
                 version: self.core.driver.version().await?,

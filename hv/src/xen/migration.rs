@@ -126,8 +126,9 @@ impl Xen {
             ours.write_all(GREETING).await.map_err(|error| failed(error.to_string()))?;
         }
         let total_bytes = guest.memory.bytes();
-        let tell =
-            |sent_bytes| progress.send_modify(|it| *it = Progress { sent_bytes, total_bytes });
+        let tell = |sent_bytes| {
+            progress.send_modify(|it| *it = Progress { sent_bytes, total_bytes, ..*it });
+        };
         let canceled = async {
             while patience.left() != Left::GivenUp {
                 patience.wait(STALLED_MAX, std::future::pending::<()>()).await;

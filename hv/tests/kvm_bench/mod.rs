@@ -78,7 +78,7 @@ impl Bench for KvmBench {
             size: MiB(1),
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::File { path: path.to_string_lossy().into_owned() },
         };
         let spec = GuestSpec {
@@ -97,6 +97,7 @@ impl Bench for KvmBench {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         };
         (spec, vec![Device::Path(path)])
     }

@@ -358,6 +358,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
     let on = MachineNumber(2);
     let (object, tags) = (TagObject::Cluster, vec!["owner:nobody".to_owned()]);
     let node_add = NodeAdd {
+        cpu_level: 0,
         node_name: ops::node_name(MachineNumber(3)),
         node_uuid: NodeUuid(Uuid::from_u128(3)),
         address: "node3.example:1811".to_owned(),

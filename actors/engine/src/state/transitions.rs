@@ -103,9 +103,14 @@ fn cause_of(
     }
     Some(match (state, same_start.map(|last| last.state)) {
         (GuestState::Shutdown, _) => TransitionCause::UserDown,
-        (GuestState::Moved, Some(Some(GuestState::Paused))) => return None,
-        (GuestState::Arriving, _) => return None,
-        (GuestState::Paused | GuestState::Moved, _) => TransitionCause::Paused,
+        (
+            GuestState::Moved | GuestState::Leaving,
+            Some(Some(GuestState::Paused | GuestState::Leaving)),
+        )
+        | (GuestState::Arriving, _) => return None,
+        (GuestState::Paused | GuestState::Moved | GuestState::Leaving, _) => {
+            TransitionCause::Paused
+        }
         (GuestState::Running, Some(Some(GuestState::Paused | GuestState::Moved))) => {
             TransitionCause::Resumed
         }

@@ -192,7 +192,7 @@ impl Handler<Join> for ClusterActor {
         if let Err(fault) = check_lengths(&message) {
             return reply.send(Err(fault));
         }
-        let Join { secret, csr, address, is_address_guessed, levels, keeps } = message;
+        let Join { secret, csr, address, is_address_guessed, levels, keeps, cpu_level } = message;
         let state = self.context.state();
         let secret_hash = hex(&Sha256::digest(&secret));
         let Some(token) = state.tokens.get(&secret_hash) else {
@@ -225,6 +225,7 @@ impl Handler<Join> for ClusterActor {
                     key_hash,
                     terms: token.terms.clone(),
                     readd: token.readd.clone(),
+                    cpu_level,
                 };
                 let (priority, reason) = (token.priority, token.reason.clone());
                 let common = OpCommon { priority, reason, ..OpCommon::default() };

@@ -1,32 +1,35 @@
-//! The disk for UEFI's variables, which a new instance gets automatically.
+//! The disks for UEFI's variables and the TPM's state, which a new instance gets automatically.
 
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::ACCESS;
 use gantry_model::errors::Fault;
 use gantry_model::objects::{
-    Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK, FIRMWARE_DISK_SIZE,
-    FIRMWARE_DISK_SIZE_MAX, Instance,
+    Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX,
+    FirmwareDisk, Instance,
 };
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpCode};
 use gantry_model::params::HvParams;
 
 use super::wrong_input;
 
-fn has_uefi(hvparams: &HvParams) -> bool {
-    matches!(hvparams, HvParams::Kvm(params) if params.has_uefi())
+fn uses(hvparams: &HvParams, kind: FirmwareDisk) -> bool {
+    matches!(hvparams, HvParams::Kvm(params) if params.uses(kind))
 }
 
-/// An instance with UEFI has the disk, and no disk has its name that is unfit for it.
+/// An instance has the disks that it needs, and no disk has such a name that is unfit for it.
 pub(super) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Fault> {
-    let name = &instance.name;
-    let Some(disk) = instance.disks.iter().find(|disk| disk.is_firmware()) else {
-        if !has_uefi(hvparams) {
+    FirmwareDisk::ALL.into_iter().try_for_each(|kind| check_one(instance, hvparams, kind))
+}
+
+fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Result<(), Fault> {
+    let (name, disk_name, content) = (&instance.name, kind.name(), kind.content());
+    let Some(disk) = instance.disks.iter().find(|disk| disk.firmware() == Some(kind)) else {
+        if !uses(hvparams, kind) {
             return Ok(());
         }
         return Err(wrong_input(format!(
-            "UEFI keeps its variables on a disk named {FIRMWARE_DISK}, which instance {name} would \
-             not have; `gnt-instance modify` adds it with `--disk \
-             add:size={}M,name={FIRMWARE_DISK}`",
+            "instance {name} needs a disk named {disk_name} for {content}; `gnt-instance modify` \
+             adds it with `--disk add:size={}M,name={disk_name}`",
             FIRMWARE_DISK_SIZE.0
         )));
     };
@@ -42,11 +45,11 @@ pub(super) fn check(instance: &Instance, hvparams: &HvParams) -> Result<(), Faul
         _ => return Ok(()),
     };
     Err(wrong_input(format!(
-        "disk {FIRMWARE_DISK} of instance {name} is for UEFI's variables, and must not {rule}"
+        "disk {disk_name} of instance {name} is for {content}, and must not {rule}"
     )))
 }
 
-/// Adds it to the creations in an opcode, before anything counts their disks.
+/// Adds them to the creations in an opcode, before anything counts their disks.
 pub(crate) fn add_disk(op: &mut OpCode, state: &ClusterState) {
     let Some(cluster) = &state.cluster else { return };
     match op {
@@ -62,9 +65,13 @@ pub(crate) fn add_disk(op: &mut OpCode, state: &ClusterState) {
 fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
-    let Some(first) = op.disks.first().filter(|disk| disk.adopt.is_none()) else { return };
-    if has_uefi(&own.over(&cluster.hvparams)) && !op.disks.iter().any(DiskRequest::is_firmware) {
-        let (size, name) = (FIRMWARE_DISK_SIZE, Some(FIRMWARE_DISK.to_owned()));
+    let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };
+    let hvparams = own.over(&cluster.hvparams);
+    for kind in FirmwareDisk::ALL.into_iter().filter(|kind| uses(&hvparams, *kind)) {
+        let (size, name) = (FIRMWARE_DISK_SIZE, Some(kind.name().to_owned()));
+        if op.disks.iter().any(|disk| disk.name == name) {
+            continue;
+        }
         let spindles = first.spindles.map(|_| 1);
         let mut disk = DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() };
         if matches!(op.disk_template, DiskTemplate::Rbd | DiskTemplate::Ext) {
@@ -85,10 +92,12 @@ mod tests {
     use crate::lu::samples::model::{modify, op};
 
     #[test]
-    fn a_new_instance_gets_the_disk_once_and_only_with_uefi() {
+    fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
         let mut rig = Rig::new();
         rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = "uefi".into());
-        for (kind, expected) in [(HypervisorKind::Kvm, 3), (HypervisorKind::Fake, 2)] {
+        let (kvm, fake) = (HypervisorKind::Kvm, HypervisorKind::Fake);
+        for (kind, tpm, expected) in [(kvm, false, 3), (kvm, true, 4), (fake, true, 2)] {
+            rig.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);
             let mut op = InstanceCreate { hypervisor: Some(kind), ..create() }.into();
             add_disk(&mut op, &rig.state);
             add_disk(&mut op, &rig.state);

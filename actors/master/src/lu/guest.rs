@@ -180,6 +180,7 @@ fn spec_at(
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: super::processors::common_cpu_level(state, node),
         epoch,
         network_port: instance.network_port,
         tags: instance.tags.clone(),
@@ -273,6 +274,8 @@ pub(super) struct Stray {
     epoch: RunEpoch,
     /// Whether it executes, and is not only what a migration has left.
     executes: bool,
+    /// Whether the guest still fetches memory from it.
+    pub(super) is_leaving: bool,
     /// Whether it is what a finished migration left behind. It can never run again.
     is_leftover: bool,
 }
@@ -284,8 +287,11 @@ pub(super) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -
         let report = facts.answer(node, &question)?.as_ref()?;
         let name = state.nodes.get(&node)?.name.clone();
         let executes = report.state == GuestState::Running;
-        let is_leftover = report.state == GuestState::Moved && report.epoch < instance.run_epoch;
-        Some(Stray { node, name, epoch: report.epoch, executes, is_leftover })
+        let is_leaving = report.state == GuestState::Leaving;
+        let is_lost = is_leaving && facts.answer(instance.primary, &question) == Some(&None);
+        let is_leftover =
+            (report.state == GuestState::Moved || is_lost) && report.epoch < instance.run_epoch;
+        Some(Stray { node, name, epoch: report.epoch, executes, is_leaving, is_leftover })
             .filter(|_| report.state != GuestState::Shutdown)
     };
     elsewhere_queries(state, instance).filter_map(stray).collect()
@@ -329,12 +335,17 @@ pub(super) fn not_elsewhere(
 ) -> Result<(), Fault> {
     migration_target_answers(state, facts, instance)?;
     let mut strays = strays(state, facts, instance).into_iter().filter(|stray| !stray.is_leftover);
-    let Some(Stray { node, name: place, .. }) = strays.find(|stray| Some(stray.node) != target)
+    let Some(Stray { node, name: place, is_leaving, .. }) =
+        strays.find(|stray| Some(stray.node) != target)
     else {
         return Ok(());
     };
     let name = &instance.name;
     let text = match instance.secondary == Some(node) {
+        _ if is_leaving => format!(
+            "a part of the memory of instance {name} is still on node {place}; `gnt-instance \
+             migrate --cleanup {name}` fetches it, `gnt-instance shutdown {name}` discards it"
+        ),
         true => format!(
             "instance {name} runs on its secondary node {place}; `gnt-instance migrate --cleanup \
              {name}` makes that its primary node, `gnt-instance shutdown {name}` stops it there"
@@ -407,6 +418,11 @@ pub(super) fn free_memory(
 ) -> Result<MiB, Fault> {
     let info = need(facts, node, &Question::node())?;
     let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
+    // The directory may also be a tmpfs, so either kind of memory will do.
+    let free = match &spec.hvparams {
+        HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
+        _ => free,
+    };
     if free >= least {
         return Ok(free);
     }

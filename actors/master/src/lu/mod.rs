@@ -24,6 +24,7 @@ mod mirror;
 mod network;
 mod node;
 mod parameters;
+mod processors;
 #[cfg(test)]
 mod rig;
 #[cfg(test)]

@@ -355,13 +355,13 @@ impl Rig {
             FactQuery::Movable(spec) => {
                 let found = self.nodes.guest(node, spec.instance).cloned();
                 Fact::Movable(found.map(|report| {
-                    let (version, fits) = ("1.0".to_owned(), FittingVersions::Same);
                     Box::new(MovableGuest {
+                        cpu_level: 0,
                         not_live: None,
                         report,
                         machine: None,
-                        version,
-                        fits,
+                        version: "1.0".to_owned(),
+                        fits: FittingVersions::Same,
                         places: BTreeMap::new(),
                         dimms: Vec::new(),
                     })

@@ -240,6 +240,7 @@ pub(super) fn with_offline_node() -> Rig {
 
 pub(super) fn add_node() -> NodeAdd {
     NodeAdd {
+        cpu_level: 0,
         node_name: node_name(9),
         node_uuid: node_id(9),
         address: "192.0.2.9:1811".into(),

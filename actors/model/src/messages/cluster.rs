@@ -449,6 +449,8 @@ pub struct Join {
     /// The node whose state is in its directory already, and its cluster. As long as that node is
     /// in a cluster, only a token by which it comes again is taken from it.
     pub keeps: Option<(ClusterUuid, NodeUuid)>,
+    /// See [`Node::cpu_level`](crate::objects::Node::cpu_level).
+    pub cpu_level: u8,
 }
 
 /// Welcome.

@@ -81,6 +81,31 @@ pub struct InstanceMigrate {
     /// After this time the call returns even if the migration is still under way, and says how far
     /// it is. The same call then continues to wait for it.
     pub report_after: Millis,
+    /// What this call does.
+    pub stage: MigrationStage,
+}
+
+/// A part of a migration. Without post-copy there is only the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum MigrationStage {
+    /// Sends the memory while the guest can still stay.
+    Send,
+    /// Stops the guest for good, and sends what it needs to begin on the other node.
+    Switch,
+    /// Sends the rest of the memory while the guest runs there. Connects again if it must.
+    Rest,
+}
+
+/// A migration that is still under way. The same call, as another step, waits for the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Sending {
+    /// In hundredths of a percent; more than 100 % if the guest changes its memory meanwhile.
+    pub part: u64,
+    /// Whether the guest writes faster than its memory is sent, and post-copy is allowed.
+    pub is_behind: bool,
 }
 
 /// What a migration may cost.
@@ -95,6 +120,8 @@ pub struct MigrationLimits {
     pub throttles: bool,
     /// Whether it may spend memory and CPU time to send only the changes of a page.
     pub sends_differences: bool,
+    /// Whether the guest may begin on the other node before all its memory is there.
+    pub post_copy: bool,
 }
 
 /// Lets a guest execute after a migration: on the new node one that has arrived, on the old node
@@ -106,6 +133,9 @@ pub struct InstanceResume {
     pub hypervisor: HypervisorKind,
     /// Only the guest of this start.
     pub epoch: RunEpoch,
+    /// After a switch to post-copy: the node that has the rest of its memory. That node may connect
+    /// again until the guest's next call.
+    pub rest_from: Option<NodeUuid>,
 }
 
 impl MigrationLimits {
@@ -125,6 +155,7 @@ impl MigrationLimits {
             bandwidth: MiB(params.migration_bandwidth.into()),
             throttles: params.migration_caps().any(|cap| cap == "auto-converge"),
             sends_differences: params.migration_caps().any(|cap| cap == "xbzrle"),
+            post_copy: params.has_post_copy(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub use disk::{
 pub use hooks::NodeRunHooks;
 pub use instance::{
     Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
-    InstanceResume, InstanceStart, InstanceStop, MigrationLimits,
+    InstanceResume, InstanceStart, InstanceStop, MigrationLimits, MigrationStage, Sending,
 };
 pub use node::{
     DelaySocket, NodeDelay, NodeLeave, NodePowerCycle, NodeRenewCertificate, NodeRunRestricted,
@@ -198,13 +198,14 @@ node_calls! {
     InstanceAccept = "instance.accept", Normal, |call| Instance(call.spec.instance);
     /// Sends a running guest to another node.
     InstanceMigrate = "instance.migrate", Long + report_after, |call| Instance(call.instance)
-        => Unfinished(u64);
+        => Sending(Sending);
     /// Tells a running guest the new size of a disk.
     InstanceResizeDisk = "instance.resize-disk", Normal, |call| Instance(call.disk.instance);
     /// Adds a device to a running guest, or removes one.
     InstanceHotplug = "instance.hotplug", Normal, |call| Instance(call.instance);
     /// Lets a guest execute after a migration.
-    InstanceResume = "instance.resume", Normal, |call| Instance(call.instance);
+    InstanceResume = "instance.resume", Normal, |call| Instance(call.instance)
+        => LacksMemory(bool);
     /// Takes a snapshot of the disks of an instance, reverts to it, or removes it.
     InstanceSnapshot = "instance.snapshot", Long, |call| Instance(call.instance)
         => Captured(Capture);
@@ -309,7 +310,11 @@ pub enum CallAnswer {
     Captured(Capture),
     /// The path of a disk that was activated.
     Device(String),
-    /// A migration or a sync is still under way, this far, in hundredths of a percent. The same
+    /// A migration is still under way.
+    Sending(Sending),
+    /// After a switch to post-copy: whether the guest still needs its old node.
+    LacksMemory(bool),
+    /// A copy or a sync is still under way, this far, in hundredths of a percent. The same
     /// call, as another step, waits for the rest.
     Unfinished(u64),
     /// What the out-of-band helper has said.

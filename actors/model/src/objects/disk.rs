@@ -130,22 +130,65 @@ pub struct Growth {
     pub epoch: RunEpoch,
 }
 
-/// The name of the disk on which UEFI keeps its variables, such as the boot order and keys. As a
-/// disk they are replicated, moved and captured with the others.
-pub const FIRMWARE_DISK: &str = "efivars";
+/// A small disk with the state of a part of the machine, which the guest does not see as a disk.
+/// That state is so replicated, moved and captured with the other disks. The name says what it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum FirmwareDisk {
+    /// UEFI's variables, such as the boot order and the keys of secure boot.
+    Variables,
+    /// The keys and counters of the TPM.
+    Tpm,
+}
+
+impl FirmwareDisk {
+    /// All of them, in the order in which a new instance gets them.
+    pub const ALL: [Self; 2] = [Self::Variables, Self::Tpm];
+
+    /// The one with this name.
+    #[must_use]
+    pub fn named(name: Option<&str>) -> Option<Self> {
+        Self::ALL.into_iter().find(|disk| Some(disk.name()) == name)
+    }
+
+    /// The name that makes a disk this one.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Variables => "efivars",
+            Self::Tpm => "tpmstate",
+        }
+    }
+
+    /// What it holds, for messages.
+    #[must_use]
+    pub fn content(self) -> &'static str {
+        match self {
+            Self::Variables => "UEFI's variables",
+            Self::Tpm => "the TPM's state",
+        }
+    }
+}
 
 /// The size of a new one: the smallest that every template has.
 pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
 
-/// The largest that one may be. It is overwritten if it has no variables, and policies ignore it,
+/// The largest that one may be. It is overwritten if it has no such state, and policies ignore it,
 /// so it must be too small for anybody's data.
 pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
 
 impl Disk {
-    /// Whether this is the [`FIRMWARE_DISK`].
+    /// What it is, if it is a [`FirmwareDisk`].
+    #[must_use]
+    pub fn firmware(&self) -> Option<FirmwareDisk> {
+        FirmwareDisk::named(self.name.as_deref())
+    }
+
+    /// Whether it is a [`FirmwareDisk`].
     #[must_use]
     pub fn is_firmware(&self) -> bool {
-        self.name.as_deref() == Some(FIRMWARE_DISK)
+        self.firmware().is_some()
     }
 
     /// How it is stored.
@@ -170,8 +213,8 @@ pub struct Volume {
     pub mode: DiskMode,
     /// `None` if the disk is not replicated.
     pub replica: Option<Replica>,
-    /// Whether this is the [`FIRMWARE_DISK`]. A guest with UEFI does not see it as a disk.
-    pub is_firmware: bool,
+    /// `None` for an ordinary disk.
+    pub firmware: Option<FirmwareDisk>,
     pub location: DiskLocation,
 }
 

@@ -122,16 +122,7 @@ impl Instance {
         if let crate::disks::DiskLocation::Ext { label, .. } = &mut location {
             label.clone_from(&disk.name);
         }
-        Volume {
-            uuid,
-            instance,
-            index,
-            size,
-            mode,
-            replica,
-            is_firmware: disk.is_firmware(),
-            location,
-        }
+        Volume { uuid, instance, index, size, mode, replica, firmware: disk.firmware(), location }
     }
 
     /// What `node` is told about all disks, in order.
@@ -197,4 +188,6 @@ pub struct GuestSpec {
     pub dimms: Vec<MiB>,
     /// The memory that it may use at first, if that is less than `memory`.
     pub balloon: Option<MiB>,
+    /// Its processors, unless its parameters name a model: see [`Node::cpu_level`](super::Node).
+    pub cpu_level: u8,
 }

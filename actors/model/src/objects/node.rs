@@ -49,6 +49,9 @@ pub struct Node {
     pub witness: bool,
     /// Whether it has power, as far as the cluster has switched it (P38).
     pub powered: bool,
+    /// The level of the x86-64 psABI that its processors had when it was last added, from 1 to 4;
+    /// 0 for other processors.
+    pub cpu_level: u8,
 }
 
 impl Node {
@@ -81,6 +84,7 @@ impl Node {
             disk_state: BTreeMap::new(),
             witness: false,
             powered: true,
+            cpu_level: 0,
         }
     }
 

@@ -57,6 +57,8 @@ pub struct NodeChange {
     pub witness: Option<bool>,
     /// Whether it has power.
     pub powered: Option<bool>,
+    /// A node that is added again may have other processors.
+    pub cpu_level: Option<u8>,
 }
 
 impl NodeChange {
@@ -85,6 +87,7 @@ impl NodeChange {
         set(&mut node.vm_capable, self.vm_capable);
         set(&mut node.witness, self.witness);
         set(&mut node.powered, self.powered);
+        node.cpu_level = self.cpu_level.unwrap_or(node.cpu_level);
         if let Some(role) = self.role {
             node.set_role(role);
         }

@@ -51,10 +51,10 @@ pub struct DiskRequest {
 }
 
 impl DiskRequest {
-    /// Whether this is the [`FIRMWARE_DISK`](crate::objects::FIRMWARE_DISK).
+    /// Whether it is a [`FirmwareDisk`](crate::objects::FirmwareDisk).
     #[must_use]
     pub fn is_firmware(&self) -> bool {
-        self.name.as_deref() == Some(crate::objects::FIRMWARE_DISK)
+        crate::objects::FirmwareDisk::named(self.name.as_deref()).is_some()
     }
 }
 

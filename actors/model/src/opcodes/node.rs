@@ -28,6 +28,8 @@ opcode! {
         terms: NodeTerms,
         /// For a node that rejoins the cluster: what changes, as in the token.
         readd: Option<Box<NodeChange>>,
+        /// The level of its processors in the x86-64 psABI; 0 for other processors.
+        cpu_level: u8,
     }
 }
 

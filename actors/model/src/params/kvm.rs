@@ -6,6 +6,7 @@ use super::value::ParamKind::{
     CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token, Word,
 };
 use super::value::{ANY_NUMBER, ParamRef, ParamType};
+use crate::objects::FirmwareDisk;
 
 /// How disks and CD drives can appear in a guest (H32). Ganeti also accepts `mtd` and `sd`, which
 /// no PC of QEMU has, and `pflash`, which puts the disk in the place of the firmware.
@@ -44,6 +45,9 @@ const SPICE_COMPRESSION: &[&str] = &["", "always", "auto", "never"];
 /// The most that `max_memory` can be, in MiB. The address space of QEMU's processors has 1 TiB, of
 /// which devices need a part.
 const MEMORY_SPACE_MAX: u32 = 896 * 1_024;
+
+/// QEMU's name for post-copy, in `migration_caps`.
+pub(super) const POST_COPY: &str = "postcopy-ram";
 
 /// Parameters that no instance may have of its own, under whatever hypervisor: two nodes must agree
 /// on them before either has heard of the instance.
@@ -85,7 +89,7 @@ parameter_set! {
         cpu_sockets: u32 = Number(0), Number(0, 1_024);
         /// Threads of each core; 0 says nothing.
         cpu_threads: u32 = Number(0), Number(0, 1_024);
-        /// Model of the processors, such as `host`.
+        /// Model of the processors, such as `host`. Empty is what all nodes of the group have.
         cpu_type: String = Text(""), Token;
         /// How QEMU waits for disks.
         disk_aio: String = Text("threads"), Word(&["io_uring", "native", "threads"]);
@@ -117,13 +121,14 @@ parameter_set! {
         mem_path: String = Text(""), Path;
         /// MiB per second of a migration.
         migration_bandwidth: u32 = Number(32), ANY_NUMBER;
-        /// `auto-converge` and `xbzrle`, separated by a colon, for guests that write quickly.
+        /// For guests that write quickly: `auto-converge`, `postcopy-ram` and `xbzrle`, separated
+        /// by colons.
         migration_caps: String = Text(""), Token;
         /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
         migration_downtime: u32 = Number(30), Number(0, 2_000_000);
         /// Whether a guest goes on while it migrates.
         migration_mode: String = Text("live"), Word(&["live", "non-live"]);
-        /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
+        /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_102), Number(1, 65_534);
         /// How network cards appear in the guest: `paravirtual` is virtio.
         nic_type: String = Text("paravirtual"), Word(NIC_TYPES);
@@ -171,6 +176,8 @@ parameter_set! {
         spice_x509_path: String = Text(""), Path;
         /// zlib compression on slow links.
         spice_zlib_glz_wan_compression: String = Text(""), Word(SPICE_COMPRESSION);
+        /// The guest has a TPM 2.0, which keeps its state on a disk named `tpmstate`.
+        tpm: bool = Flag(false), Flag;
         /// USB devices, with commas between them.
         usb_devices: String = Text(""), Text;
         /// The pointer: `mouse` or `tablet`.
@@ -215,6 +222,27 @@ impl KvmParams {
     #[must_use]
     pub fn has_uefi(&self) -> bool {
         self.firmware != "bios"
+    }
+
+    /// Whether the machine has the part whose state is on this disk.
+    #[must_use]
+    pub fn uses(&self, disk: FirmwareDisk) -> bool {
+        match disk {
+            FirmwareDisk::Variables => self.has_uefi(),
+            FirmwareDisk::Tpm => self.tpm,
+        }
+    }
+
+    /// Whether the guest may begin on another node before all its memory is there.
+    #[must_use]
+    pub fn has_post_copy(&self) -> bool {
+        self.migration_caps().any(|cap| cap == POST_COPY)
+    }
+
+    /// Takes post-copy out of `migration_caps`.
+    pub fn forbid_post_copy(&mut self) {
+        let others: Vec<&str> = self.migration_caps().filter(|cap| *cap != POST_COPY).collect();
+        self.migration_caps = others.join(":");
     }
 
     /// The numbers in `numa_nodes`; `None` if one is not a number.

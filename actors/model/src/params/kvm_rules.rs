@@ -5,12 +5,18 @@ use std::net::IpAddr;
 
 use super::cpu_mask::CpuMask;
 use super::hypervisor::HypervisorParams;
-use super::kvm::KvmParams;
+use super::kvm::{KvmParams, POST_COPY};
 use super::set::ParameterSet;
 use super::value::ParamError;
 
 pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<String>) -> ParamError {
     ParamError::Conflict { name, value: value.to_owned(), conflict: conflict.into() }
+}
+
+/// Ganeti's clients read the parameter, so it exists. Whoever changes it expects an effect.
+pub(super) fn check_migration_port(port: u32, default: u32) -> Result<(), ParamError> {
+    let why = "would have no effect: migrations use the connections between the daemons";
+    if port == default { Ok(()) } else { Err(conflict("migration_port", &port.to_string(), why)) }
 }
 
 impl HypervisorParams for KvmParams {
@@ -48,9 +54,14 @@ impl KvmParams {
     }
 
     fn check_migration(&self) -> Result<(), ParamError> {
-        match self.migration_caps().find(|cap| !matches!(*cap, "auto-converge" | "xbzrle")) {
+        check_migration_port(self.migration_port, Self::default().migration_port)?;
+        match self
+            .migration_caps()
+            .find(|cap| !matches!(*cap, "auto-converge" | POST_COPY | "xbzrle"))
+        {
             Some(cap) => {
-                let why = "is not supported; the choices are auto-converge and xbzrle";
+                let why =
+                    "is not supported; the choices are auto-converge, postcopy-ram and xbzrle";
                 Err(conflict("migration_caps", cap, why))
             }
             None => Ok(()),

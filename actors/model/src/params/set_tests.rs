@@ -6,7 +6,7 @@ use super::*;
 // covers: H1 H65 H115
 #[test]
 fn there_are_all_parameters_with_defaults_that_they_accept() {
-    assert_eq!(KvmParams::SPECS.len(), 72);
+    assert_eq!(KvmParams::SPECS.len(), 73);
     for spec in KvmParams::SPECS.iter().chain(FakeParams::SPECS) {
         assert!(spec.kind.takes(spec.default), "{}", spec.name);
         let read = spec.kind.read(&spec.default.to_text());

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::cpu_mask::CpuMask;
 use super::hypervisor::HypervisorParams;
-use super::kvm_rules::conflict;
+use super::kvm_rules::{check_migration_port, conflict};
 use super::set::{ParamSpec, ParameterSet, parameter_set};
 use super::value::ParamKind::{self, Flag, Number, Path, Text, Token, Word};
 use super::value::{ParamError, ParamRef, ParamType};
@@ -43,7 +43,7 @@ parameter_set! {
         kernel_path: String = Text("/boot/vmlinuz-3-xenU"), Path;
         /// Whether a guest keeps running while it migrates.
         migration_mode: String = Text("live"), MODES;
-        /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
+        /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
         /// PCI devices of the node for the guest, separated by semicolons.
         pci_pass: String = Text(""), Token;
@@ -91,7 +91,7 @@ parameter_set! {
         kernel_path: String = Text(""), Path;
         /// Whether a guest keeps running while it migrates.
         migration_mode: String = Text("non-live"), MODES;
-        /// Kept for Ganeti's clients. A migration uses the connections between the daemons.
+        /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
         /// The emulated network card; `paravirtual` is none.
         nic_type: String = Text("rtl8139"),
@@ -126,6 +126,7 @@ impl HypervisorParams for XenPvmParams {
         self.check_values()?;
         check_cpus(&self.cpu_mask, self.cpu_cap, &self.cpuid, vcpus)?;
         check_pci(&self.pci_pass)?;
+        check_migration_port(self.migration_port, Self::default().migration_port)?;
         if self.use_bootloader && self.bootloader_path.is_empty() {
             return Err(conflict("use_bootloader", "true", "needs bootloader_path"));
         }
@@ -147,6 +148,7 @@ impl HypervisorParams for XenHvmParams {
         self.check_values()?;
         check_cpus(&self.cpu_mask, self.cpu_cap, &self.cpuid, vcpus)?;
         check_pci(&self.pci_pass)?;
+        check_migration_port(self.migration_port, Self::default().migration_port)?;
         let order = &self.boot_order;
         if !(1..=3).contains(&order.len()) || !order.chars().all(|it| "acdn".contains(it)) {
             return Err(conflict("boot_order", order, "must be one to three of a, c, d and n"));

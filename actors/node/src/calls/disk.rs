@@ -314,7 +314,7 @@ mod tests {
             size: MiB(1000),
             mode: DiskMode::Rw,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location: DiskLocation::Fake,
         };
         DiskWipe { disk, offset: MiB(offset), size: MiB(size) }

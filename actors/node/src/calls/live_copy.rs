@@ -1,7 +1,5 @@
-//! The call that copies the disks of a running guest, and the tunnel that takes them to another
-//! node. The hypervisors talk to each other through it; the daemons do not look inside.
+//! The call that copies the disks of a running guest, here or to another node.
 
-use std::error::Error;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -16,64 +14,24 @@ use gantry_model::node_calls::{
     Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
 };
 use gantry_wire::ErrorChain;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
 use tokio::net::UnixStream;
 
 use super::instance::{attach, fault, hypervisor};
 use super::migration::part_of;
 use super::{CallHandler, disk};
 use crate::arrivals::{Coming, GuestDisk};
-use crate::departures::connect;
 use crate::env::NodeEnv;
+use crate::tunnel::{Failure, Tunnels, tunnel};
 
 /// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Bytes taken from a hypervisor at once. Lower costs more system calls.
-const PIECE_BYTES: usize = 128 * 1024;
-
 const ATTEMPTED: &str = "copy the disks of the running guest";
-
-type Failure = Box<dyn Error + Send + Sync>;
-
-/// Carries bytes in both directions until one side ends. The hypervisors then see their sockets
-/// close, and their copy fails unless it was complete.
-async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
-    let (BulkStream { mut writer, mut reader }, (mut from, mut to)) = (stream, socket.split());
-    let outward = async {
-        loop {
-            let mut piece = Vec::with_capacity(PIECE_BYTES);
-            if from.read_buf(&mut piece).await? == 0 {
-                return Ok(writer.finish().await?);
-            }
-            writer.write(piece.into()).await?;
-        }
-    };
-    let inward = async {
-        // An idle guest writes nothing while its memory moves.
-        while let Some(bytes) = reader.wait().await? {
-            to.write_all(&bytes).await?;
-        }
-        Ok(())
-    };
-    tokio::select! { biased; ended = inward => ended, ended = outward => ended }
-}
-
-/// A tunnel outlasts the call that opens it. If it cannot be started, its socket closes.
-fn keep_open(env: &NodeEnv, work: impl Future<Output = Result<(), Failure>> + Send + 'static) {
-    let work = work.map(|ended| {
-        if let Err(error) = ended {
-            tracing::info!(error = %ErrorChain(&*error), "the connection of a disk copy has ended");
-        }
-    });
-    if let Some(actor) = env.node_actor.get() {
-        let _refused = actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}));
-    }
-}
 
 /// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
-    keep_open(env, async move { tunnel(endpoint.open().await?, stream).await });
+    Tunnels::of(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
 }
 
 /// The way to the disks on the other node.
@@ -82,16 +40,9 @@ struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
 impl Passage for Tunnel<'_> {
     fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
         let Self(env, instance, to) = *self;
-        let open = async move {
-            let coming = Coming { instance, epoch: to.epoch };
-            let stream =
-                connect::<GuestDisk>(env.link.get(), (to.node, &to.address), coming).await?;
-            let (ours, theirs) = UnixStream::pair()?;
-            // A socket belongs to the thread that has registered it.
-            let ours = ours.into_std()?;
-            keep_open(env, async move { tunnel(UnixStream::from_std(ours)?, stream).await });
-            Ok(theirs)
-        };
+        let coming = Coming { instance, epoch: to.epoch };
+        let open =
+            async move { Tunnels::of(env).open::<GuestDisk>((to.node, &to.address), coming).await };
         let failed = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
         open.map(move |opened| opened.map_err(failed)).boxed()
     }

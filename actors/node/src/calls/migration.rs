@@ -5,7 +5,8 @@ use futures_util::future::BoxFuture;
 use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationIntent, Progress};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
-    Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, Recovery,
+    Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
+    Recovery, Sending,
 };
 use gantry_model::objects::{GuestSpec, MirrorRole};
 use gantry_model::params::HypervisorKind;
@@ -16,6 +17,7 @@ use super::instance::{attach_all, detach_all, fault, hypervisor, refuse_second};
 use super::{CallHandler, disk, mirror};
 use crate::arrivals::Arrival;
 use crate::env::NodeEnv;
+use crate::tunnel::{Tunnels, post_copy};
 
 /// The fault of a hypervisor whose guests stay where they are.
 pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
@@ -73,6 +75,7 @@ impl CallHandler for InstanceAccept {
             match accepted {
                 Ok(endpoint) => {
                     let (epoch, hypervisor) = (spec.epoch, spec.hvparams.kind());
+                    let endpoint = Some(endpoint);
                     let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
                     env.arrivals.expect(spec.instance, arrival);
                     Ok(CallOutcome::default())
@@ -96,11 +99,17 @@ impl CallHandler for InstanceMigrate {
         async move {
             let attempted = format!("move instance {} to another node", self.instance);
             let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
-            let link = env.link.get().cloned();
-            let under_way = env.departures.send(self, hypervisor, link).await?;
+            if self.stage == MigrationStage::Switch {
+                // First, because work that waits between two calls may hold the guest's lock.
+                env.departures.end(self.instance);
+                let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
+                switched.await.map_err(|error| fault(&error, &attempted))?;
+                return Ok(CallOutcome::default());
+            }
+            let under_way = env.departures.send(self, hypervisor, Tunnels::of(env)).await?;
             Ok(match under_way {
                 None => CallOutcome::default(),
-                Some(progress) => Self::outcome(part_of(progress)),
+                Some(it) => Self::outcome(Sending { part: part_of(it), is_behind: it.is_behind }),
             })
         }
         .boxed()
@@ -113,7 +122,7 @@ impl CallHandler for InstanceMigrate {
 
 /// In hundredths of a percent. It is more than 100 % if the guest changes its memory meanwhile.
 pub(super) fn part_of(progress: Progress) -> u64 {
-    let Progress { sent_bytes, total_bytes } = progress;
+    let Progress { sent_bytes, total_bytes, .. } = progress;
     // Nothing is sent before the total is known.
     sent_bytes.saturating_mul(10_000).checked_div(total_bytes).unwrap_or_default()
 }
@@ -126,10 +135,19 @@ impl CallHandler for InstanceResume {
             let Some(moves) = hypervisor.capabilities().live_migration else {
                 return Err(cannot_move(self.hypervisor, &attempted));
             };
+            if let Some(from) = self.rest_from {
+                let (epoch, hypervisor) = (self.epoch, self.hypervisor);
+                let arrival = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
+                env.arrivals.expect(self.instance, arrival);
+            }
             let resumed = moves.resume(self.instance, self.epoch).await;
             env.resources_changed.notify_one();
             resumed.map_err(|error| fault(&error, &attempted))?;
-            Ok(CallOutcome::default())
+            let Some(post_copy) = self.rest_from.and(moves.post_copy()) else {
+                return Ok(CallOutcome::default());
+            };
+            // The guest runs, so this call has succeeded. Without an answer the master asks again.
+            Ok(post_copy.lacks_memory(self.instance).await.map(Self::outcome).unwrap_or_default())
         }
         .boxed()
     }
@@ -137,6 +155,10 @@ impl CallHandler for InstanceResume {
     /// One that does not execute may be continued again, also if it has ended since.
     fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         async move {
+            if self.rest_from.is_some() {
+                // This daemon does not know yet whom to expect.
+                return Recovery::NotStarted;
+            }
             let attempted = "check whether a guest has resumed";
             let found = match hypervisor(env, self.hypervisor, attempted) {
                 Ok(hypervisor) => hypervisor.query(self.instance).await,

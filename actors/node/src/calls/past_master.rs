@@ -73,7 +73,7 @@ async fn start(
     let ended = is(GuestState::Shutdown);
     // One that was left before its first instruction begins now.
     let is_paused = is(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
-    if is(GuestState::Moved).is_some() {
+    if is(GuestState::Moved).or(is(GuestState::Leaving)).is_some() {
         let text = format!(
             "instance {} has moved to another node, and may be running there; if you are sure \
              that it is not, stop what is left of it here, and start it again",

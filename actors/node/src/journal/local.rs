@@ -318,7 +318,7 @@ mod tests {
             size,
             mode,
             replica: None,
-            is_firmware: false,
+            firmware: None,
             location,
         };
         let spec = GuestSpec {
@@ -337,6 +337,7 @@ mod tests {
             places: Default::default(),
             dimms: Vec::new(),
             balloon: None,
+            cpu_level: 0,
         };
         let start = LastStart {
             spec,

@@ -154,6 +154,7 @@ impl Bench {
             boot_id: 0xb007,
             cpu_sockets: 2,
             numa_nodes: 1,
+            memory_huge_free_bytes: 0,
         };
         let membership = Arc::new(self.membership.clone());
         let config = NodeConfig::new(name, self.dir.path(), hypervisors, storage, membership);
@@ -451,7 +452,7 @@ pub(crate) fn disk(bench: &Bench) -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: None,
-        is_firmware: false,
+        firmware: None,
         location,
     }
 }
@@ -470,7 +471,7 @@ pub(crate) fn replica() -> Volume {
         size: MiB(1),
         mode: DiskMode::Rw,
         replica: Some(Replica::Primary),
-        is_firmware: false,
+        firmware: None,
         location: DiskLocation::FakeMirrored,
     }
 }
@@ -492,6 +493,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     }
 }
 
@@ -525,6 +527,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
         target_address: String::new(),
         limits: MigrationLimits::of(&spec(1).hvparams),
         report_after: Millis(10_000),
+        stage: gantry_model::node_calls::MigrationStage::Send,
     }
 }
 

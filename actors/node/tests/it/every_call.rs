@@ -69,8 +69,13 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
             change: Hotplug::AddDisk(disk(bench)),
         }
         .into(),
-        InstanceResume { instance: WEB1, hypervisor: HypervisorKind::Fake, epoch: RunEpoch(1) }
-            .into(),
+        InstanceResume {
+            instance: WEB1,
+            hypervisor: HypervisorKind::Fake,
+            epoch: RunEpoch(1),
+            rest_from: None,
+        }
+        .into(),
         snapshot(bench, SnapshotAction::Take).into(),
         InstanceCopyDisks {
             instance: WEB1,

@@ -49,6 +49,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

@@ -17,7 +17,7 @@ use crate::options::{Allocator, JobArgs, allocator_argument};
 ///
 /// The guest keeps running while its memory is copied over the encrypted connections between the
 /// daemons; it only pauses for a moment at the end. The kvm parameters migration_downtime and
-/// migration_bandwidth limit this pause and the network traffic; migration_port is ignored. `gantry
+/// migration_bandwidth limit this pause and the network traffic; see also migration_caps. `gantry
 /// job cancel` stops a migration, and the instance stays on its node.
 ///
 /// Example: gantry instance migrate --force web1

@@ -60,6 +60,7 @@ fn state(guest: &LocalGuest) -> &'static str {
         (Some(GuestState::Paused), _) => "paused",
         (Some(GuestState::Arriving), _) => "arriving",
         (Some(GuestState::Moved), _) => "moved",
+        (Some(GuestState::Leaving), _) => "leaving",
         (Some(GuestState::Shutdown), _) => "shut down",
         (None, Some(_)) => "unknown",
         (None, None) => "down",

@@ -176,6 +176,7 @@ fn add_state(sources: &Sources, registry: &mut Registry) {
             Some(GuestState::Running) => "running",
             Some(GuestState::Paused | GuestState::Arriving) => "paused",
             Some(GuestState::Moved) => "moved",
+            Some(GuestState::Leaving) => "leaving",
             Some(GuestState::Shutdown) => "shutdown",
             None => "none",
         };

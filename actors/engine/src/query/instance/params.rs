@@ -181,6 +181,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = by_name!(
     "spice_x509_path", "hv/spice_x509_path", Other;
     "spice_zlib_glz_wan_compression", "hv/spice_zlib_glz_wan_compression", Other;
     "startup_timeout", "hv/startup_timeout", Number;
+    "tpm", "hv/tpm", Other;
     "tsc_mode", "hv/tsc_mode", Other;
     "usb_devices", "hv/usb_devices", Other;
     "usb_mouse", "hv/usb_mouse", Other;

@@ -49,7 +49,7 @@ fn wrong_nodes(
     instance: &Instance,
 ) -> impl Iterator<Item = NodeUuid> {
     let is_migrating = |guest: &GuestReport| {
-        (guest.state == GuestState::Moved
+        (matches!(guest.state, GuestState::Moved | GuestState::Leaving)
             || instance.open_migration.is_some_and(|open| open.epoch == guest.epoch))
             && is_busy(state, instance)
     };
@@ -134,7 +134,10 @@ fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
             down_status(instance, may_end(state, instance))
         }
         // A migration stopped the guest, and no job continues it.
-        Ok(Some(report)) if report.state == GuestState::Moved && !is_busy(state, instance) => {
+        Ok(Some(report))
+            if matches!(report.state, GuestState::Moved | GuestState::Leaving)
+                && !is_busy(state, instance) =>
+        {
             down_status(instance, false)
         }
         // Nobody wants this start of it to run.

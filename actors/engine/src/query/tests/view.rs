@@ -44,6 +44,7 @@ pub(super) fn info(memory_free: u64) -> NodeInfo {
         boot_id: Uuid::from_u128(0xb007),
         cpu_sockets: 2,
         numa_nodes: 0,
+        memory_huge_free: MiB(0),
         hypervisors: vec![(HypervisorKind::Fake, "fake".into())],
         live_migration: vec![HypervisorKind::Fake],
     }

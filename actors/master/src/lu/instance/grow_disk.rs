@@ -95,8 +95,8 @@ impl LogicalUnit for InstanceGrowDisk {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let disk = find_disk(self, instance)?;
-        if disk.is_firmware() {
-            let text = format!("disk {} has UEFI's variables, whose size is fixed", disk.index);
+        if let Some(kind) = disk.firmware() {
+            let text = format!("disk {} has {}, whose size is fixed", disk.index, kind.content());
             return Err(Fault::new(FaultCode::WrongInput, text));
         }
         let primary = guest::primary(state, instance)?;

@@ -6,6 +6,7 @@
 
 mod cleanup;
 mod live;
+mod post_copy;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -161,7 +162,7 @@ impl LogicalUnit for InstanceMigrate {
         match plan {
             Plan::Live(plan) => live::steps(plan, done),
             Plan::Failover(plan) => moving::steps(plan, SHUTDOWN_TIMEOUT.0, done),
-            Plan::CleanUp(plan) => cleanup::steps(plan),
+            Plan::CleanUp(plan) => cleanup::steps(plan, done),
         }
     }
 }

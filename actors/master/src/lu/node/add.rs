@@ -81,6 +81,7 @@ impl LogicalUnit for NodeAdd {
             hv_state: terms.hv_state.clone(),
             disk_state: terms.disk_state.clone(),
             witness: terms.witness,
+            cpu_level: self.cpu_level,
             ..Node::new(uuid, name, self.address.clone(), group, facts.now)
         };
         check_addresses(state, &node)?;

@@ -147,6 +147,7 @@ impl LogicalUnit for NodeSetParams {
         let change = NodeChange {
             role: (new != old).then_some(new),
             address: self.address.clone(),
+            cpu_level: None,
             master_capable: self.master_capable,
             vm_capable: self.vm_capable,
             secondary_ip: self.secondary_ip,

@@ -24,7 +24,9 @@ pub(super) fn change(
     if let Some(change) = &op.hvparams {
         new.hvparams = change.over(&old.hvparams);
         new.hvparams.check().map_err(wrong_input)?;
-        if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware {
+        if new.hvparams.kvm.firmware != old.hvparams.kvm.firmware
+            || new.hvparams.kvm.tpm != old.hvparams.kvm.tpm
+        {
             let mut instances = state.instances.values();
             instances.try_for_each(|it| firmware::check(it, &it.hvparams.over(&new.hvparams)))?;
         }

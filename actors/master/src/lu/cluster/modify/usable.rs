@@ -108,6 +108,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cpu_level: 0,
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

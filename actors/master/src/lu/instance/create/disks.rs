@@ -173,7 +173,7 @@ fn adopted(
         size: MiB(1),
         mode: disk.mode,
         replica: None,
-        is_firmware: false,
+        firmware: None,
         location: match op.disk_template.is_allocated() {
             true => DiskLocation::volume(pool(op, cluster, disk).into(), name),
             false => DiskLocation::Blockdev { path: name },

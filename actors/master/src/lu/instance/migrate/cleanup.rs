@@ -9,13 +9,15 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::names::NodeName;
+use gantry_model::node_calls::{MigrationLimits, ReplicaChange};
 use gantry_model::objects::{Instance, Node};
 use gantry_model::report::{GuestReport, GuestState};
-use gantry_model::steps::{Act, Step};
+use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::super::moving::{Script, stop_old};
 use super::live::resume;
+use super::post_copy::Split;
 use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror};
 
@@ -32,6 +34,10 @@ pub struct CleanUp {
     is_stopped: bool,
     /// What is left of it on the other node.
     left: Option<RunEpoch>,
+    /// The limits of the migration, if that rest still has memory that the guest needs.
+    post_copy: Option<MigrationLimits>,
+    /// Whether the guest has not begun since the switch to post-copy.
+    has_to_begin: bool,
 }
 
 impl CleanUp {
@@ -96,6 +102,10 @@ pub(super) fn check(
     let refuse = |text: &str| Err(Fault::new(FaultCode::WrongState, text));
     // What waits for its memory there has never executed.
     let waits_there = newer.is_some_and(|report| report.state == GuestState::Arriving);
+    let is_leaving = |report: &GuestReport| report.state == GuestState::Leaving;
+    // After the switch to post-copy there is no way back.
+    let has_to_begin = waits_there && stays.is_some_and(is_leaving);
+    let moved = if has_to_begin { newer } else { moved };
     let (home, other, epoch, left) = match (moved, stays) {
         (Some(_), Some(stays)) if executes(&stays) => {
             return refuse(
@@ -104,7 +114,9 @@ pub(super) fn check(
             );
         }
         (Some(moved), _) => (target, source.as_ref(), moved.epoch, here),
-        (None, Some(stays)) if stays.state == GuestState::Moved && !waits_there => {
+        (None, Some(stays))
+            if is_leaving(stays) || (stays.state == GuestState::Moved && !waits_there) =>
+        {
             return refuse(
                 "The memory of the instance has moved to the other node, where it may have run \
                  and changed its disks: it cannot continue, but 'gnt-instance startup' starts it \
@@ -119,7 +131,15 @@ pub(super) fn check(
             );
         }
     };
+    let limits = MigrationLimits::of(&instance.hvparams.over(&guest::cluster(state)?.hvparams));
+    // A busy hypervisor reports another state, so the guest itself is asked in case of doubt.
+    let may_be_needed = |left: &GuestReport| {
+        limits.post_copy && left.epoch < epoch && left.state != GuestState::Moved
+    };
+    let is_needed = left.is_some_and(|left| is_leaving(left) || may_be_needed(left));
     Ok(CleanUp {
+        post_copy: is_needed.then_some(MigrationLimits { post_copy: true, ..limits }),
+        has_to_begin,
         instance: instance.clone(),
         home: home.clone(),
         other: other.clone(),
@@ -129,9 +149,12 @@ pub(super) fn check(
     })
 }
 
-pub(super) fn steps(plan: &CleanUp) -> Vec<Step> {
+pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     let CleanUp { instance, home, other, .. } = plan;
     let mut script = Script::saying(vec![format!("* instance running on: {}", home.name)]);
+    if plan.has_to_begin {
+        script.add_all(Replicas::of(instance, other.uuid).change(&ReplicaChange::Confirm));
+    }
     if home.uuid == instance.primary {
         script
             .say(format!("* instance confirmed to be running on its primary node ({})", home.name));
@@ -147,6 +170,12 @@ pub(super) fn steps(plan: &CleanUp) -> Vec<Step> {
         let act = guest::change(instance.uuid, instance.serial, change);
         let name = format!("assign the instance to node {}", home.name);
         script.add(Step::new(name, act).settles());
+    }
+    if let Some(limits) = plan.post_copy {
+        let split = Split { instance, source: other.uuid, target: home, epoch: plan.epoch, limits };
+        script.say(format!("* fetching the rest of the memory from node {}", other.name));
+        script.add(split.resume());
+        split.send_rest(&mut script, done);
     }
     script.say(format!("* closing instance disks on node {}", other.name));
     script.add_all(plan.left.map(|epoch| stop_old(instance, other.uuid, epoch)));

@@ -10,10 +10,12 @@ use gantry_model::facts::{Facts, FittingVersions, MovableGuest, Question};
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
-    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, ReplicaChange,
+    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage,
+    ReplicaChange,
 };
 use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
+use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,7 @@ use super::super::live_copy::report_after;
 use super::super::modify::balloon_step;
 use super::super::moving::{Script, give, left_over, stop_old};
 use super::super::policy::check_new_group;
+use super::post_copy::{Split, progress, reports};
 use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror, need};
 
@@ -61,6 +64,12 @@ impl Migration {
     pub(super) fn is_live(&self) -> bool {
         self.live
     }
+
+    fn split(&self) -> Split<'_> {
+        let Self { instance, source, target, spec, .. } = self;
+        let limits = MigrationLimits::of(&spec.hvparams);
+        Split { instance, source: source.uuid, target, epoch: spec.epoch, limits }
+    }
 }
 
 /// Decides; that the guest runs and can move is known.
@@ -73,6 +82,9 @@ pub(super) fn check(
 ) -> Result<Migration, Fault> {
     let source = guest::primary_even_if_offline(state, instance)?;
     mirror::check_usable(target)?;
+    if guest::strays(state, facts, instance).iter().any(|stray| stray.is_leaving) {
+        guest::not_elsewhere(state, facts, instance, None)?;
+    }
     crate::lu::instance::growth::check_finished(instance)?;
     let mut notes = Vec::new();
     notes.extend(check_new_group(state, (source, target), instance, op.ignore_ipolicy)?);
@@ -101,14 +113,21 @@ pub(super) fn check(
         Some(machine) => spec.hvparams.clone().on_machine(machine),
         None => spec.hvparams.clone(),
     };
-    let hvparams = hvparams.on_accelerator(&movable.report.accelerator);
+    let mut hvparams = hvparams.on_accelerator(&movable.report.accelerator);
+    // A guest with local disks must not begin before the configuration names their copies.
+    if let HvParams::Kvm(params) = &mut hvparams
+        && (mode != MigrationMode::Live || with_disks::is_needed(instance))
+    {
+        params.forbid_post_copy();
+    }
+    let cpu_level = movable.cpu_level;
     Ok(Migration {
         instance: instance.clone(),
         source: source.as_ref().clone(),
         target: target.clone(),
         live: mode == MigrationMode::Live,
         left: left_over(facts, instance, target)?,
-        spec: GuestSpec { hvparams, places, dimms, balloon, ..spec },
+        spec: GuestSpec { hvparams, places, dimms, balloon, cpu_level, ..spec },
         shrinks_to,
         notes,
         chosen: false,
@@ -173,13 +192,16 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     open_both(plan, &mut script);
     prepare(plan, &mut script);
-    send_memory(plan, &mut script, done);
+    let split = send_memory(plan, &mut script, done);
     // If the link has failed meanwhile, the guest has written to its old replica only.
     script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
-    script.add(Step::new(name, arrives).settles());
+    script.add(split.map_or_else(|| Step::new(name, arrives), |it| it.resume()).settles());
     script.add(give(instance, source, target, spec.epoch, true));
+    if let Some(split) = split {
+        split.send_rest(&mut script, done);
+    }
     script.say(format!("* closing instance disks on node {}", source.name));
     script.add(stop_old(instance, source.uuid, instance.run_epoch));
     // A stop is done when the guest has ended, also if a disk stayed open.
@@ -206,31 +228,40 @@ fn prepare(plan: &Migration, script: &mut Script) {
     script.add(accept.undone_by(Act::call(target.uuid, take_back(plan))));
 }
 
-fn send_memory(plan: &Migration, script: &mut Script, done: &[StepRecord]) {
+/// Returns the guest if only a part of its memory is sent before it begins on the new node.
+fn send_memory<'a>(
+    plan: &'a Migration,
+    script: &mut Script,
+    done: &[StepRecord],
+) -> Option<Split<'a>> {
     script.say(format!("* migrating instance to {}", plan.target.name));
     script.say("* starting memory transfer");
     script.add(transfer(plan, 0));
-    let reports = done.iter().filter_map(StepRecord::answer::<node_calls::InstanceMigrate>);
-    for (n_reports, part) in (1..).zip(reports) {
-        script.say(format!("* memory transfer progress: {}.{:02} %", part / 100, part % 100));
+    for (n_reports, report) in (1..).zip(reports(done, MigrationStage::Send)) {
+        script.say(progress(report));
+        if report.is_behind {
+            script.say(
+                "* the instance writes faster than its memory is sent: switching to post-copy",
+            );
+            // The last moment at which a replica that has fallen behind lets the guest stay.
+            let replicas = Replicas::of(&plan.instance, plan.source.uuid);
+            script.add_all(replicas.change(&ReplicaChange::Confirm));
+            script.add(plan.split().switch());
+            return Some(plan.split());
+        }
         script.add(transfer(plan, n_reports));
     }
     script.say("* memory transfer complete");
+    None
 }
 
 /// Sends the memory, or waits for the rest of it.
 fn transfer(plan: &Migration, n_reports: usize) -> Step {
-    let Migration { instance, source, target, spec, .. } = plan;
+    let Migration { instance, source, target, .. } = plan;
     let migrate = node_calls::InstanceMigrate {
-        instance: instance.uuid,
-        hypervisor: instance.hypervisor(),
-        epoch: spec.epoch,
         live: plan.live,
         with_disks: with_disks::is_needed(instance),
-        target: target.uuid,
-        target_address: target.address.clone(),
-        limits: MigrationLimits::of(&spec.hvparams),
-        report_after: report_after(n_reports),
+        ..plan.split().call(MigrationStage::Send, report_after(n_reports))
     };
     let name = format!("move instance {} to node {}", instance.name, target.name);
     Step::new(name, Act::call(source.uuid, migrate))
@@ -238,7 +269,12 @@ fn transfer(plan: &Migration, n_reports: usize) -> Step {
 
 /// Lets the guest of this epoch execute.
 pub(super) fn resume(instance: &Instance, epoch: RunEpoch) -> InstanceResume {
-    InstanceResume { instance: instance.uuid, hypervisor: instance.hypervisor(), epoch }
+    InstanceResume {
+        instance: instance.uuid,
+        hypervisor: instance.hypervisor(),
+        epoch,
+        rest_from: None,
+    }
 }
 
 /// Both replicas of each disk are the same, and may be used at the same time.

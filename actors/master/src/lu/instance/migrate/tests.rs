@@ -2,7 +2,7 @@
 
 use gantry_model::facts::{Fact, FittingVersions};
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::{CallAnswer, CallOutcome};
+use gantry_model::node_calls::{CallAnswer, CallOutcome, Sending};
 use gantry_model::objects::MirrorRole;
 use gantry_model::opcodes::OpCode;
 use gantry_model::report::{GuestReport, GuestState};
@@ -182,7 +182,8 @@ fn a_transfer_that_takes_long_is_waited_for_step_by_step() {
             if n_reports == 0 { first } else { "* memory transfer progress: 43.05 %" }
         );
         let result = |step: &Step| {
-            let answer = is_transfer(step).then_some(CallAnswer::Unfinished(4_305));
+            let answer = is_transfer(step)
+                .then_some(CallAnswer::Sending(Sending { part: 4_305, is_behind: false }));
             Some(StepResult::Done(CallOutcome { answer, ..CallOutcome::default() }))
         };
         let record = |step: Step| StepRecord { result: result(&step), step, undone: None };
@@ -273,4 +274,61 @@ fn a_start_removes_what_a_finished_migration_left_on_the_old_node() {
     rig.run(startup());
     assert!(rig.nodes.shells.is_empty());
     assert_eq!(rig.nodes.guests.len(), 1);
+}
+
+/// The steps of a migration whose calls answer like this, each with whether it settles.
+fn steps_with(mut answer: impl FnMut(&str) -> Option<CallAnswer>) -> Vec<(String, bool)> {
+    let rig = with_mirrored();
+    let facts = rig.facts(&migrate().into()).expect("they can be named");
+    let plan = migrate().check(&rig.state, &facts).expect("not refused");
+    let mut done: Vec<StepRecord> = Vec::new();
+    while let Some(step) = migrate().steps(&plan, &done).into_iter().nth(done.len()) {
+        let outcome = CallOutcome { answer: answer(&step.name), ..CallOutcome::default() };
+        done.push(StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None });
+    }
+    let first_word = |name: &str| name.split(' ').next().unwrap_or_default().to_owned();
+    let words = done.iter().map(|it| (first_word(&it.step.name), it.step.settles));
+    let told = ["move", "switch", "resume", "assign", "send", "stop"];
+    words.filter(|(word, _)| told.contains(&word.as_str())).collect()
+}
+
+// covers: H163
+#[test]
+fn after_the_switch_to_post_copy_the_old_guest_stays_until_the_new_one_needs_nothing() {
+    let mut lacks = [true, true, false].into_iter();
+    let steps = steps_with(|name| match name.split(' ').next()? {
+        "move" => Some(CallAnswer::Sending(Sending { part: 1, is_behind: true })),
+        "send" => Some(CallAnswer::Sending(Sending { part: 2, is_behind: false })),
+        "resume" => lacks.next().map(CallAnswer::LacksMemory),
+        _ => None,
+    });
+    let words: Vec<&str> = steps.iter().map(|(word, _)| word.as_str()).collect();
+    assert_eq!(words.join(" "), "move switch resume assign send resume send resume stop");
+    assert_eq!(steps.iter().position(|(_, settles)| *settles), Some(1), "no way back");
+}
+
+// covers: I18
+#[test]
+fn a_clean_up_fetches_the_rest_of_the_memory_before_it_ends_the_old_guest() {
+    let mut rig = with_half_a_migration();
+    rig.nodes.shells.values_mut().for_each(|old| old.state = GuestState::Leaving);
+    let said = said(&rig, cleanup());
+    let at = |text| said.find(text).unwrap_or_else(|| panic!("no {text} in {said}"));
+    assert!(at("fetching the rest of the memory") < at("closing instance disks"));
+}
+
+#[test]
+fn a_guest_gets_the_processors_that_all_hosts_of_its_group_have() {
+    let mut rig = with_mirrored();
+    for (levels, last_is_host, expected) in
+        [([4, 4, 4], true, 3), ([2, 3, 4], true, 2), ([2, 3, 4], false, 3)]
+    {
+        for (number, level) in (1..).zip(levels) {
+            let node = rig.state.nodes.get_mut(&node_id(number)).expect("a node");
+            let node = std::sync::Arc::make_mut(node);
+            (node.cpu_level, node.vm_capable) = (level, number > 1 || last_is_host);
+        }
+        let spec = guest::spec(&rig.state, rig.instance(), RunEpoch(2)).expect("complete");
+        assert_eq!(spec.cpu_level, expected, "{levels:?}");
+    }
 }

@@ -42,7 +42,7 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     for (index, nic) in old.nics.iter().enumerate().filter(|(_, nic)| !is_in(nic, &new.nics)) {
         add("nic", index, Hotplug::RemoveNic(nic.uuid));
     }
-    // A guest that is about to get UEFI would see that disk as an ordinary one.
+    // A guest that is about to get UEFI or a TPM would see that disk as an ordinary one.
     for disk in only_in(&plan.new, &plan.old).filter(|it| !plan.switches && !it.is_firmware()) {
         add("disk", disk.index as usize, Hotplug::AddDisk(plan.new.volume(disk, node)));
     }

@@ -48,7 +48,8 @@ impl Again {
         let address = Some(op.address.clone());
         // It has answered, so it has power.
         let powered = (!node.powered).then_some(true);
-        let change = NodeChange { role: Some(role), address, powered, ..change.clone() };
+        let cpu_level = Some(op.cpu_level);
+        let change = NodeChange { role: Some(role), address, powered, cpu_level, ..change.clone() };
         let mut changed = node.clone();
         change.make(&mut changed);
         check_addresses(state, &changed)?;

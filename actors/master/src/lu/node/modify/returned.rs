@@ -123,7 +123,9 @@ pub(super) fn old_guests(
     for (_, instance) in gone(state, facts, node) {
         instance.map_or(Ok(()), |instance| check_copy(state, facts, node, instance))?;
     }
-    let old = gone(state, facts, node).map(|(report, _)| {
+    // `migrate --cleanup` fetches the memory that such a guest still has.
+    let outdated = gone(state, facts, node).filter(|(it, _)| it.state != GuestState::Leaving);
+    let old = outdated.map(|(report, _)| {
         let instance = state.instances.get(&report.instance);
         let stop = InstanceStop {
             instance: report.instance,

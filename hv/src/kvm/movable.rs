@@ -1,0 +1,68 @@
+//! Whether a running guest would survive a migration.
+
+use std::path::PathBuf;
+
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::KvmParams;
+
+use super::command_line::{DiskPath, LaunchPlan, command, kvm_params};
+use super::display::Display;
+use super::network::Cable;
+use super::probe::Accelerator;
+use super::run_dir::{GuestRecord, RunDir};
+use super::versions::misses_writes;
+use super::watch::Attached;
+use crate::error::HvError;
+
+/// Whether QEMU would be told to make the same machine. What only concerns the node may differ: how
+/// it reads disks and shows displays, and as whom QEMU runs.
+pub(super) fn is_same_machine(
+    record: &GuestRecord,
+    configured: &GuestSpec,
+    dir: &RunDir,
+) -> Result<bool, HvError> {
+    let started = kvm_params(&record.spec)?;
+    let params = kvm_params(configured)?;
+    let params = KvmParams {
+        kvm_path: started.kvm_path.clone(),
+        machine_version: started.machine_version.clone(),
+        mem_path: started.mem_path.clone(),
+        disk_aio: started.disk_aio.clone(),
+        disk_cache: started.disk_cache.clone(),
+        disk_discard: started.disk_discard.clone(),
+        disk_error: started.disk_error.clone(),
+        ..params.clone()
+    };
+    let line = |spec: &GuestSpec, params: &KvmParams| {
+        let disk = DiskPath::File(PathBuf::from("/disk"));
+        let plan = LaunchPlan {
+            spec,
+            params,
+            disks: &vec![disk; spec.disks.len()],
+            cables: &vec![Cable::Nowhere; spec.nics.len()],
+            display: &Display::None,
+            dir,
+            accelerator: record.accelerator,
+        };
+        command(&plan).line()
+    };
+    let (places, dimms) = (record.spec.places.clone(), record.spec.dimms.clone());
+    let cpu_level = record.spec.cpu_level;
+    let configured = GuestSpec { places, dimms, cpu_level, ..configured.clone() };
+    Ok(line(&record.spec, started) == line(&configured, &params))
+}
+
+/// Fails if a live migration would corrupt the guest's memory.
+pub(super) async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
+    let record = attached.record();
+    let major = attached.ask("query-version").await?["qemu"]["major"].as_u64().unwrap_or_default();
+    let is_plain = super::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
+    if record.accelerator == Accelerator::Tcg && misses_writes(major, record.spec.vcpus, is_plain) {
+        let why = format!(
+            "QEMU {major} would corrupt the memory of an emulated guest with mem_path, numa_nodes \
+             or added memory; use --non-live"
+        );
+        return Err(HvError::NotSent { instance: attached.instance(), why });
+    }
+    Ok(())
+}

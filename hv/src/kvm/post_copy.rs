@@ -1,0 +1,190 @@
+//! Post-copy (row H163): the guest runs on its new node, whose QEMU fetches what it touches.
+//!
+//! When the connection breaks, both QEMUs pause the migration and keep what they have. They get a
+//! new one as an open socket, because an isolated QEMU can neither listen nor connect.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{InstanceUuid, RunEpoch};
+use serde_json::json;
+use tokio::net::UnixStream;
+use tokio::time::Instant;
+
+use super::command_line::kvm_params;
+use super::hypervisor::KvmHypervisor;
+use super::migration::{CONNECTION, LOOK_PAUSE, settle, status_of};
+use super::run_dir::io_error;
+use super::watch::Attached;
+use crate::error::HvError;
+use crate::migration::{Departure, Passage, PostCopy};
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+
+/// How often QEMU may begin to send the memory before we switch. A quiet guest needs two or three
+/// passes, and should not take the risk of post-copy; each further one delays a busy guest.
+pub(super) const PASSES_MAX: u64 = 3;
+
+/// How long nothing may be sent. It covers the restart of a daemon and of a switch. Higher keeps
+/// the locks for longer when the other machine is dead.
+const STALLED_MAX: Duration = Duration::from_secs(120);
+
+/// The pause between two attempts to connect. The guest may hang meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The most that one look at the migration counts towards [`STALLED_MAX`]. Nobody polls the work
+/// while the master is away, and that time says nothing about the other node.
+const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
+
+const PAUSED: &str = "postcopy-paused";
+
+/// Whether a migration in this state has switched, and has not ended.
+pub(super) fn is_switched(state: &str) -> bool {
+    state.starts_with("postcopy-")
+}
+
+/// The state of the guest's migration.
+pub(super) async fn state(guest: &Attached) -> Result<String, HvError> {
+    Ok(status_of(&guest.ask("query-migrate").await?).name)
+}
+
+async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError> {
+    let socket = socket.into_std().map_err(io_error("pass on", CONNECTION.as_ref()))?;
+    guest.give_file(CONNECTION, OwnedFd::from(socket)).await?;
+    Ok(format!("fd:{CONNECTION}"))
+}
+
+async fn switch(guest: &Attached) -> Result<(), HvError> {
+    let (instance, begun) = (guest.instance(), Instant::now());
+    let unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
+    if state(guest).await? == "active" {
+        guest.execute_slow("migrate-start-postcopy").await.map_err(unknown)?;
+    }
+    loop {
+        // QEMU flushes the disks meanwhile.
+        let status = status_of(&guest.tell_slow("query-migrate", None).await.map_err(unknown)?);
+        match status.name.as_str() {
+            "completed" => return Ok(()),
+            name if is_switched(name) => return Ok(()),
+            "" | "none" | "cancelled" | "failed" => return Err(status.failure(instance)),
+            _ => settle(instance, begun).await.map_err(unknown)?,
+        }
+    }
+}
+
+async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvError> {
+    let (instance, running) = (guest.instance(), guest.record().spec.epoch);
+    if running != epoch {
+        return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
+    }
+    let begun = Instant::now();
+    loop {
+        match state(guest).await?.as_str() {
+            PAUSED => break,
+            name if is_switched(name) => {
+                // It has not noticed that its connection is dead. It refuses if it just has.
+                let _either = guest.execute("migrate-pause").await;
+                settle(instance, begun).await?;
+            }
+            name => {
+                let why = format!("it does not wait for memory; QEMU reports the state {name:?}");
+                return Err(HvError::NotArrived { instance, why });
+            }
+        }
+    }
+    let (ours, theirs) = UnixStream::pair().map_err(io_error("create", CONNECTION.as_ref()))?;
+    let uri = connect(guest, theirs).await?;
+    guest.tell("migrate-recover", Some(json!({ "uri": uri }))).await?;
+    Ok(ours)
+}
+
+impl KvmHypervisor {
+    /// Prepares a guest that waits for its memory, if its parameters allow post-copy.
+    pub(super) async fn expect_post_copy(&self, guest: &Attached) -> Result<(), HvError> {
+        let params = kvm_params(&guest.record().spec)?.clone();
+        if !params.has_post_copy() {
+            return Ok(());
+        }
+        let wanted = json!({ "capabilities": [{ "capability": "postcopy-ram", "state": true }] });
+        // QEMU opens the device for its check, and keeps it open.
+        let command = ("migrate-set-capabilities", wanted);
+        self.tell_with_devices(guest, &["dev/userfaultfd"], command).await.map_err(|error| {
+            let reason = format!(
+                "QEMU cannot use post-copy on this node ({}). An isolated QEMU needs version 8.0 \
+                 and Linux 6.1, or `sysctl vm.unprivileged_userfaultfd=1`",
+                gantry_wire::ErrorChain(&error)
+            );
+            HvError::Invalid { field: "migration_caps", value: params.migration_caps, reason }
+        })
+    }
+
+    async fn continue_with(
+        &self,
+        instance: InstanceUuid,
+        passage: &dyn Passage,
+    ) -> Result<(), HvError> {
+        let socket = passage.open().await?;
+        self.on_guest(instance, async |guest| {
+            let again = json!({ "uri": connect(guest, socket).await?, "resume": true });
+            guest.tell("migrate", Some(again)).await.map(drop)
+        })
+        .await
+    }
+
+    async fn until_complete(
+        &self,
+        departure: Departure,
+        passage: &dyn Passage,
+    ) -> Result<(), HvError> {
+        let instance = departure.instance;
+        let (mut stalled, mut looked_at) = (Duration::ZERO, Instant::now());
+        let mut why = "the new node does not answer".to_owned();
+        while stalled < STALLED_MAX {
+            stalled +=
+                std::mem::replace(&mut looked_at, Instant::now()).elapsed().min(LOOK_TIME_MAX);
+            let Some((status, changed)) = self.migration_of(instance).await? else { continue };
+            match status.name.as_str() {
+                "completed" => return Ok(()),
+                PAUSED => {
+                    if let Err(error) = self.continue_with(instance, passage).await {
+                        why = error.to_string();
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                name if is_switched(name) => {
+                    let before = departure.progress.send_replace(status.progress);
+                    if name == "postcopy-active" && before != status.progress {
+                        stalled = Duration::ZERO;
+                    }
+                    let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
+                }
+                _ => return Err(status.failure(instance)),
+            }
+        }
+        Err(HvError::RestNotSent { why })
+    }
+}
+
+impl PostCopy for KvmHypervisor {
+    fn switch(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, switch))
+    }
+
+    fn send_rest<'a>(&'a self, departure: Departure, passage: &'a dyn Passage) -> Done<'a> {
+        Box::pin(self.until_complete(departure, passage))
+    }
+
+    fn lacks_memory(&self, instance: InstanceUuid) -> Done<'_, bool> {
+        Box::pin(async move {
+            match self.on_guest(instance, state).await {
+                Err(HvError::NotRunning { .. }) => Ok(false),
+                state => Ok(is_switched(&state?)),
+            }
+        })
+    }
+
+    fn reconnect(&self, instance: InstanceUuid, epoch: RunEpoch) -> Done<'_, UnixStream> {
+        Box::pin(self.on_guest(instance, async move |guest| reconnect(guest, epoch).await))
+    }
+}

@@ -1,0 +1,137 @@
+//! Post-copy under real QEMU, with a guest that writes faster than its memory is sent.
+
+mod kvm_bench;
+#[expect(dead_code, reason = "this guest is not the tiny one")]
+mod kvm_guest;
+
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures_util::future::BoxFuture;
+use gantry_hv::conformance::Bench;
+use gantry_hv::{Departure, Device, Endpoint, HvError, Hypervisor, Passage, Progress, Urge};
+use gantry_model::node_calls::MigrationLimits;
+use gantry_model::objects::GuestSpec;
+use gantry_model::report::GuestState;
+use gantry_model::units::MiB;
+use kvm_bench::KvmBench;
+use kvm_guest::{PATIENCE, with};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+
+/// A network that breaks when it has carried `budget` more bytes to the new node.
+struct Network {
+    endpoint: Endpoint,
+    target: Arc<dyn Hypervisor>,
+    coming: GuestSpec,
+    budget: Arc<AtomicUsize>,
+    n_opened: AtomicUsize,
+    is_broken: watch::Sender<bool>,
+}
+
+impl Passage for Network {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        Box::pin(async {
+            let moves = self.target.capabilities().live_migration.expect("kvm moves guests");
+            let post_copy = moves.post_copy().expect("kvm has it");
+            let mut far = match self.n_opened.fetch_add(1, Ordering::Relaxed) {
+                0 => self.endpoint.open().await?,
+                _ => post_copy.reconnect(self.coming.instance, self.coming.epoch).await?,
+            };
+            let (mut near, theirs) = UnixStream::pair().expect("sockets");
+            let (budget, is_broken) = (Arc::clone(&self.budget), self.is_broken.clone());
+            budget.store(usize::MAX, Ordering::Relaxed);
+            tokio::spawn(async move {
+                let ((mut from, mut back), (mut requests, mut to)) = (near.split(), far.split());
+                let forward = async {
+                    let mut piece = vec![0; 65_536];
+                    while let Ok(n @ 1..) = from.read(&mut piece).await
+                        && budget.fetch_sub(n, Ordering::Relaxed) > n
+                        && to.write_all(&piece[..n]).await.is_ok()
+                    {}
+                };
+                tokio::select! {
+                    biased;
+                    _ = tokio::io::copy(&mut requests, &mut back) => {}
+                    () = forward => {}
+                }
+                is_broken.send_replace(true);
+            });
+            Ok(theirs)
+        })
+    }
+}
+
+fn departure(coming: &GuestSpec) -> Departure {
+    Departure {
+        instance: coming.instance,
+        epoch: coming.epoch,
+        live: true,
+        with_disks: false,
+        limits: MigrationLimits::of(&coming.hvparams),
+        patience: Urge::default().patience(),
+        progress: watch::Sender::new(Progress::default()),
+    }
+}
+
+/// The guest checks every page between two lines.
+async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
+    let mut lines = BufReader::new(hv.console(spec.instance).await.expect("a console")).lines();
+    for _ in 0..3 {
+        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("it goes on");
+        let line = line.expect("reads").expect("it runs");
+        assert!("BUSY".ends_with(&line), "{line}");
+    }
+}
+
+// covers: H64 H163
+#[tokio::test]
+async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
+    let Some((mut first, second)) = KvmBench::new().zip(KvmBench::new()) else { return };
+    let (spec, disks) = first.guest();
+    let Device::Path(disk) = &disks[0] else { panic!("a file") };
+    let disk = std::fs::File::options().write(true).open(disk).expect("opens");
+    disk.write_all_at(include_bytes!("../guest/busy.img"), 0).expect("written");
+    // QEMU 7.2 can handle page faults only as root; `tests/lab/kvm` has isolated guests.
+    let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
+        (it.migration_caps, it.security_model) = ("postcopy-ram".into(), "none".into());
+    });
+    let [old, new] = [first.hypervisor(), second.hypervisor()];
+    old.start(&spec, &disks).await.expect("starts");
+    assert_busy(&*old, &spec).await;
+    let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration.expect("moves"));
+    let [sends, fetches] = [leaves, arrives].map(|it| it.post_copy().expect("kvm has it"));
+    let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
+    let endpoint = match arrives.accept(&coming, &disks).await {
+        Err(error) if gantry_host::accounts::own_uid() != 0 => {
+            return eprintln!("SKIPPED: {error}");
+        }
+        accepted => accepted.expect("accepted"),
+    };
+    let (budget, n_opened, is_broken) = Default::default();
+    let (target, instance) = (Arc::clone(&new), spec.instance);
+    let network = Network { endpoint, target, coming: coming.clone(), budget, n_opened, is_broken };
+
+    let leaving = departure(&coming);
+    let mut progress = leaving.progress.subscribe();
+    tokio::select! {
+        biased;
+        sent = leaves.migrate(leaving, &network) => panic!("it has ended by itself: {sent:?}"),
+        _ = progress.wait_for(|it| it.is_behind) => {}
+    }
+    sends.switch(instance).await.expect("switches");
+    network.budget.store(8 << 20, Ordering::Relaxed);
+    arrives.resume(instance, coming.epoch).await.expect("begins");
+    network.is_broken.subscribe().wait_for(|it| *it).await.expect("breaks");
+    let state = async || old.query(instance).await.expect("asks").expect("exists").state;
+    assert_eq!(state().await, GuestState::Leaving);
+    leaves.resume(instance, spec.epoch).await.expect_err("there is no way back");
+    arrives.resume(instance, coming.epoch).await.expect("repeated, it changes nothing");
+    assert!(fetches.lacks_memory(instance).await.expect("asks"));
+
+    sends.send_rest(departure(&coming), &network).await.expect("complete");
+    assert!(network.n_opened.into_inner() > 1);
+    assert_busy(&*new, &spec).await;
+}
