@@ -138,6 +138,8 @@ impl Lxc {
 
     async fn start(&self, guest: &Guest) -> Result<(), HvError> {
         enclosure::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
+        let seconds = params(&guest.spec)?.startup_timeout;
+        let time_max = Duration::from_secs(seconds.into());
         let look = || async {
             let ended = guest.clone();
             let status = on_path("read", guest.dir.clone(), move |_| Ok(enclosure::status(&ended)));
@@ -145,11 +147,11 @@ impl Lxc {
                 return Ok(Some(false));
             }
             let state = lxc("lxc-info", guest).args(["--state", "--no-humanize"]);
-            let state = self.config.runner.run(state).await;
+            // It does not answer while a hook runs.
+            let state = self.config.runner.run(state.timeout(time_max)).await;
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
         };
-        let seconds = params(&guest.spec)?.startup_timeout;
-        let why = match until(Duration::from_secs(seconds.into()), look).await? {
+        let why = match until(time_max, look).await? {
             Some(true) => return Ok(()),
             Some(false) => {
                 "the disk could not be mounted, or the container has ended at once".into()
