@@ -15,7 +15,7 @@ fn there_are_all_parameters_with_defaults_that_they_accept() {
     let mut names: Vec<&str> = KvmParams::SPECS.iter().map(|spec| spec.name).collect();
     names.sort_unstable();
     names.dedup();
-    assert_eq!(names.len(), 72, "no name twice");
+    assert_eq!(names.len(), 73, "no name twice");
 }
 
 #[test]

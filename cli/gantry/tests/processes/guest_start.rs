@@ -66,7 +66,7 @@ fn a_qemu_that_does_not_run_at_all_is_quoted() {
 fn a_qemu_that_dies_at_the_start_of_a_guest_is_quoted() {
     let cluster = Cluster::of_one();
     let script = "case \"$1\" in --version) echo 'QEMU emulator version 7.2.0';; \
-                  *) echo 'could not set up the machine' >&2; exit 1;; esac";
+                  -name) echo 'could not set up the machine' >&2; exit 1;; esac";
     let qemu = false_qemu(&cluster, script);
     let refused = cluster.add(NAME, &["-H", &qemu]);
     let text = refused.failure(1);
