@@ -45,13 +45,7 @@ const RATCHET: &[(&str, usize)] = &[];
 
 /// Parameters whose probes in `tests/lab/xen` have not produced a row yet. May only shrink.
 const NOT_OBSERVED: &[&str] = &[
-    "xen-hvm | cdrom_image_path",
-    "xen-hvm | migration_mode",
     "xen-hvm | pci_pass",
-    "xen-hvm | reboot_behavior",
-    "xen-hvm | soundhw",
-    "xen-hvm | tsc_mode",
-    "xen-hvm | vif_type",
     "xen-pvm | migration_mode",
     "xen-pvm | tsc_mode",
 ];
