@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -245,25 +246,22 @@ fn pids() -> Result<Vec<u32>, ProcessError> {
     Ok(pids)
 }
 
-/// The users that processes of this machine run as.
+/// The effective users of the processes of this machine.
 ///
 /// # Errors
 /// When /proc cannot be read.
 pub fn users_at_work() -> Result<BTreeSet<u32>, ProcessError> {
     let mut users = BTreeSet::new();
     for pid in pids()? {
-        // The owner of the directory is root's for one that has changed its user.
-        if let Some(status) = read_if_there(Path::new(&format!("/proc/{pid}/status")))? {
-            users.extend(users_in(&String::from_utf8_lossy(&status)));
+        // The files of a process that has changed its user are root's, but its directory is not.
+        let path = PathBuf::from(format!("/proc/{pid}"));
+        match path.metadata() {
+            Ok(directory) => drop(users.insert(directory.uid())),
+            Err(source) if source.kind() == ErrorKind::NotFound => {}
+            Err(source) => return Err(ProcessError::Read { path, source }),
         }
     }
     Ok(users)
-}
-
-/// Real, effective, saved and file system user out of `/proc/<pid>/status`.
-fn users_in(status: &str) -> impl Iterator<Item = u32> {
-    let line = status.lines().find_map(|line| line.strip_prefix("Uid:")).unwrap_or_default();
-    line.split_ascii_whitespace().filter_map(|uid| uid.parse().ok())
 }
 
 /// All processes that have these arguments, one after the other, in their command line; by pid.
@@ -329,10 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_user_of_a_process_counts() {
-        let status = "Name:\tqemu\nUid:\t7\t8\t9\t10\nGid:\t1\t1\t1\t1\n";
-        assert_eq!(users_in(status).collect::<Vec<_>>(), [7, 8, 9, 10]);
-        assert_eq!(users_in("Name:\tqemu\n").count(), 0);
+    fn the_user_of_this_process_is_at_work() {
         let at_work = users_at_work().expect("read");
         assert!(at_work.contains(&crate::accounts::own_uid()), "{at_work:?}");
     }

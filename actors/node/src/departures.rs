@@ -205,7 +205,7 @@ async fn depart(
     let Some(moves) = hypervisor.capabilities().live_migration else {
         return Err(cannot_move(hypervisor.kind(), &attempted));
     };
-    let (failed, has_failed) = oneshot::channel();
+    let (tunnels, (failed, has_failed)) = (passage.tunnels.clone(), oneshot::channel());
     let migrate = async move {
         let sent = moves.migrate(departure, &passage).await;
         // If it needed no way, nobody opens one any more.
@@ -232,10 +232,10 @@ async fn depart(
     let (sent, carried) = tokio::join!(migrate, carry);
     match (sent, carried) {
         (Ok(()), Ok(stream)) => {
-            if let Some(mut stream) = stream
-                && let Err(error) = stream.writer.finish().await
-            {
-                tracing::warn!(%instance, %error, "the last part of a guest's memory may be lost");
+            // The guest stands still, and the acknowledgement may be delayed. The new node waits
+            // for the data anyway.
+            if let Some(mut stream) = stream {
+                tunnels.keep_open(async move { Ok(stream.writer.finish().await?) });
             }
             Ok(())
         }

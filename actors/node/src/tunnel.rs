@@ -46,6 +46,7 @@ pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result
 }
 
 /// What a tunnel needs of its node.
+#[derive(Clone)]
 pub(crate) struct Tunnels {
     pub(crate) link: Option<Weak<dyn Link>>,
     actor: Option<LocalRef<NodeActor>>,
