@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid};
-use gantry_model::messages::DisplayTicket;
+use gantry_model::messages::OpenedDisplay;
 use gantry_model::objects::{GuestSpec, Nic, Volume};
 use gantry_model::units::MiB;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -178,11 +178,12 @@ pub trait Enlarge: Send + Sync {
 
 /// Opens the displays of running guests.
 pub trait GraphicalConsole: Send + Sync {
-    /// Makes a password for one connection. An earlier one stops working; viewers stay connected.
+    /// Says where the display is. With `one_time_password` it makes a password for one connection;
+    /// an earlier one stops working, and viewers stay connected.
     ///
     /// # Errors
-    /// When the guest does not run, or was not started for one-time passwords.
-    fn ticket(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<DisplayTicket, HvError>>;
+    /// When the guest does not run.
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>>;
 }
 
 /// Asks the agents in running guests, which may be absent or lie.

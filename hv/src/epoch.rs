@@ -6,6 +6,10 @@ use gantry_model::node_calls::{CallOutcome, Recovery};
 
 use crate::error::HvError;
 
+/// Directories of ended guests that are kept, so that a start older than what was here is noticed
+/// and an interrupted one can be resolved. Lower forgets sooner; higher costs a few KiB each.
+pub(crate) const ENDED_KEPT: usize = 1024;
+
 /// The answer if asking what became of an intent has failed.
 pub(crate) fn unknown(error: &HvError, attempted: &str) -> Recovery {
     Recovery::Unknown(Fault::from_error(error.code(), attempted, error).one_line())

@@ -25,6 +25,7 @@ pub mod kvm;
 mod live_copy;
 mod managed;
 mod migration;
+mod password;
 mod patience;
 mod quiet;
 mod registry;

@@ -136,11 +136,7 @@ impl Wiring<'_> {
         nic: &Nic,
     ) -> Result<(), HvError> {
         let mut command = Command::new(script).arg(tap).timeout(NETWORK_TIME_MAX);
-        for (name, value) in script_environment(spec.name.as_str(), &spec.tags, nic_idx, nic, tap) {
-            command = command.env(name, value);
-        }
-        let network = nic.network.and_then(|network| spec.networks.get(&network));
-        for (name, value) in network.into_iter().flatten() {
+        for (name, value) in script_environment(spec, (nic_idx, nic), tap) {
             command = command.env(name, value);
         }
         let ran = self.runner.run(command).await;
@@ -159,23 +155,21 @@ impl Wiring<'_> {
 }
 
 /// The environment of a network script, with Ganeti's names.
-fn script_environment(
-    guest: &str,
-    tags: &[String],
-    nic_idx: usize,
-    nic: &Nic,
+pub(crate) fn script_environment<'a>(
+    spec: &'a GuestSpec,
+    (nic_idx, nic): (usize, &Nic),
     interface: &str,
-) -> Vec<(&'static str, String)> {
+) -> Vec<(&'a str, String)> {
     let mode = nic.nicparams.mode.map_or("", NicMode::as_str);
     let link = nic.nicparams.link.clone().unwrap_or_default();
     let mut env = vec![
-        ("INSTANCE", guest.to_owned()),
+        ("INSTANCE", spec.name.to_string()),
         ("MAC", nic.mac.clone()),
         ("MODE", mode.to_owned()),
         ("INTERFACE", interface.to_owned()),
         ("INTERFACE_INDEX", nic_idx.to_string()),
         ("INTERFACE_UUID", nic.uuid.to_string()),
-        ("TAGS", tags.join(" ")),
+        ("TAGS", spec.tags.join(" ")),
         ("VLAN", nic.nicparams.vlan.clone().unwrap_or_default()),
     ];
     env.extend(nic.ip.map(|ip| ("IP", ip.to_string())));
@@ -186,6 +180,8 @@ fn script_environment(
     if !link.is_empty() {
         env.push(("LINK", link));
     }
+    let network = nic.network.and_then(|network| spec.networks.get(&network));
+    env.extend(network.into_iter().flatten().map(|(name, value)| (&**name, value.clone())));
     env
 }
 

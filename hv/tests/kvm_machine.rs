@@ -153,8 +153,10 @@ async fn a_one_time_password_opens_the_display_once() {
     boot(&bench, &spec, &disks).await;
     assert!(log_in(&bench, &spec, "\0\0\0\0\0\0\0\0").await.is_none(), "locked at first");
     let hv = bench.hypervisor();
-    let ticket =
-        async || hv.display().expect("has").ticket(spec.instance).await.expect("made").password;
+    let ticket = async || {
+        let opened = hv.display().expect("has").open(spec.instance).await.expect("runs");
+        opened.ticket.expect("made").password
+    };
     let (old, new) = (ticket().await, ticket().await);
     assert!(log_in(&bench, &spec, &old).await.is_none());
     let _viewer = log_in(&bench, &spec, &new).await.expect("let in");
@@ -187,7 +189,7 @@ async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
         let mut answer = [0; 20];
         viewer.read_exact(&mut answer).await.expect("answers");
         assert_eq!((&answer[..4], &answer[16..]), (&b"REDQ"[..], &[0; 4][..]));
-        let ticket = bench.hypervisor().display().expect("has").ticket(spec.instance).await;
-        assert_eq!(ticket.is_ok(), wants_tickets, "{ticket:?}");
+        let opened = bench.hypervisor().display().expect("has").open(spec.instance).await;
+        assert_eq!(opened.expect("runs").ticket.is_some(), wants_tickets);
     }
 }

@@ -118,7 +118,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let mut progress = leaving.progress.subscribe();
     tokio::select! {
         biased;
-        sent = leaves.migrate(leaving, &network) => panic!("it has ended by itself: {sent:?}"),
+        sent = leaves.migrate(leaving, &network) => panic!("it has ended early: {sent:?}"),
         _ = progress.wait_for(|it| it.is_behind) => {}
     }
     sends.switch(instance).await.expect("switches");

@@ -43,13 +43,6 @@ const FORBIDDEN_NAMES: &[&str] =
 /// short, never add.
 const RATCHET: &[(&str, usize)] = &[];
 
-/// Parameters whose probes in `tests/lab/xen` have not produced a row yet. May only shrink.
-const NOT_OBSERVED: &[&str] = &[
-    "xen-hvm | pci_pass",
-    "xen-pvm | migration_mode",
-    "xen-pvm | tsc_mode",
-];
-
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the root").to_owned()
 }
@@ -269,10 +262,8 @@ fn every_parameter_of_a_real_hypervisor_has_an_observed_effect() {
     let real = HypervisorKind::ALL.into_iter().filter(|kind| *kind != HypervisorKind::Fake);
     let rows = real
         .flat_map(|kind| kind.specs().iter().map(move |it| format!("| {kind} | {} |", it.name)));
-    let is_known_gap = |row: &str| NOT_OBSERVED.iter().any(|gap| row == format!("| {gap} |"));
-    let missing: Vec<String> =
-        rows.filter(|row| table.contains(row) == is_known_gap(row)).collect();
-    assert!(missing.is_empty(), "update docs/parameters.md or NOT_OBSERVED for {missing:#?}");
+    let missing: Vec<String> = rows.filter(|row| !table.contains(row)).collect();
+    assert!(missing.is_empty(), "docs/parameters.md lacks {missing:#?}");
 }
 
 #[test]

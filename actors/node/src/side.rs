@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{Blocking, BlockingLost};
-use gantry_link::BulkError;
+use gantry_link::{BulkError, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{local_path, master_ip_path};
@@ -16,7 +16,7 @@ use gantry_wire::NotDelivered;
 use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
-use crate::arrivals::{GuestMemory, receive};
+use crate::arrivals::{Coming, GuestMemory, receive};
 use crate::calls::{DiskPart, receive_disk, send_part};
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
@@ -122,12 +122,9 @@ impl NodeSide {
     /// # Errors
     /// When it has none.
     pub fn connect(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        let take = Arc::downgrade(&self.env);
         self.system.bulk().accept::<GuestMemory>(
-            move |from, coming| match check.upgrade() {
-                Some(env) => env.arrivals.check(from, coming),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            self.admit_arrivals(),
             move |_, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
@@ -152,6 +149,14 @@ impl NodeSide {
         Ok(())
     }
 
+    fn admit_arrivals(&self) -> impl Fn(&Peer, &Coming) -> Result<(), String> + use<> {
+        let env = Arc::downgrade(&self.env);
+        move |peer, coming| match env.upgrade() {
+            Some(env) => env.arrivals.check(peer, coming),
+            None => Err("the node is shutting down".to_owned()),
+        }
+    }
+
     fn receive_disks(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<crate::arrivals::GuestDisk>(
@@ -168,12 +173,9 @@ impl NodeSide {
     }
 
     fn receive_pages(&self) -> Result<(), BulkError> {
-        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        let take = Arc::downgrade(&self.env);
         self.system.bulk().accept::<crate::arrivals::GuestPages>(
-            move |peer, coming| match check.upgrade() {
-                Some(env) => env.arrivals.check(peer, coming),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            self.admit_arrivals(),
             move |_, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
                 crate::arrivals::receive_pages(&env, coming, stream);

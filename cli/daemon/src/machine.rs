@@ -50,6 +50,8 @@ pub struct LocalMachine;
 impl Machine for LocalMachine {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>> {
         Box::pin(async move {
+            // What started the daemon may have left it files, which no guest must inherit.
+            close_fds::set_fds_cloexec_threadsafe(3, &[]);
             crate::logging::init(args.log_json, args.log_level, args.debug);
             run(args).await.map_err(refused("run the daemon"))
         })

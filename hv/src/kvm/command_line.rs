@@ -110,7 +110,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
     params.check(Some(spec.vcpus)).map_err(refused)?;
     if params.security_model == "pool" && spec.uid_pool.is_empty() {
         let accepted = "auto, none or user, because the cluster has no pool of user ids \
-                        (`cluster init --uid-pool`)";
+                        (`cluster modify --uid-pool`)";
         return Err(invalid("security_model", "pool", accepted));
     }
     if !is_pc(&params.machine_version) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, run_blocking};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::DisplayTicket;
+use gantry_model::messages::{DisplayTicket, OpenedDisplay};
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::Millis;
@@ -176,13 +176,17 @@ pub(super) async fn use_up_ticket(monitor: QmpClient, protocol: &'static str) {
     }
 }
 
-async fn ticket(guest: &Attached) -> Result<DisplayTicket, HvError> {
-    let record = guest.record();
-    let params = kvm_params(&record.spec)?;
-    if !params.one_time_password || !params.has_display() {
-        return Err(HvError::StartedWithout { what: "a display with one_time_password" });
-    }
-    let protocol = server(params).0;
+async fn open(guest: &Attached) -> Result<OpenedDisplay, HvError> {
+    let spec = &guest.record().spec;
+    let params = kvm_params(spec)?;
+    let ticket = match params.one_time_password && params.has_display() {
+        true => Some(ticket(guest, server(params).0).await?),
+        false => None,
+    };
+    Ok(OpenedDisplay { hvparams: spec.hvparams.clone(), port: spec.network_port, ticket })
+}
+
+async fn ticket(guest: &Attached, protocol: &str) -> Result<DisplayTicket, HvError> {
     // VNC ignores everything after eight letters. The low bits of these bytes are all random.
     let random = Uuid::new_v4().into_bytes();
     let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
@@ -230,7 +234,7 @@ impl KvmHypervisor {
 }
 
 impl GraphicalConsole for KvmHypervisor {
-    fn ticket(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<DisplayTicket, HvError>> {
-        Box::pin(self.on_guest(instance, ticket))
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
+        Box::pin(self.on_guest(instance, open))
     }
 }

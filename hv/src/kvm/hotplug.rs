@@ -100,7 +100,7 @@ pub(super) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
 fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
     let is_disk = |device| matches!(device, DeviceId::Disk(_));
     let n_places =
-        if is_disk(device) { super::devices::DISKS_MAX } else { super::network::NICS_MAX };
+        if is_disk(device) { super::devices::DISKS_MAX } else { gantry_model::objects::NICS_MAX };
     (0..n_places).find(|place| {
         let slot = slot_of(params, device, *place);
         placed(spec).all(|(other, taken)| {
@@ -179,9 +179,15 @@ impl KvmHypervisor {
         let mut slot = slot.lock().await;
         let guest = self.current(&self.dir(instance), &mut slot).await?;
         let (guest, id) = (guest.ok_or(HvError::NotRunning { instance })?, id_of(&new));
-        if present(guest).await?.contains(&name_of(guest, id)) {
+        // The firmware's disks are no devices, and the guest must never get them as such.
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        if matches!(id, DeviceId::Disk(id) if is_store_of(spec, params, id))
+            || present(guest).await?.contains(&name_of(guest, id))
+        {
             return Ok(());
         }
+        super::post_copy::refuse_hotplug(guest).await?;
         // An earlier attempt may have left the half that belongs to the node.
         self.forget_device(guest, id).await?;
         let (spec, place) = with_device(&guest.record(), &new)?;
@@ -317,7 +323,9 @@ impl Hotplug for KvmHypervisor {
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
             let (present, record) = (present(guest).await?, guest.record());
             let known = placed(&record.spec).map(|(device, _)| device);
-            Ok(known.filter(|device| present.contains(&name_of(guest, *device))).collect())
+            let plugged = known.filter(|device| present.contains(&name_of(guest, *device)));
+            let firmware = record.spec.disks.iter().filter(|disk| disk.firmware.is_some());
+            Ok(plugged.chain(firmware.map(|disk| DeviceId::Disk(disk.uuid))).collect())
         })
     }
 }

@@ -22,10 +22,11 @@ use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
+use crate::epoch::ENDED_KEPT;
 use crate::error::HvError;
 use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe, version};
 use crate::kvm::run_as::Reserved;
-use crate::kvm::run_dir::{ENDED_KEPT, ResetRecord, RunDir, io_error};
+use crate::kvm::run_dir::{ResetRecord, RunDir, io_error};
 use crate::kvm::scope::{GuestScopes, remove_around};
 use crate::kvm::taps;
 use crate::kvm::watch::{Attached, signal_in};

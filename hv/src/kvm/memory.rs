@@ -180,6 +180,7 @@ impl KvmHypervisor {
     /// adds it.
     pub(super) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
         if guest.record().spec.memory != total {
+            super::post_copy::refuse_hotplug(guest).await?;
             self.forget_missing_dimm(guest).await?;
             let spec = enlarged(&guest.record().spec, total)?;
             self.remember(guest, |record| record.spec = spec).await?;
@@ -224,7 +225,9 @@ impl KvmHypervisor {
             }
             let before = allowed(&guest.record().spec);
             self.allow(guest, wanted).await?;
-            Ok((before, used(guest).await?))
+            let has = used(guest).await?;
+            // An attempt that a crash has interrupted has changed the record already.
+            Ok((if before == wanted { has } else { before }, has))
         };
         let (before, mut has) = self.on_guest(instance, ask).await?;
         let (begun, mut moved_at) = (Instant::now(), Instant::now());

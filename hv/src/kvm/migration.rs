@@ -190,8 +190,10 @@ impl KvmHypervisor {
         let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
+        super::tpm::refuse_dead(&*self.config.blocking, &self.dir(instance), &attached.record())
+            .await?;
         if departure.live {
-            refuse_lossy(attached).await?;
+            refuse_lossy(attached)?;
         }
         if !departure.with_disks {
             // A job that lost this node may have left some.

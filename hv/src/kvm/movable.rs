@@ -10,7 +10,7 @@ use super::display::Display;
 use super::network::Cable;
 use super::probe::Accelerator;
 use super::run_dir::{GuestRecord, RunDir};
-use super::versions::misses_writes;
+
 use super::watch::Attached;
 use crate::error::HvError;
 
@@ -52,16 +52,16 @@ pub(super) fn is_same_machine(
     Ok(line(&record.spec, started) == line(&configured, &params))
 }
 
-/// Fails if a live migration would corrupt the guest's memory.
-pub(super) async fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
+/// Fails if a live migration could corrupt the guest's memory. The emulator misses writes, unless
+/// the size of the memory protects it; see `memory.rs`. Version 9 has a fix, but under 10.0.13
+/// Linux with two NUMA nodes still broke now and then, with one CPU as well as with three.
+pub(super) fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
     let record = attached.record();
-    let major = attached.ask("query-version").await?["qemu"]["major"].as_u64().unwrap_or_default();
     let is_plain = super::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
-    if record.accelerator == Accelerator::Tcg && misses_writes(major, record.spec.vcpus, is_plain) {
-        let why = format!(
-            "QEMU {major} would corrupt the memory of an emulated guest with mem_path, numa_nodes \
-             or added memory; use --non-live"
-        );
+    if record.accelerator == Accelerator::Tcg && !is_plain {
+        let why = "QEMU can corrupt the memory of an emulated guest with mem_path, numa_nodes or \
+                   added memory; use --non-live"
+            .to_owned();
         return Err(HvError::NotSent { instance: attached.instance(), why });
     }
     Ok(())

@@ -1,16 +1,13 @@
 //! The network interfaces of a guest on QEMU's command line.
 
 use gantry_host::Command;
-use gantry_model::objects::{GuestSpec, Nic};
+use gantry_model::objects::{GuestSpec, NICS_MAX, Nic};
 use gantry_model::params::KvmParams;
 use serde::{Deserialize, Serialize};
 
 use super::command_line::{LaunchPlan, device_id, invalid};
 use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_place};
 use crate::error::HvError;
-
-/// Most interfaces of a guest (row H146).
-pub(super) const NICS_MAX: usize = 8;
 
 /// Slots of the first interfaces, beside 16 disks; the others take slots from the end of those of
 /// the disks.

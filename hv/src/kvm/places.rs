@@ -1,13 +1,14 @@
 //! Files and directories of the node that the parameters of a guest name.
 
+use std::io;
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use gantry_host::ImagePaths;
-use gantry_model::params::{KvmParams, is_url};
+use gantry_model::params::{CpuMask, CpuSet, KvmParams, is_url};
 
 use crate::error::HvError;
 use crate::kvm::command_line::invalid;
-use crate::kvm::run_dir::io_error;
 
 /// Where QEMU has its layouts of keyboards, if it comes from a distribution.
 const KEYMAPS: &str = "/usr/share/qemu/keymaps";
@@ -53,9 +54,31 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
     if let Some(node) = params.host_nodes().into_iter().flatten().find(is_missing) {
         return Err(invalid("numa_nodes", node, "a NUMA node of this machine; see `lscpu`"));
     }
+    if let Some(cpu) = missing_cpu(&params.cpu_mask) {
+        return Err(invalid("cpu_mask", cpu, "a processor of this machine; see `lscpu`"));
+    }
+    for (field, bind) in binds {
+        let is_foreign = |error: io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
+        if bind.parse().is_ok_and(|it: IpAddr| UdpSocket::bind((it, 0)).is_err_and(is_foreign)) {
+            return Err(invalid(field, bind, "an address of this node"));
+        }
+    }
     super::firmware::check_installed(params)?;
     super::tpm::check_installed(params)?;
     check_display(params)
+}
+
+fn missing_cpu(mask: &str) -> Option<u32> {
+    let sets = match CpuMask::parse(mask).ok()? {
+        CpuMask::Guest(set) => vec![set],
+        CpuMask::PerCpu(sets) => sets,
+    };
+    let exists = |cpu: &u32| is_dir(&format!("/sys/devices/system/cpu/cpu{cpu}"));
+    // The kernel accepts a set if any of its processors exists.
+    sets.into_iter().find_map(|set| match set {
+        CpuSet::Some(cpus) if !cpus.iter().any(exists) => cpus.first().copied(),
+        _ => None,
+    })
 }
 
 fn check_display(params: &KvmParams) -> Result<(), HvError> {
@@ -84,24 +107,12 @@ fn check_display(params: &KvmParams) -> Result<(), HvError> {
     Ok(())
 }
 
-/// The password of the display: as in Ganeti, the first line of its file. An empty one would let in
-/// everybody who sends an empty one.
 pub(super) fn display_password(params: &KvmParams) -> Result<Option<String>, HvError> {
     let (field, file) = match params.spice_bind.is_empty() {
         true => ("vnc_password_file", &params.vnc_password_file),
         false => ("spice_password_file", &params.spice_password_file),
     };
-    if file.is_empty() {
-        return Ok(None);
-    }
-    let text = std::fs::read_to_string(file).map_err(io_error("read", Path::new(file)))?;
-    match text.lines().next().filter(|line| !line.trim().is_empty()) {
-        Some(password) => Ok(Some(password.to_owned())),
-        None => {
-            let accepted = "a file with a password in its first line, but this line is empty";
-            Err(invalid(field, file, accepted))
-        }
-    }
+    crate::password::read(field, file)
 }
 
 fn is_dir(path: &str) -> bool {

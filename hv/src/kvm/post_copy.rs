@@ -49,6 +49,12 @@ pub(super) async fn state(guest: &Attached) -> Result<String, HvError> {
     Ok(status_of(&guest.ask("query-migrate").await?).name)
 }
 
+/// A machine must not change while a part of its memory is on another node.
+pub(super) async fn refuse_hotplug(guest: &Attached) -> Result<(), HvError> {
+    let why = "during a migration; `gnt-instance migrate --cleanup` finishes it".to_owned();
+    if is_switched(&state(guest).await?) { Err(HvError::NoHotplug { why }) } else { Ok(()) }
+}
+
 async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError> {
     let socket = socket.into_std().map_err(io_error("pass on", CONNECTION.as_ref()))?;
     guest.give_file(CONNECTION, OwnedFd::from(socket)).await?;

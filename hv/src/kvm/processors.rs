@@ -88,6 +88,7 @@ async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
         return Err(HvError::NoHotplug { why });
     }
     check(&GuestSpec { vcpus: total, ..spec.clone() })?;
+    super::post_copy::refuse_hotplug(guest).await?;
     for (index, place) in (0..total).zip(places(guest).await?).filter(|(_, place)| is_free(place)) {
         let mut device = place["props"].clone();
         device["driver"] = place["type"].clone();

@@ -42,10 +42,6 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 /// Most that an error repeats of QEMU's log.
 const LOG_TAIL_BYTES: u64 = 2048;
 
-/// Directories of ended guests that are kept, so that a start older than what was here is noticed
-/// and an interrupted one can be resolved. Lower forgets sooner; higher costs a few KiB each.
-pub(super) const ENDED_KEPT: usize = 1024;
-
 /// The variable in the environment of QEMU that has [`GuestRecord::mark`].
 pub(super) const MARK: &str = "GANTRY_GUEST";
 
@@ -448,20 +444,17 @@ impl RunDir {
 }
 
 fn remove_file(path: &Path) -> Result<(), HvError> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io_error("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
+    unless_missing(std::fs::remove_file(path), path)
 }
 
 fn remove_all(path: &Path) -> Result<(), HvError> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io_error("remove", path)(error))
-        }
-        _ => Ok(()),
+    unless_missing(std::fs::remove_dir_all(path), path)
+}
+
+fn unless_missing(removed: io::Result<()>, path: &Path) -> Result<(), HvError> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(io_error("remove", path)),
     }
 }
 

@@ -2,7 +2,7 @@
 //! runs, and to a session of their own.
 //!
 //! There a guest has its own accounts and limits, is not counted to the daemon's, and is never
-//! ended by whoever stops the daemon. QEMU's own `-daemonize` makes the session.
+//! ended when the daemon is stopped. QEMU's own `-daemonize` makes the session.
 
 use std::path::{Path, PathBuf};
 

@@ -7,7 +7,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_host::{Blocking, Command, accounts, find_by_arguments, was_started_with};
+use gantry_host::{
+    Blocking, Command, ProcessIdentity, accounts, find_by_arguments, was_started_with,
+};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{FirmwareDisk, GuestSpec};
 use gantry_model::params::KvmParams;
@@ -81,7 +83,7 @@ pub(super) fn refuse_copy(
 }
 
 impl KvmHypervisor {
-    /// Starts the TPM of a guest that has one. It ends by itself when QEMU does.
+    /// Starts the TPM of a guest that has one. It ends when QEMU does.
     pub(super) async fn start_tpm(
         &self,
         dir: &RunDir,
@@ -129,6 +131,34 @@ fn make_directory(path: &Path, device: Option<&Path>, user: u32) -> Result<(), H
     )
 }
 
+async fn find(
+    blocking: &dyn Blocking,
+    dir: &RunDir,
+    record: &GuestRecord,
+) -> Result<Vec<ProcessIdentity>, HvError> {
+    let (instance, log, mark) = (dir.instance(), log_argument(record), record.mark.to_string());
+    let find = move |_: &RunDir| {
+        let failed = |source| HvError::Process { attempt: "find the TPM of", instance, source };
+        let mut found = find_by_arguments(&["--log", &log]).map_err(failed)?;
+        found.retain(|it| was_started_with(it.pid, MARK, &mark).is_ok_and(|was| was == Some(true)));
+        Ok(found)
+    };
+    on_disk(blocking, dir, find).await
+}
+
+/// QEMU would fail at the end of the migration, and give no reason.
+pub(super) async fn refuse_dead(
+    blocking: &dyn Blocking,
+    dir: &RunDir,
+    record: &GuestRecord,
+) -> Result<(), HvError> {
+    if kvm_params(&record.spec)?.tpm && find(blocking, dir, record).await?.is_empty() {
+        let why = "the process of its TPM has ended; reboot the instance or fail it over".into();
+        return Err(HvError::NotSent { instance: dir.instance(), why });
+    }
+    Ok(())
+}
+
 /// Kills the TPM of a start, so that its disk can be closed. It has written every change before it
 /// answered. Asked to end, newer versions write once more, perhaps over the state of another node.
 pub(super) async fn end(
@@ -139,15 +169,9 @@ pub(super) async fn end(
     if !kvm_params(&record.spec)?.tpm {
         return Ok(());
     }
-    let (instance, log) = (dir.instance(), log_argument(record));
+    let instance = dir.instance();
     let failed = move |source| HvError::Process { attempt: "end the TPM of", instance, source };
-    let mark = record.mark.to_string();
-    let find = move |_: &RunDir| {
-        let mut found = find_by_arguments(&["--log", &log]).map_err(failed)?;
-        found.retain(|it| was_started_with(it.pid, MARK, &mark).is_ok_and(|was| was == Some(true)));
-        Ok(found)
-    };
-    for process in on_disk(blocking, dir, find).await? {
+    for process in find(blocking, dir, record).await? {
         process.kill().map_err(failed)?;
         if !process.wait_gone(TIME_MAX).await.map_err(failed)? {
             return Err(HvError::CannotKill { instance, pid: process.pid });

@@ -67,19 +67,20 @@ impl KvmHypervisor {
                 known.insert(line);
                 Ok(())
             }
-            Err(CommandError::Failed { stderr_tail, .. }) => {
-                Err(refused(params, cpu, &stderr_tail))
+            Err(source) => Err(match &source {
+                CommandError::Failed { stderr_tail, .. } => refused(params, cpu, stderr_tail),
+                _ => None,
             }
-            Err(source) => Err(HvError::ProgramBroken {
+            .unwrap_or_else(|| HvError::ProgramBroken {
                 program: program.to_owned(),
                 source: Box::new(source),
-            }),
+            })),
         }
     }
 }
 
-/// In QEMU's words, which name the value.
-fn refused(params: &KvmParams, cpu: &str, said: &str) -> HvError {
+/// In QEMU's words, which name the value. Nothing if no parameter can be at fault.
+fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
     // Such as "host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]".
     let features = said.lines().filter_map(|line| {
         let (_, feature) = line.split_once("requested feature: ")?;
@@ -95,16 +96,28 @@ fn refused(params: &KvmParams, cpu: &str, said: &str) -> HvError {
                  add a node with other processors again (--readd), or set cpu_type",
             );
         }
-        return HvError::Invalid { field: "cpu_type", value: cpu.to_owned(), reason };
+        return Some(HvError::Invalid { field: "cpu_type", value: cpu.to_owned(), reason });
     }
     let said = said.lines().next().unwrap_or_default();
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
         _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),
         _ if why.contains("VGA") => ("vga", params.vga.clone()),
+        ("", "") => return None,
         (machine, "") => ("machine_version", machine.to_owned()),
         ("", cpu) => ("cpu_type", cpu.to_owned()),
         (machine, cpu) => ("machine_version with cpu_type", format!("{machine} with {cpu}")),
     };
-    HvError::Invalid { field, value, reason: format!("QEMU says: {why}") }
+    Some(HvError::Invalid { field, value, reason: format!("QEMU says: {why}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_qemu_is_not_blamed_on_a_parameter_that_is_not_set() {
+        let said = "qemu: error while loading shared libraries";
+        assert!(refused(&KvmParams::default(), "x86-64-v2", said).is_none());
+    }
 }

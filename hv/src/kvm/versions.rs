@@ -19,23 +19,9 @@ pub(super) fn fitting(version: &str) -> FittingVersions {
     FittingVersions::All
 }
 
-/// Whether QEMU of this major version would miss writes of an emulated guest while it sends its
-/// memory. Plain memory is protected by its size; see `memory.rs`. Version 9 has a fix for the
-/// rest, but under 10.0.13 Linux with two NUMA nodes and three CPUs still crashed after one of its
-/// first live migrations. With one CPU, or stopped during the transfer, it never did.
-pub(super) fn misses_writes(major: u64, vcpus: u32, is_plain: bool) -> bool {
-    !is_plain && (major < 9 || vcpus > 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn aligned_memory_is_only_safe_with_a_new_emulator_and_one_cpu() {
-        assert!(misses_writes(7, 1, false) && misses_writes(10, 2, false));
-        assert!(!misses_writes(10, 1, false) && !misses_writes(7, 2, true));
-    }
 
     #[test]
     fn only_version_10_keeps_a_guest_from_version_11() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
+use gantry_model::messages::OpenedDisplay;
 use gantry_model::node_calls::{CallOutcome, InstanceStart, Recovery};
 use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::params::HypervisorKind;
@@ -21,7 +22,7 @@ use super::life::{Core, Locked, ends_on_reboot};
 use super::record::{self, Guest, Phase};
 use super::{ManagedConfig, until};
 use crate::capabilities::{
-    Balloon, Capabilities, ConsoleStream, DiskResize, Pause, Reset, SerialConsole,
+    Balloon, Capabilities, ConsoleStream, DiskResize, GraphicalConsole, Pause, Reset, SerialConsole,
 };
 use crate::contract::{
     Device, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started, StoppedBy,
@@ -182,6 +183,7 @@ impl Hypervisor for Managed {
             console: abilities.console.then_some(self),
             pause: abilities.pause.then_some(self),
             live_migration: abilities.mover.is_some().then_some(self),
+            display: (self.kind() == HypervisorKind::XenHvm).then_some(self),
             reset: Some(self),
             balloon: Some(self),
             disk_resize: Some(self),
@@ -264,6 +266,17 @@ impl SerialConsole for Managed {
                 true => record::last_output(&self.core.dir(instance)).await,
                 false => Vec::new(),
             }
+        })
+    }
+}
+
+impl GraphicalConsole for Managed {
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
+        Box::pin(async move {
+            let (_locked, found) = self.core.lock(instance).await?;
+            let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
+            let (hvparams, port) = (guest.spec.hvparams.clone(), guest.spec.network_port);
+            Ok(OpenedDisplay { hvparams, port, ticket: None })
         })
     }
 }

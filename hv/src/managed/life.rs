@@ -21,6 +21,7 @@ use super::record::{self, Guest, Phase};
 use super::{LOOK_PAUSE, ManagedConfig, on_path};
 use crate::console::ConsoleHub;
 use crate::contract::{Device, EVENTS_KEPT, GuestChange, HvEvent, StoppedBy};
+use crate::epoch::ENDED_KEPT;
 use crate::error::{HvError, invalid};
 use crate::patience::{Left, Patience};
 
@@ -87,6 +88,13 @@ impl Core {
     /// Reads the records once. Afterwards a node without such guests pays nothing for a question.
     async fn load(&self) -> Result<&String, HvError> {
         let loading = || async {
+            let forget = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
+            if let Err(error) = on_path("clean up", self.root(), forget).await {
+                tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
+            }
+            for instance in record::witnessed(&self.root()).await? {
+                self.slots().entry(instance).or_default();
+            }
             for (instance, guest) in record::read_all(self.root()).await? {
                 self.slots().entry(instance).or_default().guest = guest.map(Arc::new);
             }
@@ -367,9 +375,12 @@ impl Locked {
         let core = Arc::clone(&self.core);
         // From the disk: a write may have been finished after its future was dropped.
         let guest = record::read_guest(core.dir(self.instance)).await?.map(Arc::new);
-        self.has_no_record = guest.is_none();
         self.remember(guest.clone());
-        let Some(guest) = guest else { return Ok(None) };
+        let Some(guest) = guest else {
+            self.check_witness().await?;
+            self.has_no_record = true;
+            return Ok(None);
+        };
         core.watch();
         if guest.boot_id != *core.load().await? {
             return self.end(&guest, Seen::Absent, "its node has restarted").await;
@@ -413,6 +424,30 @@ impl Locked {
                 self.end(&guest, seen, "").await
             }
         }
+    }
+
+    /// A guest whose record is lost must not count as down: it would be started elsewhere.
+    async fn check_witness(&self) -> Result<(), HvError> {
+        let core = &self.core;
+        let Some(guest) = record::read_witness(core.dir(self.instance)).await? else {
+            return Ok(());
+        };
+        let guest = Arc::new(guest);
+        if let Seen::Running | Seen::Paused | Seen::Suspended = core.observe(&guest).await? {
+            return Err(self.unrecorded(&guest));
+        }
+        core.driver.destroy(&guest).await?;
+        guest.remove_witness().await
+    }
+
+    fn unrecorded(&self, guest: &Guest) -> HvError {
+        let why = format!(
+            "{} has instance {}, but Gantry has no record of its start; shut it down from inside \
+             or with the hypervisor's own tools",
+            self.core.driver.kind(),
+            guest.spec.name
+        );
+        HvError::Unexpected { why }
     }
 
     /// A guest runs without its console rather than not at all.
@@ -487,15 +522,11 @@ impl Locked {
         }
         // Cleaning up after a failed start would destroy it.
         if self.core.observe(&Arc::new(guest.clone())).await? != Seen::Absent {
-            let why = format!(
-                "{} already has instance {}, but Gantry has no record of its start; stop it with \
-                 the hypervisor's own tools",
-                self.core.driver.kind(),
-                guest.spec.name
-            );
-            return Err(HvError::Unexpected { why });
+            return Err(self.unrecorded(&guest));
         }
-        self.save(guest).await
+        let guest = self.save(guest).await?;
+        guest.save_witness().await?;
+        Ok(guest)
     }
 
     /// Creates a guest and lets it run, or leaves nothing of it.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use gantry_host::durable;
@@ -18,6 +19,10 @@ use crate::error::HvError;
 const RECORD: &str = "record";
 const ENDED: &str = "ended";
 const LAST_OUTPUT: &str = "last-output";
+
+/// Has a copy of each record, below the path of its directory. Like the guests it lasts until the
+/// next boot, so they are known even if the state directory is lost.
+const WITNESSES: &str = "/run/gantry-guests";
 
 /// Written when everything of a migrating guest has been received.
 pub(super) const ARRIVED: &str = "arrived";
@@ -83,6 +88,23 @@ impl Guest {
         .await
     }
 
+    pub(super) async fn save_witness(&self) -> Result<(), HvError> {
+        let bytes = serde_json::to_vec(self);
+        on_path("write", witness_of(&self.dir), |dir| {
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            durable::write(&dir.join(RECORD), &bytes?)
+        })
+        .await
+    }
+
+    pub(super) async fn remove_witness(&self) -> Result<(), HvError> {
+        on_path("remove", witness_of(&self.dir), |dir| match std::fs::remove_dir_all(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        })
+        .await
+    }
+
     /// Records that the guest has ended. The driver's logs are kept.
     pub(super) async fn save_end(&self, detail: &str, output: Vec<u8>) -> Result<(), HvError> {
         let (epoch, executed) = (self.spec.epoch, self.may_have_executed());
@@ -93,8 +115,51 @@ impl Guest {
             durable::remove(&dir.join(ARRIVED))?;
             durable::remove(&dir.join(RECORD))
         })
-        .await
+        .await?;
+        self.remove_witness().await
     }
+}
+
+fn witness_of(dir: &Path) -> PathBuf {
+    Path::new(WITNESSES).join(dir.strip_prefix("/").unwrap_or(dir))
+}
+
+/// Only root can have such guests, and nobody else may read their witnesses.
+fn may_have_witnesses() -> bool {
+    gantry_host::accounts::own_uid() == 0
+}
+
+/// The guest of this directory as it was at its start, until it has ended.
+pub(super) async fn read_witness(dir: PathBuf) -> Result<Option<Guest>, HvError> {
+    let guest = if may_have_witnesses() { read_guest(witness_of(&dir)).await? } else { None };
+    Ok(guest.map(|guest| Guest { dir, ..guest }))
+}
+
+/// The instances of `root` that have a witness.
+pub(super) async fn witnessed(root: &Path) -> Result<Vec<InstanceUuid>, HvError> {
+    match may_have_witnesses() {
+        true => Ok(read_all(witness_of(root)).await?.into_keys().collect()),
+        false => Ok(Vec::new()),
+    }
+}
+
+/// Removes the directories of the guests that ended longest ago, but for `n_kept`.
+pub(super) fn forget_oldest(root: &Path, n_kept: usize) -> io::Result<()> {
+    let dirs = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    let ended_at = |dir: &Path| dir.join(ENDED).metadata().and_then(|it| it.modified()).ok();
+    let mut ended: Vec<_> = dirs
+        .filter(|dir| dir.join(RECORD).try_exists().is_ok_and(|exists| !exists))
+        .filter_map(|dir| Some((ended_at(&dir)?, dir)))
+        .collect();
+    ended.sort();
+    for (_, dir) in ended.iter().rev().skip(n_kept) {
+        // This fails if somebody has mounted a container's disk there, whose files must stay.
+        match std::fs::remove_dir(dir.join("root")) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {}
+            _ => std::fs::remove_dir_all(dir)?,
+        }
+    }
+    Ok(())
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
@@ -135,4 +200,27 @@ pub(super) async fn read_all(
         Ok(all)
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_ended_guests_are_forgotten() {
+        let root = tempfile::tempdir().expect("tempdir");
+        let guests = [("runs", RECORD), ("mounted", "root/file"), ("old", "log"), ("new", "log")];
+        for ((name, file), second) in guests.into_iter().zip(1..) {
+            let dir = root.path().join(name);
+            std::fs::create_dir_all(dir.join("root")).expect("made");
+            std::fs::write(dir.join(file), "").expect("written");
+            let ended = std::fs::File::create(dir.join(ENDED)).expect("made");
+            ended.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).expect("set");
+        }
+        forget_oldest(root.path(), 1).expect("removes");
+        let is_left = guests.map(|(name, _)| root.path().join(name).exists());
+        assert_eq!(is_left, [true, true, false, true]);
+    }
 }

@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_host::terminal::Terminal;
 use gantry_host::{Command, ImagePaths, PathList, durable, find_by_arguments, may_execute};
-use gantry_model::objects::{DiskMode, GuestSpec};
+use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 use tokio::sync::OnceCell;
 
 use super::config::{self, Plan, text};
+use super::nic_files;
 use super::xl::{self, Domain, Info};
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
@@ -53,8 +54,6 @@ const FOLLOW_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// `xl list` rounds, and a guest's drivers hold some pages more or less.
 const BALLOON_SLACK: u64 = 2;
-
-const NICS_MAX: usize = 8;
 
 pub(super) struct Xen {
     kind: HypervisorKind,
@@ -153,13 +152,16 @@ impl Xen {
         on_path("check", self.config.base.clone(), move |base| Ok(check_files(&spec, base))).await?
     }
 
-    /// Writes the configuration of the domain and the script for its disks.
+    /// Writes the configuration of the domain and what its scripts need.
     pub(super) async fn write_files(&self, guest: &Guest) -> Result<(), HvError> {
         let guest = guest.clone();
         on_path("write", config_path(&guest), move |path| {
             let block_script = guest.dir.join("block");
             durable::write(&block_script, include_bytes!("block.sh"))?;
             std::fs::set_permissions(&block_script, PermissionsExt::from_mode(0o700))?;
+            if vif_script(&guest.spec).is_some() {
+                nic_files::write(&guest.spec, &nic_files::dir(&guest.spec))?;
+            }
             let password = vnc_password(&guest.spec).map_err(io::Error::other)?;
             let file = config::file(&Plan {
                 spec: &guest.spec,
@@ -247,7 +249,7 @@ impl Xen {
         for file in guest.disks.iter().filter(|path| !path.starts_with("/dev")) {
             self.config.on_loops(file, "--detach").await?;
         }
-        Ok(())
+        on_path("remove", nic_files::dir(&guest.spec), nic_files::remove).await
     }
 
     async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {
@@ -335,18 +337,9 @@ fn vif_script(spec: &GuestSpec) -> Option<&str> {
     Some(text(spec, "vif_script")).filter(|script| !script.is_empty()).or_else(custom)
 }
 
-/// An empty one would let everybody in.
 fn vnc_password(spec: &GuestSpec) -> Result<Option<String>, HvError> {
     let path = text(spec, "vnc_password_file");
-    if path.is_empty() {
-        return Ok(None);
-    }
-    let is_file = Path::new(path).metadata().is_ok_and(|it| it.is_file() && it.len() <= 4_096);
-    let content = is_file.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default();
-    match content.lines().next().filter(|line| !line.is_empty()) {
-        Some(password) => Ok(Some(password.to_owned())),
-        None => Err(invalid("vnc_password_file", path, "a file with a password in its first line")),
-    }
+    crate::password::read("vnc_password_file", path)
 }
 
 /// Parameters must not let a user run arbitrary programs as root or read the node's files.

@@ -6,6 +6,7 @@
 mod config;
 mod driver;
 mod migration;
+mod nic_files;
 mod stream;
 mod xl;
 

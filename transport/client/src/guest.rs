@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{DisplayTicket, OpenDisplay, QueryGuestAddresses};
+use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
 use gantry_model::node_calls::instance_path;
 
 use crate::client::{Client, flat};
 use crate::{ATTEMPT_TIMEOUT, ClientError};
 
 impl Client {
-    /// Makes a one-time password for the display of a guest.
+    /// The display of a running guest, with a new password if it has `one_time_password`.
     ///
     /// # Errors
-    /// When the guest does not run, or was started without `one_time_password`.
-    pub async fn open_display(&self, instance: InstanceUuid) -> Result<DisplayTicket, ClientError> {
+    /// When the guest does not run, or its hypervisor has no displays.
+    pub async fn open_display(&self, instance: InstanceUuid) -> Result<OpenedDisplay, ClientError> {
         self.ask(&instance_path(instance), &OpenDisplay {}, ATTEMPT_TIMEOUT).await.and_then(flat)
     }
 

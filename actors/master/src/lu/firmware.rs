@@ -8,7 +8,7 @@ use gantry_model::objects::{
     FirmwareDisk, Instance,
 };
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpCode};
-use gantry_model::params::HvParams;
+use gantry_model::params::{HvParams, ParamRef};
 
 use super::wrong_input;
 
@@ -37,6 +37,7 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
         _ if disk.size > FIRMWARE_DISK_SIZE_MAX => {
             format!("be larger than {FIRMWARE_DISK_SIZE_MAX}")
         }
+        _ if disk.mode == DiskMode::Ro => "be read-only".to_owned(),
         // Images are written to the first disk.
         _ if disk.index == 0 => "be the first disk; `--disk 0:add` inserts another one".to_owned(),
         DiskLocation::Rbd { userspace: true, .. } | DiskLocation::Ext { userspace: true, .. } => {
@@ -47,6 +48,22 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
     Err(wrong_input(format!(
         "disk {disk_name} of instance {name} is for {content}, and must not {rule}"
     )))
+}
+
+/// A warning if an instance gets secure boot but keeps its variables: only new ones get keys.
+pub(super) fn lacks_keys(
+    (old, before): (&Instance, &HvParams),
+    (new, after): (&Instance, &HvParams),
+) -> Option<String> {
+    let store = |it: &Instance| {
+        it.disks.iter().find(|it| it.firmware() == Some(FirmwareDisk::Variables)).map(|it| it.uuid)
+    };
+    let is = |params: &HvParams, value| params.get("firmware") == Some(ParamRef::Text(value));
+    (is(before, "uefi") && is(after, "uefi-secure") && store(old) == store(new)).then(|| {
+        " - WARNING: Secure boot is not enforced until disk efivars has keys. To get Microsoft's, \
+         stop the instance and use `--disk efivars:remove --disk add:size=4M,name=efivars`"
+            .to_owned()
+    })
 }
 
 /// Adds them to the creations in an opcode, before anything counts their disks.
@@ -114,6 +131,10 @@ mod tests {
         };
         assert!(rig.refusal(add(-1, 65)).1.ends_with("larger than 64 MiB"));
         assert!(rig.refusal(add(0, 4)).1.contains("first disk"));
+        rig.run(modify(json!({ "disks": [["add", -1, { "size": 4 }]] })));
+        let rename = modify(json!({ "disks": [["modify", 2, { "name": "efivars" }]] }));
+        assert!(rig.refusal(rename).1.contains("only a new disk"));
+        rig.run(modify(json!({ "disks": [["remove", 2, {}]] })));
         rig.run(add(-1, 4));
         let grow = json!({ "instance_name": "web1", "disk": 2, "amount": 100 });
         assert!(rig.refusal(op("INSTANCE_GROW_DISK", grow)).1.contains("UEFI"));

@@ -32,7 +32,7 @@ pub use local::{
 pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use node::{
     ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,
-    HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay,
+    HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay, OpenedDisplay,
     QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, WriteConsole,
 };
 pub use shell::{FILE_PIECE_BYTES, PutFile, RunShell};

@@ -7,6 +7,7 @@ use crate::facts::{Fact, FactQuery};
 use crate::ids::{JobAttempt, JobId, KeyGeneration, NodeUuid, ReignId, Revision};
 use crate::node_calls::{CallOutcome, NodeCall};
 use crate::objects::MasterIp;
+use crate::params::HvParams;
 use crate::steps::{StepId, StepResult};
 use crate::trust::Distrust;
 use crate::units::{Millis, Timestamp};
@@ -169,9 +170,21 @@ pub struct WriteConsole {
     pub bytes: Vec<u8>,
 }
 
-/// Makes a password for the display of a guest with `one_time_password`. It replaces the last one.
+/// Asks for the display of a running guest. With `one_time_password` this makes a password, which
+/// replaces the last one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenDisplay {}
+
+/// The display as the guest was started with it; its configuration may have changed since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenedDisplay {
+    /// The guest's parameters, which may name no display.
+    pub hvparams: HvParams,
+    /// The TCP port that is reserved for it.
+    pub port: Option<u16>,
+    /// Only with `one_time_password`.
+    pub ticket: Option<DisplayTicket>,
+}
 
 /// A password that opens a display once.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,6 +246,6 @@ super::messages! {
     HastenStop = "instance.hasten-stop", Consensus, bool;
     ReadConsole = "instance.read-console", ReadConsole, Result<ConsoleChunk, Fault>;
     WriteConsole = "instance.write-console", Operate, Result<(), Fault>;
-    OpenDisplay = "instance.open-display", Operate, Result<DisplayTicket, Fault>;
+    OpenDisplay = "instance.open-display", Operate, Result<OpenedDisplay, Fault>;
     QueryGuestAddresses = "instance.addresses", Read, Result<Vec<std::net::IpAddr>, Fault>;
 }

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{NetworkUuid, NicUuid};
 use crate::params::is_interface;
 
+/// Most interfaces of an instance. Ganeti has the same limit (H146), and fields such as `nic.mac/7`
+/// rely on it.
+pub const NICS_MAX: usize = 8;
+
 /// Highest VLAN (IEEE 802.1Q; 0 and 4095 are reserved).
 pub const VLAN_MAX: u16 = 4_094;
 

@@ -13,7 +13,7 @@ pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<Stri
     ParamError::Conflict { name, value: value.to_owned(), conflict: conflict.into() }
 }
 
-/// Ganeti's clients read the parameter, so it exists. Whoever changes it expects an effect.
+/// Ganeti's clients read the parameter, so it exists. A changed value would have no effect.
 pub(super) fn check_migration_port(port: u32, default: u32) -> Result<(), ParamError> {
     let why = "would have no effect: migrations use the connections between the daemons";
     if port == default { Ok(()) } else { Err(conflict("migration_port", &port.to_string(), why)) }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gantry_hv::{HvError, Hypervisor};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{DisplayTicket, OpenDisplay, QueryGuestAddresses};
+use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::instance::InstanceActor;
@@ -29,11 +29,11 @@ impl Handler<OpenDisplay> for InstanceActor {
     fn handle(
         &mut self,
         _: OpenDisplay,
-        reply: Reply<Result<DisplayTicket, Fault>>,
+        reply: Reply<Result<OpenedDisplay, Fault>>,
         ctx: &mut Context<Self>,
     ) {
         let instance = self.instance;
-        let question = async move |it: Arc<dyn Hypervisor>| it.display()?.ticket(instance).await;
+        let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
         let asked = ask(Arc::clone(&self.env), instance, "open the display", question);
         ctx.spawn_then(asked, |_, answer, _| reply.send(answer));
     }

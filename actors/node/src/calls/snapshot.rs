@@ -71,8 +71,9 @@ async fn take(
     for it in disks {
         let file = it.kept()?.prepare(it.0, call.snapshot).await;
         let file = file.map_err(it.failed("take a snapshot of"))?;
-        // A disk that was added without hotplug is not in use yet.
-        let is_used = used_by(env, it.0, TAKE).await?.is_some();
+        // A disk that was added without hotplug is not in use yet. Those of the firmware are
+        // small, and are copied while the guest is held.
+        let is_used = it.0.firmware.is_none() && used_by(env, it.0, TAKE).await?.is_some();
         match file.filter(|_| guest.is_some() && is_used) {
             Some(file) => {
                 let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ it.0.uuid.0.as_u128());

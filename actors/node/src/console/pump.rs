@@ -30,6 +30,9 @@ const INPUTS_WAITING_MAX: usize = 16;
 const REOPEN_FIRST: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
+/// Between the output of two guests, so that an old panic is not taken for a new one.
+const SEPARATOR: &[u8] = b"\r\n--- Gantry: the instance was started again ---\r\n";
+
 struct Input {
     bytes: Vec<u8>,
     written: oneshot::Sender<()>,
@@ -156,6 +159,9 @@ impl Console {
     ) {
         let carry = async {
             let mut input = self.input_end.lock().await;
+            if self.with(|output| output.ring.end() > 0) {
+                self.push(SEPARATOR);
+            }
             let mut wait = REOPEN_FIRST;
             loop {
                 match open(&*hypervisor, instance).await {

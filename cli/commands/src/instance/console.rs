@@ -11,10 +11,11 @@ use super::display::Display;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
-use crate::records::records;
+use crate::records::{Record, records};
 
 /// Connect to the console of an instance
 ///
+/// The guest's latest output is shown first, also that of earlier boots.
 /// Your input goes to the guest; press Ctrl-] to disconnect. If standard input is not a terminal,
 /// its content is sent to the guest, and the output is printed until the guest ends. If the
 /// instance is not running, the command prints its last output and fails. Several people can
@@ -67,23 +68,15 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         .is_none_or(|params| params["serial_console"] != false);
     let start = format!("gantry instance startup {name}");
     let is_down = record.as_ref().is_some_and(|it| it.text("status").ends_with("_down"));
-    match record.as_ref().and_then(Display::of) {
-        Some(_) if is_down && (args.graphical || !has_serial) => {
-            return Err(not_running(&name, &start));
-        }
-        Some(display) if args.graphical || !has_serial => {
-            return show(ctx, instance, &display).await;
-        }
-        Some(_) => ctx.warn("This is the serial console. For the screen, use --graphical.")?,
-        None if args.graphical => {
-            let fault =
-                Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
-            let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
-            return Err(
-                error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
-            );
-        }
-        None => {}
+    let has_display = record.as_ref().and_then(Display::of).is_some();
+    if let Some(record) = record.filter(|_| args.graphical || (has_display && !has_serial)) {
+        return match is_down && has_display {
+            true => Err(not_running(&name, &start)),
+            false => show(ctx, instance, &record, is_down).await,
+        };
+    }
+    if has_display {
+        ctx.warn("This is the serial console. For the screen, use --graphical.")?;
     }
     let line = Line::anywhere(ctx.client().await?, instance);
     connect(ctx, &line, &name, &start).await
@@ -95,16 +88,27 @@ fn not_running(name: &InstanceName, start: &str) -> CommandError {
     error.hint(format!("start it with `{start}`"))
 }
 
-/// Prints what a viewer needs.
+fn no_display(name: &str) -> CommandError {
+    let fault = Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
+    let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
+    error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
+}
+
+/// Prints what a viewer needs. The node is asked, because a running guest keeps the display that it
+/// was started with.
 async fn show(
     ctx: &mut Context<'_>,
     instance: InstanceUuid,
-    display: &Display,
+    record: &Record<'_>,
+    is_down: bool,
 ) -> Result<(), CommandError> {
-    let ticket = match display.needs_ticket {
-        true => Some(ctx.client().await?.open_display(instance).await?),
-        false => None,
-    };
+    let name = record.text("name");
+    if is_down || record.value("hvparams").is_none_or(|it| it["vnc_bind_address"].is_null()) {
+        return Err(no_display(&name));
+    }
+    let opened = ctx.client().await?.open_display(instance).await?;
+    let display = Display::opened(record, &opened).ok_or_else(|| no_display(&name))?;
+    let ticket = opened.ticket;
     let (password, seconds) = ticket.map(|it| (it.password, it.valid_for.0 / 1000)).unzip();
     ctx.set_document(json!({
         "url": display.url(), "only_from": display.only_from(), "password": password,

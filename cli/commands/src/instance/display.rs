@@ -2,12 +2,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use gantry_model::messages::OpenedDisplay;
+use gantry_model::params::ParamRef;
+
 use crate::records::Record;
 
 /// The port of VNC's display 0.
 const VNC_BASE_PORT: u16 = 5900;
 
-/// The VNC or SPICE server of an instance, according to its configuration.
+/// The VNC or SPICE server of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Display {
     /// `vnc` or `spice`.
@@ -17,18 +20,36 @@ pub(super) struct Display {
     bind: String,
     port: u16,
     uses_tls: bool,
-    /// Whether it needs a one-time password.
-    pub(super) needs_ticket: bool,
+
     /// The file on the node that has its password, if any.
     pub(super) password_file: Option<String>,
 }
 
 impl Display {
-    /// From the fields `name`, `hvparams`, `pnode` and `network_port`.
+    /// According to the configuration: the fields `name`, `hvparams`, `pnode` and `network_port`.
     pub(super) fn of(instance: &Record<'_>) -> Option<Self> {
         let params = instance.value("hvparams")?;
-        let text =
-            |name: &str| params[name].as_str().filter(|it| !it.is_empty()).map(str::to_owned);
+        let port = instance.number("network_port")?.try_into().ok()?;
+        let uses_tls = params["spice_use_tls"] == true;
+        Self::new(instance, port, uses_tls, |name| params[name].as_str())
+    }
+
+    /// That of the running guest.
+    pub(super) fn opened(instance: &Record<'_>, opened: &OpenedDisplay) -> Option<Self> {
+        let uses_tls = opened.hvparams.get("spice_use_tls") == Some(ParamRef::Flag(true));
+        Self::new(instance, opened.port?, uses_tls, |name| match opened.hvparams.get(name) {
+            Some(ParamRef::Text(text)) => Some(text),
+            _ => None,
+        })
+    }
+
+    fn new<'a>(
+        instance: &Record<'_>,
+        port: u16,
+        uses_tls: bool,
+        parameter: impl Fn(&str) -> Option<&'a str>,
+    ) -> Option<Self> {
+        let text = |name: &str| parameter(name).filter(|it| !it.is_empty()).map(str::to_owned);
         let vnc = text("vnc_bind_address").map(|bind| ("vnc", bind));
         let (protocol, mut bind) = vnc.or_else(|| Some(("spice", text("spice_bind")?)))?;
         if bind.starts_with('/') {
@@ -38,9 +59,8 @@ impl Display {
             protocol,
             node: instance.text("pnode"),
             bind,
-            port: instance.number("network_port")?.try_into().ok()?,
-            uses_tls: params["spice_use_tls"] == true,
-            needs_ticket: params["one_time_password"] == true,
+            port,
+            uses_tls,
             password_file: text(&format!("{protocol}_password_file")),
         })
     }
@@ -90,8 +110,7 @@ mod tests {
 
     fn at(protocol: &'static str, bind: &str) -> Display {
         let (node, bind) = ("n1".to_owned(), bind.to_owned());
-        let (uses_tls, needs_ticket) = (false, false);
-        Display { protocol, node, bind, port: 11_000, uses_tls, needs_ticket, password_file: None }
+        Display { protocol, node, bind, port: 11_000, uses_tls: false, password_file: None }
     }
 
     // covers: H166

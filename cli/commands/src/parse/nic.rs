@@ -1,15 +1,11 @@
 //! Interfaces of a new instance (C202, C221): `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::objects::{NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
+use gantry_model::objects::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
 use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 
 use super::ParseError;
 use super::keyval::{KeyValue, KeyValues, parse_named_key_values};
-
-/// Most interfaces of an instance: Ganeti's limit (constant MAX_NICS), on which names such as
-/// `nic.mac/7` rely.
-pub const NICS_MAX: u32 = 8;
 
 /// What `--net` accepts.
 pub(crate) const KEYS: &str = "mac, ip, network, mode, link, vlan, name";
@@ -47,7 +43,7 @@ pub fn parse_nic(text: &str) -> Result<NicOption, ParseError> {
 fn read_nic(text: &str) -> Result<NicOption, ParseError> {
     let (index, pairs) = parse_named_key_values(text)?;
     let index: u32 = match index.parse() {
-        Ok(index) if index < NICS_MAX => index,
+        Ok(index) if (index as usize) < NICS_MAX => index,
         _ => return Err(ParseError::new("interface index", &index, "a number from 0 to 7")),
     };
     Ok(NicOption { index, request: nic_values(&format!("interface {index}"), pairs)? })

@@ -22,6 +22,7 @@ use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -66,6 +67,10 @@ pub struct Plan {
     lines: Vec<String>,
     /// Whether there is a guest.
     runs: bool,
+    /// The virtual CPUs of that guest. The configuration may be ahead of them.
+    running_vcpus: u32,
+    /// The memory that it uses.
+    running_memory: MiB,
     /// Whether its devices are changed.
     hotplugs: bool,
     plugs: Vec<hotplug::Plug>,
@@ -86,6 +91,11 @@ impl Plan {
     /// Whether a running guest differs from one that is started afterwards.
     fn changes_guest(&self) -> bool {
         Hardware::of(&self.old) != Hardware::of(&self.new)
+            || (self.hotplugs && (self.touches("be/vcpus") || self.touches("be/maxmem")))
+    }
+
+    fn touches(&self, name: &str) -> bool {
+        self.touched.iter().any(|it| it == name)
     }
 
     fn created(&self) -> impl Iterator<Item = &Disk> {
@@ -191,6 +201,7 @@ impl LogicalUnit for InstanceSetParams {
         if plan.hotplugs {
             plan.plugs = hotplug::plugs(&plan, state)?;
         }
+        plan.lines.extend(balloon::below_minimum(self, &plan, state));
         Ok(plan)
     }
 
@@ -258,6 +269,8 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         new: old.clone(),
         node: node.as_ref().clone(),
         runs,
+        running_vcpus: report.map_or(0, |it| it.vcpus),
+        running_memory: report.map_or(MiB(0), |it| it.memory),
         hotplugs: runs && op.hotplug && old.hypervisor().has_hotplug(),
         plugs: Vec::new(),
         wipes: cluster.settings.prealloc_wipe_disks,

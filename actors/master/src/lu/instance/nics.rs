@@ -15,9 +15,6 @@ use gantry_model::steps::Step;
 
 use crate::lu::{guest, wrong_input, wrong_state};
 
-/// Most interfaces of one instance (row H146).
-pub(super) const NICS_MAX: usize = 8;
-
 /// How often a made-up MAC address is looked for. With 20,000 of 16 million taken, one in 800 is
 /// taken; lower could fail by chance, higher only delays saying that a prefix is full.
 const MAC_ATTEMPTS: u32 = 64;

@@ -21,7 +21,7 @@ use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable, discard};
 use crate::lu::{
-    Hook, HookEnv, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
+    Hook, HookEnv, HookStates, LogicalUnit, firmware, first_stage, guest, last_stage, need, node,
     wrong_input, wrong_state,
 };
 
@@ -67,6 +67,9 @@ fn outline<'a>(
         let request =
             DiskRequest { size: disk.size, spindles: values.spindles, ..DiskRequest::default() };
         check_disk(like, index as usize, &request)?;
+    }
+    if !op.disks.is_empty() {
+        firmware::check(&new, &new.hvparams.over(&guest::cluster(state)?.hvparams))?;
     }
     let nodes =
         op.nodes.iter().map(|name| node::find(state, name)).collect::<Result<Vec<_>, _>>()?;

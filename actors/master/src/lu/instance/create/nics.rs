@@ -5,12 +5,12 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
-use gantry_model::objects::{Defaults, Instance, Nic};
+use gantry_model::objects::{Defaults, Instance, NICS_MAX, Nic};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step};
 
-use crate::lu::instance::nics::{NICS_MAX, Wiring, check_request, of_nic};
+use crate::lu::instance::nics::{Wiring, check_request, of_nic};
 use crate::lu::links::free_ports;
 
 /// What can be said of the request without any state.

@@ -50,6 +50,21 @@ pub(super) fn change(
     Ok(())
 }
 
+/// A warning if a guest that was shrunk stays below its new `minmem`.
+pub(super) fn below_minimum(
+    op: &InstanceSetParams,
+    plan: &Plan,
+    state: &ClusterState,
+) -> Option<String> {
+    let [old, new] = [&plan.old, &plan.new].map(|it| guest::spec(state, it, it.run_epoch).ok());
+    let given_up = old?.memory.0.saturating_sub(plan.running_memory.0);
+    let (has, least) = (new?.memory.0.saturating_sub(given_up), memory::least(state, &plan.new));
+    let matters = plan.runs && plan.touches("be/minmem") && op.runtime_mem.is_none();
+    (matters && given_up > 0 && has < least.0).then(|| {
+        format!(" - WARNING: The guest uses less than minmem; `-m {}` gives it more", least.0)
+    })
+}
+
 /// The step that changes the memory which the guest uses on its primary node.
 pub(in crate::lu::instance) fn step(instance: &Instance, memory: MiB) -> Step {
     let (hypervisor, change) = (instance.hypervisor(), Hotplug::Balloon(memory));

@@ -3,12 +3,12 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
-use gantry_model::objects::{DISKS_MAX, Nic};
+use gantry_model::objects::{DISKS_MAX, NICS_MAX, Nic};
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, InstanceSetParams, NicRequest};
 use uuid::Uuid;
 
 use super::Plan;
-use crate::lu::instance::nics::{NICS_MAX, Wiring, check_request, of_nic};
+use crate::lu::instance::nics::{Wiring, check_request, of_nic};
 use crate::lu::{guest, wrong_input};
 
 /// Most changes of each kind of device in one opcode: enough to replace all of them.

@@ -295,6 +295,16 @@ fn check_disks(
     if let Some((_, name)) = names.iter().enumerate().find(|(at, it)| names[..*at].contains(it)) {
         return Err(wrong_input(format!("two disks of the instance would have the name {name}")));
     }
+    // The next start would overwrite its data.
+    let is_repurposed = |disk: &&Disk| {
+        disk.is_firmware()
+            && old.disks.iter().any(|it| it.uuid == disk.uuid && it.firmware() != disk.firmware())
+    };
+    if let Some(name) = new.disks.iter().find(is_repurposed).and_then(|disk| disk.name.as_ref()) {
+        return Err(wrong_input(format!(
+            "the name {name} is reserved for the firmware, and only a new disk can get it"
+        )));
+    }
     match only_in(old, new).next() {
         Some(_) if plan.hotplugs => guest::not_elsewhere(state, facts, old, None)?,
         Some(_) => guest::check_stopped(state, facts, old, "remove a disk")?,

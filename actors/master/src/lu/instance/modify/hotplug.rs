@@ -53,10 +53,11 @@ pub(super) fn plugs(plan: &Plan, state: &ClusterState) -> Result<Vec<Plug>, Faul
     }
     if let HvParams::Kvm(params) = &old.hvparams {
         let mut add = |name: &str, change| plugs.push(Plug { device: name.to_owned(), change });
-        if old.vcpus < new.vcpus && new.vcpus <= params.max_vcpus {
+        // Only the node knows the limits that the guest was started with, and it names them.
+        if plan.touches("be/vcpus") && params.max_vcpus > 0 && plan.running_vcpus < new.vcpus {
             add("be/vcpus", Hotplug::Vcpus(new.vcpus));
         }
-        if old.memory < new.memory && new.memory.0 <= params.max_memory.into() {
+        if plan.touches("be/maxmem") && params.max_memory > 0 && plan.running_memory <= new.memory {
             add("be/maxmem", Hotplug::Memory(new.memory));
         }
     }
@@ -118,7 +119,10 @@ pub(super) fn pending(plan: &Plan, done: &[StepRecord]) -> Vec<String> {
         Some(("hv", _)) => plan.old.hvparams != plan.new.hvparams,
         Some(("be", _)) if plan.plugs.iter().any(|plug| plug.device == **name) => false,
         Some(("be", "maxmem")) => plan.old.beparams.maxmem != plan.new.beparams.maxmem,
-        Some(("be", "vcpus")) => plan.old.beparams.vcpus != plan.new.beparams.vcpus,
+        Some(("be", "vcpus")) => match plan.new.beparams.vcpus {
+            Some(vcpus) => vcpus != plan.running_vcpus,
+            None => plan.old.beparams.vcpus.is_some(),
+        },
         Some(("disk", index)) if has_other_mode(index) => true,
         Some(("disk" | "nic", _)) => !plan.hotplugs,
         _ => false,

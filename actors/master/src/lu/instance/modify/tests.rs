@@ -245,3 +245,11 @@ fn the_link_of_a_disk_follows_the_addresses_of_its_nodes_and_the_parameters_of_t
     assert_eq!(link(&rig).addresses, ["10.0.0.3", "192.0.2.2"]);
     assert_eq!(link(&rig).parameter("protocol"), "B");
 }
+
+#[test]
+fn a_restart_is_needed_as_long_as_the_guest_differs_from_its_configuration() {
+    let mut rig = Rig::with_running();
+    let mut set = |vcpus| rig.run(modify(json!({ "beparams": { "vcpus": vcpus } })))[1].clone();
+    let restart = json!(["needs_restart", "be/vcpus"]);
+    assert_eq!([set(2), set(2), set(1)], [restart.clone(), restart, json!(null)]);
+}

@@ -1,9 +1,9 @@
 //! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
 
 use gantry_model::errors::Fault;
-use gantry_model::objects::{AdminState, Cluster};
+use gantry_model::objects::{AdminState, Cluster, Disk, DiskMode};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
-use gantry_model::params::{CLUSTER_ONLY, SecretParams};
+use gantry_model::params::{CLUSTER_ONLY, HypervisorKind, SecretParams};
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
@@ -40,10 +40,21 @@ pub(super) fn change(
     if plan.old.disks != plan.new.disks {
         firmware::check(&plan.new, &plan.new.hvparams.over(&cluster.hvparams))?;
     }
+    let is_new_ro = |disk: &&Disk| disk.mode == DiskMode::Ro && !plan.old.disks.contains(disk);
+    if plan.new.hypervisor() == HypervisorKind::Kvm
+        && let Some(disk) = plan.new.disks.iter().find(is_new_ro)
+    {
+        return Err(wrong_input(format!(
+            "mode of disk {}: kvm has no read-only disks",
+            disk.index
+        )));
+    }
     if op.hvparams.is_some() || op.beparams.is_some() {
         check_sizes(&plan.new.beparams)?;
         guest::check_parameters(cluster, &plan.new)?;
     }
+    let [old, new] = [&plan.old, &plan.new].map(|it| it.hvparams.over(&cluster.hvparams));
+    plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
     change_os(op, plan)?;
     change_offline(op, plan)
 }
