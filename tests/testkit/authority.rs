@@ -87,6 +87,10 @@ impl CertificateSigner for SimAuthority {
         Ok(ClusterKeyHanded { generation, key })
     }
 
+    fn unseal(&self, _state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {
+        Err(SignError { reason: format!("the simulation has only a digest of secret {name}") })
+    }
+
     fn seal(
         &self,
         state: &ClusterState,

@@ -94,6 +94,12 @@ pub trait CertificateSigner: Send + Sync + 'static {
         secret: &[u8],
     ) -> Result<SealedSecret, SignError>;
 
+    /// Opens a secret of the log.
+    ///
+    /// # Errors
+    /// When there is none of that name, or this node does not have its key.
+    fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError>;
+
     /// Makes the cluster key that follows, durably, and seals every secret with it. Asked again
     /// before the change is in the log, it takes the same key.
     ///

@@ -158,6 +158,20 @@ fn shorten_guests(guests: &mut Vec<GuestReport>) {
     }
 }
 
+/// Descriptions come last, because nothing depends on them.
+fn shorten_definitions(all: &mut Vec<crate::os::OsDefinition>, room: &mut Room) {
+    all.truncate(POOLS_MAX);
+    for it in &mut *all {
+        it.api_versions.truncate(POOLS_MAX);
+        it.variants.truncate(POOLS_MAX);
+        it.parameters.truncate(POOLS_MAX);
+        let lists = it.variants.iter_mut().chain(it.parameters.iter_mut().map(|(name, _)| name));
+        let own = [&mut it.name, &mut it.path].into_iter().chain(&mut it.problem);
+        own.chain(lists).for_each(|text| room.text(text));
+    }
+    all.iter_mut().flat_map(|it| &mut it.parameters).for_each(|(_, text)| room.text(text));
+}
+
 impl Fact {
     /// Cut to [`ANSWER_BYTES_MAX`] and [`GUESTS_MAX`]. The answer of a program that chooses nodes
     /// stays as it is: only the master runs it, and it is not kept.
@@ -195,6 +209,7 @@ impl Fact {
                     own.chain(parameters).for_each(|text| room.text(text));
                 }
             }
+            Self::OsDefinitions(all) => shorten_definitions(all, &mut room),
             Self::DelaySocket { path } => room.text(path),
             Self::Hooks(scripts) => {
                 room.texts(&mut scripts.pre);

@@ -8,6 +8,7 @@ use crate::disks::DiskTemplate;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::objects::{GuestSpec, MirrorState, Volume};
+use crate::os::OsDefinition;
 use crate::params::HypervisorKind;
 use crate::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
@@ -59,6 +60,8 @@ pub enum FactQuery {
     Volumes,
     /// Its external storage providers, also those that cannot be used.
     Providers,
+    /// Its OS definitions, also those that cannot be used.
+    OsDefinitions,
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -126,6 +129,8 @@ pub enum Fact {
     Volumes(Vec<VolumeReport>),
     /// The providers, in the order of the search path.
     Providers(Vec<ProviderReport>),
+    /// The definitions, in the order of the search path.
+    OsDefinitions(Vec<OsDefinition>),
     /// The image is there.
     Image {
         /// Its size, rounded up.
@@ -231,6 +236,9 @@ questions! {
     volumes() -> Vec<VolumeReport> = FactQuery::Volumes, Fact::Volumes(volumes) => volumes;
     /// [`FactQuery::Providers`].
     providers() -> Vec<ProviderReport> = FactQuery::Providers, Fact::Providers(all) => all;
+    /// [`FactQuery::OsDefinitions`].
+    os_definitions() -> Vec<OsDefinition>
+        = FactQuery::OsDefinitions, Fact::OsDefinitions(all) => all;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;

@@ -25,6 +25,7 @@ pub mod node_calls;
 pub mod objects;
 pub mod oob;
 pub mod opcodes;
+pub mod os;
 pub mod params;
 pub mod plan;
 pub mod query;

@@ -50,6 +50,9 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
         FactQuery::Providers => crate::calls::providers(&env).await,
+        FactQuery::OsDefinitions => {
+            crate::calls::os_definitions(&env).await.map(Fact::OsDefinitions)
+        }
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {

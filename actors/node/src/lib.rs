@@ -23,6 +23,7 @@ mod facts;
 pub mod feed;
 pub mod journal;
 mod master_ip;
+mod os_definitions;
 mod scripts;
 mod side;
 mod stops;

@@ -15,9 +15,10 @@ use futures_util::future::BoxFuture;
 use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, Output, RealRunner, may_execute,
 };
+use gantry_model::os::OsDefinition;
 use gantry_model::search_paths::{
-    DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, RESTRICTED_SEARCH_PATH,
-    is_program_name,
+    DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, OS_SEARCH_PATH,
+    RESTRICTED_SEARCH_PATH, is_program_name,
 };
 
 /// Below the state directory of a daemon that is not the machine's own.
@@ -26,6 +27,8 @@ const OWN_DIRECTORY: &str = "hooks";
 const OWN_ALLOCATORS: &str = "iallocators";
 /// The same for restricted commands.
 const OWN_RESTRICTED: &str = "restricted-commands";
+/// The same for OS definitions.
+const OWN_SYSTEMS: &str = "os";
 
 /// A script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,11 @@ pub trait Scripts: Send + Sync + 'static {
         Err(format!("there is no restricted command {name}"))
     }
 
+    /// The OS definitions, in the order of the search path. Called on a blocking thread.
+    fn os_definitions(&self) -> Vec<OsDefinition> {
+        Vec::new()
+    }
+
     /// Runs one to its end.
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>>;
 }
@@ -62,6 +70,7 @@ pub struct ScriptDirectories {
     places: Vec<PathBuf>,
     allocators: Vec<PathBuf>,
     restricted: Vec<PathBuf>,
+    systems: Vec<PathBuf>,
 }
 
 impl ScriptDirectories {
@@ -74,12 +83,14 @@ impl ScriptDirectories {
                 places: own(OWN_DIRECTORY),
                 allocators: own(OWN_ALLOCATORS),
                 restricted: own(OWN_RESTRICTED),
+                systems: own(OWN_SYSTEMS),
             };
         }
         Self {
             places: HOOKS_SEARCH_PATH.map(PathBuf::from).to_vec(),
             allocators: IALLOCATOR_SEARCH_PATH.map(PathBuf::from).to_vec(),
             restricted: RESTRICTED_SEARCH_PATH.map(PathBuf::from).to_vec(),
+            systems: OS_SEARCH_PATH.map(PathBuf::from).to_vec(),
         }
     }
 }
@@ -114,6 +125,10 @@ impl Scripts for ScriptDirectories {
             None => Ok(path),
             Some(it) => Err(format!("{} may be changed by other users than root", it.display())),
         }
+    }
+
+    fn os_definitions(&self) -> Vec<OsDefinition> {
+        crate::os_definitions::read_all(&self.systems)
     }
 
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>> {

@@ -21,6 +21,7 @@ use crate::lvmstrap::LvmstrapCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::options::GlobalArgs;
+use crate::os::OsCommand;
 use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
@@ -83,6 +84,9 @@ pub(crate) enum GantryCommand {
     /// Manage rules that pause, reject or limit jobs
     #[command(subcommand)]
     Filter(FilterCommand),
+    /// Manage OS definitions
+    #[command(subcommand)]
+    Os(OsCommand),
     /// Inspect external storage providers
     #[command(subcommand)]
     Storage(StorageCommand),
@@ -126,6 +130,7 @@ impl GantryCommand {
             Self::Group(command) => command.run(ctx).await,
             Self::Network(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
+            Self::Os(command) => command.run(ctx).await,
             Self::Storage(command) => command.run(ctx).await,
             Self::Instance(command) => command.run(ctx).await,
             Self::Job(command) => command.run(ctx).await,
@@ -169,6 +174,7 @@ impl GantryCommand {
             Self::Group(_) => "group",
             Self::Network(_) => "network",
             Self::Filter(_) => "filter",
+            Self::Os(_) => "os",
             Self::Storage(_) => "storage",
             Self::Instance(_) => "instance",
             Self::Job(_) => "job",
@@ -264,6 +270,7 @@ pub fn command_of(program: Program) -> Command {
         Program::Group => (GroupCommand::augment_subcommands(base), "Manage node groups"),
         Program::Network => (NetworkCommand::augment_subcommands(base), "Manage networks"),
         Program::Filter => (FilterCommand::augment_subcommands(base), "Manage job filters"),
+        Program::Os => (OsCommand::augment_subcommands(base), "Manage OS definitions"),
         Program::Storage => {
             (StorageCommand::augment_subcommands(base), "Inspect external storage providers")
         }
@@ -390,6 +397,7 @@ fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand,
         Program::Group => GantryCommand::Group(GroupCommand::from_arg_matches(matches)?),
         Program::Network => GantryCommand::Network(NetworkCommand::from_arg_matches(matches)?),
         Program::Filter => GantryCommand::Filter(FilterCommand::from_arg_matches(matches)?),
+        Program::Os => GantryCommand::Os(OsCommand::from_arg_matches(matches)?),
         Program::Storage => GantryCommand::Storage(StorageCommand::from_arg_matches(matches)?),
         Program::Instance => GantryCommand::Instance(InstanceCommand::from_arg_matches(matches)?),
         Program::Job => GantryCommand::Job(JobCommand::from_arg_matches(matches)?),

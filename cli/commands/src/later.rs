@@ -1,7 +1,7 @@
 //! Commands of Ganeti that Gantry does not have yet. The refusal says so, and suggests nothing.
 
 /// Nouns that come later as a whole.
-const NOUNS: [&str; 2] = ["backup", "os"];
+const NOUNS: [&str; 1] = ["backup"];
 
 /// Verbs that come later, by noun.
 const VERBS: [(&str, &[&str]); 2] = [

@@ -35,6 +35,7 @@ pub mod machine;
 mod network;
 mod node;
 mod options;
+mod os;
 pub mod output;
 pub mod parse;
 mod past;

@@ -21,6 +21,8 @@ pub enum Program {
     Network,
     /// `gnt-filter`.
     Filter,
+    /// `gnt-os`.
+    Os,
     /// `gnt-storage`.
     Storage,
     /// `gnt-instance`.
@@ -51,13 +53,14 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
         Self::Group,
         Self::Network,
         Self::Filter,
+        Self::Os,
         Self::Storage,
         Self::Instance,
         Self::Job,
@@ -83,6 +86,7 @@ impl Program {
             Self::Group => "gnt-group",
             Self::Network => "gnt-network",
             Self::Filter => "gnt-filter",
+            Self::Os => "gnt-os",
             Self::Storage => "gnt-storage",
             Self::Instance => "gnt-instance",
             Self::Job => "gnt-job",

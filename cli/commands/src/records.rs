@@ -93,3 +93,13 @@ pub(crate) fn leaf(value: &Value) -> String {
         Info::List(_) | Info::Map(_) => value.to_string(),
     }
 }
+
+/// The elements of a list; none if it is something else.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The entries of an object; none if it is something else.
+pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}

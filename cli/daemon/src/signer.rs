@@ -226,6 +226,10 @@ impl CertificateSigner for Keyring {
         Ok(ClusterKeyHanded { generation, key })
     }
 
+    fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {
+        self.open_secret(state, name)
+    }
+
     fn seal(
         &self,
         state: &ClusterState,

@@ -331,6 +331,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("INSTANCE_ACTIVATE_DISKS", json!({ "instance_name": "web1" })),
         ("INSTANCE_DEACTIVATE_DISKS", json!({ "instance_name": "web1" })),
         ("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node2" })),
+        ("OS_DIAGNOSE", json!({ "output_fields": ["name"] })),
         ("EXT_STORAGE_DIAGNOSE", json!({ "output_fields": ["name"] })),
         ("INSTANCE_RELOCATE", json!({ "instance_name": "web1", "pnode": node, "snode": node })),
         ("INSTANCE_TAKE_SNAPSHOT", json!({ "instance_name": "web1" })),

@@ -219,6 +219,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::StorageUnits(_)
         | FactQuery::Volumes
         | FactQuery::Providers
+        | FactQuery::OsDefinitions
         | FactQuery::Hooks { .. } => None,
         FactQuery::CanRun(spec) => {
             let none = HvOverrides::none(spec.hvparams.kind());

@@ -1,8 +1,5 @@
 //! Secret parameters of jobs (row Q13): taken out of the opcodes and sealed before anything is
 //! written down. In the log they are secrets of the cluster until their job ends.
-//!
-//! Called by submissions and by nobody else. Deliberately absent: opening them, which whoever runs
-//! the scripts of an OS will do.
 
 use std::collections::BTreeMap;
 

@@ -11,11 +11,13 @@ use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
+use gantry_model::params::PrivateParams;
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
 use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
+use crate::context::SignError;
 use crate::lu;
 
 /// How long a node is waited for that is not connected, and down or given up. Lower would miss one
@@ -209,9 +211,21 @@ fn no_facts(queries: &[FactQuery], reason: &str) -> Vec<Fact> {
 pub(super) async fn call_node(
     context: MasterContext,
     node: NodeUuid,
-    message: CallNode,
+    mut message: CallNode,
     trace: Option<TraceId>,
 ) -> CallEnd {
+    if let Some(params) = message.call.secret_mut()
+        && let Some(name) = params.secret().cloned()
+    {
+        let open = context.keys("open secret parameters", move |keys, state| {
+            let params = gantry_wire::decode::<PrivateParams>(&keys.unseal(state, &name)?);
+            params.map_err(|error| SignError { reason: error.to_string() })
+        });
+        match open.await {
+            Ok(opened) => *params = opened.into(),
+            Err(fault) => return CallEnd::NotSent(fault),
+        }
+    }
     if message.call.class() != TimeoutClass::Long {
         return send(context, node, message, trace).await;
     }

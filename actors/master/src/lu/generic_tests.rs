@@ -284,6 +284,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::InstanceReboot(_)
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)
+                | NodeCall::InstanceRunOsScript(_)
                 | NodeCall::NodeRunRestricted(_)
                 | NodeCall::NodePowerCycle(_)
                 | NodeCall::InstanceResume(_)

@@ -23,6 +23,7 @@ mod links;
 mod mirror;
 mod network;
 mod node;
+mod os;
 mod parameters;
 mod processors;
 #[cfg(test)]

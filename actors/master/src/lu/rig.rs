@@ -19,6 +19,7 @@ use gantry_model::objects::{
     MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
 };
 use gantry_model::opcodes::OpCode;
+use gantry_model::os::OsDefinition;
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::report::{GuestState, NodeInfo, PoolReport};
 use gantry_model::steps::{Act, PlanRecord};
@@ -65,6 +66,24 @@ pub(super) fn web1() -> InstanceName {
 
 pub(super) fn instance_id() -> InstanceUuid {
     InstanceUuid(Uuid::from_u128(0x20_01))
+}
+
+fn debian() -> OsDefinition {
+    let (name, api_versions) = ("debian".into(), vec![10]);
+    OsDefinition { name, api_versions, trusted: true, ..OsDefinition::default() }
+}
+
+fn movable(report: gantry_model::report::GuestReport) -> Box<MovableGuest> {
+    Box::new(MovableGuest {
+        cpu_level: 0,
+        not_live: None,
+        report,
+        machine: None,
+        version: "1.0".to_owned(),
+        fits: FittingVersions::Same,
+        places: BTreeMap::new(),
+        dimms: Vec::new(),
+    })
 }
 
 /// `web1` on node 2, stopped, with two disks.
@@ -353,19 +372,7 @@ impl Rig {
                 Fact::Guest(self.nodes.guest(node, *instance).cloned())
             }
             FactQuery::Movable(spec) => {
-                let found = self.nodes.guest(node, spec.instance).cloned();
-                Fact::Movable(found.map(|report| {
-                    Box::new(MovableGuest {
-                        cpu_level: 0,
-                        not_live: None,
-                        report,
-                        machine: None,
-                        version: "1.0".to_owned(),
-                        fits: FittingVersions::Same,
-                        places: BTreeMap::new(),
-                        dimms: Vec::new(),
-                    })
-                }))
+                Fact::Movable(self.nodes.guest(node, spec.instance).cloned().map(movable))
             }
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
             FactQuery::Mirror(disk) => {
@@ -380,6 +387,7 @@ impl Rig {
             FactQuery::CanRun(_) => self.can_run.clone(),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
+            FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {

@@ -43,7 +43,6 @@ pub(super) fn create() -> InstanceCreate {
     InstanceCreate {
         pnode: Some(node_name(2)),
         disks: vec![disk(1024), disk(512)],
-        os_type: Some("debian".into()),
         osparams: BTreeMap::from([("os-image".into(), "/images/debian.raw".into())]),
         ..InstanceCreate::new(web1(), DiskTemplate::File)
     }
@@ -141,6 +140,7 @@ pub(super) fn diskless() -> InstanceCreate {
     InstanceCreate {
         disk_template: DiskTemplate::Diskless,
         disks: Vec::new(),
+        os_type: Some("debian".into()),
         osparams: BTreeMap::new(),
         start: false,
         ..create()

@@ -11,6 +11,7 @@ mod hooks;
 mod instance;
 mod node;
 mod oob;
+mod os;
 mod redaction;
 mod storage;
 
@@ -29,6 +30,7 @@ pub use node::{
     NodeTrust, Ran,
 };
 pub use oob::NodeOob;
+pub use os::InstanceRunOsScript;
 pub use storage::{StorageModify, StorageRepair};
 
 use std::time::Duration;
@@ -212,6 +214,8 @@ node_calls! {
     /// Copies the disks of a running guest.
     InstanceCopyDisks = "instance.copy-disks", Long, |call| Instance(call.instance)
         => Unfinished(u64);
+    /// Runs a script of an OS definition.
+    InstanceRunOsScript = "instance.run-os-script", Long, |call| Instance(call.instance);
     /// Waits.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.

@@ -1,15 +1,27 @@
-//! Calls as views get them: without the secrets of their disks.
+//! Calls as views get them: without secrets.
 
 use super::{Hotplug, NodeCall};
 use crate::objects::{DiskLocation, Volume};
+use crate::params::SecretParams;
 
 impl NodeCall {
-    /// Without the secrets of replication.
+    /// Without the secrets of replication, and the values of hidden parameters.
     #[must_use]
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations().into_iter().for_each(DiskLocation::redact);
+        if let Self::InstanceRunOsScript(call) = &mut shown {
+            (call.private, call.secret) = (call.private.redacted(), call.secret.redacted().into());
+        }
         shown
+    }
+
+    /// The parameters whose values must not be written anywhere.
+    pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
+        match self {
+            Self::InstanceRunOsScript(call) => Some(&mut call.secret),
+            _ => None,
+        }
     }
 
     /// Without a wildcard, so that a new call cannot be forgotten.
@@ -32,6 +44,7 @@ impl NodeCall {
             Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
+            Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
             Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
             Self::InstanceCopyDisks(call) => call.disks.iter_mut().map(|it| &mut it.1).collect(),
             Self::InstanceHotplug(call) => match &mut call.change {

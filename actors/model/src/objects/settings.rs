@@ -48,6 +48,8 @@ pub struct ClusterSettings {
     pub prealloc_wipe_disks: bool,
     /// Whether guests may be shut down from inside.
     pub user_shutdown: bool,
+    /// Hidden and blacklisted operating systems, and the defaults of their parameters.
+    pub os: crate::os::OsSettings,
     /// Image to run OS scripts in: a path or a URL.
     pub install_image: String,
     /// Image that wipes disks: a path or a URL.

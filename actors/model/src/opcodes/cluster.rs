@@ -7,6 +7,7 @@ use crate::names::ClusterName;
 use crate::objects::{
     DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice, NicOverrides, PolicyChange, States,
 };
+use crate::os::ListChange;
 use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
 
 opcode! {
@@ -106,6 +107,12 @@ opcode! {
         install_image: Option<String>,
         zeroing_image: Option<String>,
         compression_tools: Option<Vec<String>>,
+        /// Operating systems that `gnt-os list` leaves out from now on, or shows again.
+        hidden_os: Option<Vec<(ListChange, String)>>,
+        /// In the same way, those that new instances must not have.
+        blacklisted_os: Option<Vec<(ListChange, String)>>,
+        /// Defaults of OS parameters, by OS or variant. The value `default` removes one.
+        osparams: Option<BTreeMap<String, BTreeMap<String, String>>>,
     }
     either {
         force: false,
@@ -148,4 +155,16 @@ opcode! {
     /// C30).
     #[derive(Default)]
     ClusterDeactivateMasterIp {}
+}
+
+opcode! {
+    /// Lists the OS definitions of all nodes (O57). Those that are invalid, hidden or blacklisted
+    /// are left out, unless the field that says so is asked for.
+    OsDiagnose {
+        /// Columns of the answer: name, valid, hidden, blacklisted, variants, api_versions,
+        /// parameters, node_status, osparams, trusted.
+        output_fields: Vec<String>,
+        /// Which definitions; none are all.
+        names: Vec<String>,
+    }
 }

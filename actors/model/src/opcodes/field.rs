@@ -88,6 +88,7 @@ fields! {
     AllocatorDirection: "in or out", such as "in";
     AllocatorMode: "allocate, multi-allocate, relocate, node-evacuate or change-group",
         such as "allocate";
+    (crate::os::ListChange, String): "[add or remove, a name]", such as ["add", "a"];
     (u32, u32): "a pair of user ids", such as [1, 2];
     DeviceChange<NicRequest>: "[action, interface, values]", such as ["add", {}];
     DeviceChange<DiskValues>: "[action, disk, values]", such as ["remove", {}];

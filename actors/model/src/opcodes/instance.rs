@@ -41,6 +41,8 @@ opcode! {
         beparams: BackendOverrides as Typed,
         /// Its OS; needed unless there is an `os-image`.
         os_type: Option<String>,
+        /// Accept a variant that the OS does not list.
+        force_variant: bool,
         /// OS parameters. `os-image` is an absolute path on the node, copied onto disk 0.
         osparams: BTreeMap<String, String>,
         /// OS parameters that nobody is shown.
@@ -87,7 +89,6 @@ opcode! {
         src_path: (),
     }
     either {
-        force_variant: false,
         opportunistic_locking: false,
     }
 }
@@ -238,6 +239,7 @@ impl InstanceCreate {
             hvparams: GivenParams::default(),
             beparams: BackendOverrides::default(),
             os_type: None,
+            force_variant: false,
             osparams: BTreeMap::new(),
             osparams_private: PrivateParams::default(),
             osparams_secret: SecretParams::default(),

@@ -21,7 +21,7 @@ mod test;
 
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
-    ClusterRename, ClusterRenewCrypto, ClusterSetParams,
+    ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
@@ -278,6 +278,8 @@ opcodes! {
     InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
     /// Copies the disks of an instance to another node.
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
+    /// Lists the OS definitions.
+    OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose";
     /// Lists the external storage providers.
     ExtStorageDiagnose = "OP_EXT_STORAGE_DIAGNOSE", "storage/diagnose";
     /// Gives a mirrored instance two other nodes.

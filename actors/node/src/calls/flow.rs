@@ -80,7 +80,11 @@ fn result_of(outcome: Result<CallOutcome, Fault>) -> StepResult {
 }
 
 async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
-    let (call, now) = (message.clone(), env.now());
+    let (mut call, now) = (message.clone(), env.now());
+    // The journal is on disk. A call with secrets is never resumed, so it can do without them.
+    if let Some(secret) = call.call.secret_mut() {
+        *secret = secret.redacted().into();
+    }
     let begun = env.journal("begin a step", move |journal| journal.begin(&call, now)).await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());

@@ -18,6 +18,7 @@ mod migration;
 mod mirror;
 mod node;
 mod oob;
+mod os_script;
 mod past_master;
 mod queue;
 mod snapshot;
@@ -32,6 +33,7 @@ pub(crate) use live_copy::receive_disk;
 pub(crate) use machine::boot_id;
 pub(crate) use migration::cannot_move;
 pub(crate) use mirror::state as mirror_state;
+pub(crate) use os_script::definitions as os_definitions;
 pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open};
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,

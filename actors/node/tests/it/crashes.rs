@@ -101,8 +101,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             let other = FakeHypervisor::new(&bench.world, "node2");
             other.accept(&spec(2), &[]).await.expect("accepted");
             if matches!(call, NodeCall::InstanceResume(_)) {
-                let migrate = CallNode { step: other_step(), ..message(0, migrate()) };
-                node.done(&migrate).await;
+                node.done(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
                 assert_eq!(executing(bench).await, [("node1", false), ("node2", false)]);
             }
         }
@@ -115,6 +114,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodeTrust(_)
         | NodeCall::NodeRenewCertificate(_)
         | NodeCall::NodeOob(_)
+        | NodeCall::InstanceRunOsScript(_)
         | NodeCall::NodeRunRestricted(_)
         | NodeCall::NodePowerCycle(_)
         | NodeCall::StorageModify(_)
@@ -152,7 +152,9 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             let guests = bench.world.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [disk(bench).size]);
         }
-        NodeCall::NodeRunRestricted(_) | NodeCall::NodePowerCycle(_) => {
+        NodeCall::InstanceRunOsScript(_)
+        | NodeCall::NodeRunRestricted(_)
+        | NodeCall::NodePowerCycle(_) => {
             unreachable!("they have no effect here")
         }
         NodeCall::InstanceStop(_) => assert_eq!(bench.running().await, []),
@@ -263,6 +265,9 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     } else if matches!(call, NodeCall::NodeRunRestricted(_)) {
         let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::Forbidden };
         assert_eq!(answer.clone().expect_err("there is no such command").code, expected);
+    } else if matches!(call, NodeCall::InstanceRunOsScript(_)) {
+        let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::UnknownEntity };
+        assert_eq!(answer.clone().expect_err("there is no such OS").code, expected);
     } else if matches!(call, NodeCall::DiskFetch(_)) {
         answer.clone().expect_err("no other node is here");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
@@ -337,6 +342,7 @@ crash_tests! {
     instance_resume = "instance.resume";
     instance_snapshot = "instance.snapshot";
     instance_copy_disks = "instance.copy-disks";
+    instance_run_os_script = "instance.run-os-script";
     node_delay = "node.delay";
     node_leave = "node.leave";
     node_trust = "node.trust";

@@ -84,6 +84,17 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
             stage: CopyStage::Abandon,
         }
         .into(),
+        gantry_model::node_calls::InstanceRunOsScript {
+            instance: WEB1,
+            name: spec(1).name,
+            os: "missing".into(),
+            script: gantry_model::os::OsScript::Create,
+            disks: Vec::new(),
+            env: Default::default(),
+            private: Default::default(),
+            secret: Default::default(),
+        }
+        .into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),

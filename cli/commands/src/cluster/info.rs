@@ -82,9 +82,9 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Enabled hypervisors", Info::text(kinds.join(", "))),
         ("Hypervisor parameters", hypervisor_parameters(cluster)),
         ("OS-specific hypervisor parameters", none()),
-        ("OS parameters", none()),
-        ("Hidden OSes", none()),
-        ("Blacklisted OSes", none()),
+        ("OS parameters", Info::json(&json!(cluster.settings.os.parameters))),
+        ("Hidden OSes", Info::text(cluster.settings.os.hidden.join(", "))),
+        ("Blacklisted OSes", Info::text(cluster.settings.os.blacklisted.join(", "))),
         ("Cluster parameters", cluster_parameters(info)),
     ];
     let default = |rows| Info::map(vec![("default", rows)]);

@@ -81,10 +81,10 @@ UMask=0077
 
 # What is forbidden here is forbidden to guests, too, which inherit it. So there is no file system
 # of its own (disks and bridges would be missing in it), no list of devices and no dropped
-# capability; only what neither the daemon nor an emulator ever does.
+# capability; only what neither the daemon, an emulator nor an OS script ever does.
 LockPersonality=yes
 SystemCallArchitectures=native
-RestrictSUIDSGID=yes
+
 KeyringMode=private
 
 [Install]

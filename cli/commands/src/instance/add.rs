@@ -80,7 +80,7 @@ pub(crate) struct Args {
     /// This is short for -O os-image=PATH.
     #[arg(long, value_name = "PATH")]
     image: Option<String>,
-    /// Operating system
+    /// Operating system to install, as in `gantry os list`
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
     /// OS parameters; os-image=PATH copies that image to disk 0
@@ -136,7 +136,7 @@ pub(crate) struct Args {
     /// Ignored: without -n, all nodes are locked until one is chosen
     #[arg(long)]
     opportunistic_locking: bool,
-    /// Ignored: OS variants are not implemented yet
+    /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
     /// Create the instance even if it violates the instance policy
@@ -337,6 +337,7 @@ fn create(
         hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
         beparams,
         os_type: args.os_type,
+        force_variant: args.force_variant,
         osparams,
         osparams_private,
         osparams_secret: osparams_secret.into(),

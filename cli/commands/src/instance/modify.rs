@@ -101,7 +101,7 @@ pub(crate) struct Args {
     /// Leave the running guest alone: it gets the changes at its next start
     #[arg(long)]
     no_hotplug: bool,
-    /// Ignored: OS variants are not implemented yet
+    /// Ignored: the OS is only checked when it is installed
     #[arg(long)]
     force_variant: bool,
     /// Ignored: hotplug is the default

@@ -29,12 +29,12 @@ pub(crate) struct Args {
     /// New operating system
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
-    /// Ignored: OS variants are not implemented yet
+    /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
     /// Choose the OS from a list
     ///
-    /// Refused: there are no OS definitions yet.
+    /// Not implemented yet: choose from `gantry os list`, and use -o.
     #[arg(long)]
     select_os: bool,
     /// OS parameters; os-image=PATH names the image
@@ -48,8 +48,8 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     if args.select_os {
-        let text = "--select-os cannot be used: there are no OS definitions to choose from yet";
-        return Err(CommandError::argument(text).hint("name an image with -O os-image=PATH"));
+        let text = "--select-os is not implemented yet";
+        return Err(CommandError::argument(text).hint("choose from `gantry os list`, and use -o"));
     }
     let osparams = os_parameters(args.os_parameters.as_ref())?;
     let (osparams_private, osparams_secret) = args.hidden.read(ctx).await?;

@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
 use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+use crate::records::{entries, items};
 
 const FIELDS: [&str; 4] = ["name", "node_status", "nodegroup_status", "parameters"];
 
@@ -29,14 +30,6 @@ impl StorageCommand {
             Self::Info(args) => info::run(ctx, args).await,
         }
     }
-}
-
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
 }
 
 async fn show_providers(

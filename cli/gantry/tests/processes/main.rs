@@ -28,6 +28,7 @@ mod membership;
 mod migration;
 mod model;
 mod moves;
+mod os;
 mod past_master;
 mod power;
 mod readding;

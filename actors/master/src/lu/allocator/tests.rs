@@ -139,6 +139,7 @@ fn an_instance_that_leaves_its_node_names_it() {
     let diskless = InstanceCreate {
         disk_template: DiskTemplate::Diskless,
         disks: Vec::new(),
+        os_type: Some("debian".into()),
         osparams: Default::default(),
         ..create()
     };

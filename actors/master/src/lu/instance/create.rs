@@ -1,5 +1,6 @@
 //! OP_INSTANCE_CREATE (rows O31, C60, I1).
 
+mod content;
 mod disks;
 mod mirrored;
 mod nics;
@@ -10,7 +11,6 @@ mod words;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
@@ -21,6 +21,7 @@ use gantry_model::objects::{
     AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
 };
 use gantry_model::opcodes::InstanceCreate;
+use gantry_model::os::OsScript;
 use gantry_model::params::{BackendOverrides, CLUSTER_ONLY, HvOverrides, HypervisorKind};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
@@ -38,10 +39,11 @@ use self::words::beginning;
 use super::name_check::NameCheck;
 use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
-use super::osparams::{OS_IMAGE, OsParams};
+
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
 use crate::lu::mirror::Replicas;
+use crate::lu::os::{self, Scripts};
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
 use crate::lu::{guest, links};
 
@@ -66,6 +68,8 @@ pub struct Plan {
     spec: GuestSpec,
     /// Image for disk 0.
     image: Option<String>,
+    /// What installs its OS afterwards.
+    scripts: Option<Scripts>,
     /// Whether it may be started: one on which nothing is installed is not, whatever was asked for.
     may_start: bool,
     /// The volumes that become its disks; empty if new ones are made.
@@ -103,7 +107,7 @@ impl LogicalUnit for InstanceCreate {
             .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
         self.hypervisor.map_or(Ok(()), |kind| hvparams_of(self, kind).map(drop))?;
         check_arguments(&self.nics)?;
-        check_os(self)
+        content::check_arguments(self)
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -143,9 +147,7 @@ impl LogicalUnit for InstanceCreate {
             queries.extend(asked.map(|query| (secondary.uuid, query)));
         }
         queries.extend(disks::queries(self, cluster).into_iter().map(|query| (node, query)));
-        if let Some(path) = self.osparams.get(OS_IMAGE) {
-            queries.push((node, Question::image(path).into()));
-        }
+        queries.extend(content::queries(self).map(|query| (node, query)));
         Ok(queries)
     }
 
@@ -230,6 +232,13 @@ impl LogicalUnit for InstanceCreate {
                     .written(write),
             );
         }
+        if let Some(scripts) = &plan.scripts {
+            steps.splice(..0, scripts.verify());
+            steps.extend(scripts.run(OsScript::Create, |step| {
+                let says = "* running the instance OS create scripts...";
+                step.keeps(kept_locks(instance, false)).says(says)
+            }));
+        }
         if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
             steps.extend(Replicas::of(instance, secondary).await_copy(instance, done));
             adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
@@ -294,7 +303,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
-    let image = check_image(op, node, facts)?;
+    let image = content::check_image(op, node, facts)?;
     let network_port = network_port(state, &hvparams.over(&cluster.hvparams), facts)?;
     let mut instance = Instance {
         nics,
@@ -310,12 +319,16 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     if !op.ignore_ipolicy {
         check_policy(defaults, &instance)?;
     }
-    let may_start = !op.no_install;
+    os::check_allowed(state, &instance.os)?;
+    let (secret, may_start) = (&op.osparams_secret, !op.no_install);
+    let scripts =
+        || Scripts::to_install((state, facts), (&instance, node), secret, op.force_variant);
+    let scripts = content::runs_scripts(op).then(scripts).transpose()?;
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
-    // Others can take the memory while the node is shared, or released for a sync.
-    let is_unlocked = op.disks.is_empty() || secondary.is_some();
+    // Others can take the memory while the node is shared, or released for a sync or a script.
+    let is_unlocked = op.disks.is_empty() || secondary.is_some() || scripts.is_some();
     let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
     let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
@@ -325,6 +338,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         node,
         spec,
         image,
+        scripts,
         may_start,
         adopted,
         memory_limit,
@@ -349,47 +363,6 @@ fn hvparams_of(op: &InstanceCreate, kind: HypervisorKind) -> Result<HvOverrides,
         }
         None => op.hvparams.of(kind).map_err(|error| guest::refused(&error)),
     }
-}
-
-fn check_os(op: &InstanceCreate) -> Result<(), Fault> {
-    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
-    let image = op.osparams.get(OS_IMAGE);
-    let os = op.os_type.as_deref().unwrap_or_default();
-    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
-        let typo =
-            op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
-        return refuse(format!(
-            "No guest OS or OS image specified: give -O {OS_IMAGE}=PATH{typo}, or --no-install \
-             for empty disks"
-        ));
-    }
-    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
-    params.check().and_then(|()| params.check_owner(os))?;
-    if let Some(path) = image.filter(|path| !path.starts_with('/')) {
-        return refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"));
-    }
-    if image.is_some() && op.no_install {
-        return refuse(format!("{OS_IMAGE} and no-install cannot be used together"));
-    }
-    if image.is_some() && op.disks.is_empty() {
-        return refuse(format!("{OS_IMAGE} needs a disk to copy it to"));
-    }
-    if image.is_some() && disks::adopts(op) {
-        return refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"));
-    }
-    // Scripts of OS definitions are not run yet; to accept a name and install nothing would be
-    // a lie, except on disks of the fake storage, which have no content: whatever they are said to
-    // hold is on them.
-    let is_record = op.disk_template.rules().kind == DiskKind::Record;
-    let holds_something = !op.disks.is_empty() && !is_record && !disks::adopts(op);
-    if image.is_none() && !op.no_install && holds_something {
-        let text = format!(
-            "OS '{os}' has no installation scripts here: give -O {OS_IMAGE}=PATH, or add \
-             --no-install"
-        );
-        return refuse(text);
-    }
-    Ok(())
 }
 
 fn find_node<'a>(
@@ -441,17 +414,6 @@ pub(super) fn check_enabled(template: DiskTemplate, cluster: &Cluster) -> Result
         enabled.join(",")
     );
     Err(Fault::new(FaultCode::WrongState, text))
-}
-
-fn check_image(op: &InstanceCreate, node: &Node, facts: &Facts) -> Result<Option<String>, Fault> {
-    let Some(path) = op.osparams.get(OS_IMAGE) else { return Ok(None) };
-    let disk_size = op.disks.first().map(|disk| disk.size).unwrap_or_default();
-    let size = need(facts, node, &Question::image(path))?;
-    if *size > disk_size {
-        let text = format!("image {path} needs a disk of {size}; disk 0 has {disk_size}");
-        return Err(Fault::new(FaultCode::WrongInput, text));
-    }
-    Ok(Some(path.clone()))
 }
 
 fn new_instance(

@@ -38,3 +38,5 @@ pub(in crate::lu) use policy::{check_networks, newly_violating};
 pub(in crate::lu) use snapshots::check_not_reverting;
 
 pub(super) use self::create::check_disk;
+
+pub(super) use osparams::OS_IMAGE;

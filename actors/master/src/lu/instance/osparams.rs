@@ -1,7 +1,6 @@
 //! Parameters of an OS: which ones an instance may have (P14, X74).
 //!
-//! Which ones an OS takes, its definition will say. Until there are definitions they are kept for
-//! them, like the name of the OS itself; without that name there is nothing that could have them.
+//! The definition of the OS checks them again before its scripts run (`lu/os`).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::params::{PrivateParams, SecretParams};
 
 /// The OS parameter that names an image for disk 0.
-pub(super) const OS_IMAGE: &str = "os-image";
+pub(in crate::lu) const OS_IMAGE: &str = "os-image";
 
 fn refuse(text: String) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongInput, text))

@@ -1,7 +1,7 @@
 //! OP_INSTANCE_REINSTALL (rows O33, C69, I8).
 //!
-//! Copies an image onto the first disk of a stopped instance. Deliberately absent: the scripts of
-//! OS definitions, which nothing runs yet.
+//! Copies an image onto the first disk of a stopped instance, runs the `create` script of its OS,
+//! or both.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,15 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskWriteImage;
 use gantry_model::objects::{AdminState, Disk, Instance, Node};
 use gantry_model::opcodes::InstanceReinstall;
+use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::osparams::{OS_IMAGE, OsParams};
 use crate::lu::mirror::Replicas;
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
+use crate::lu::os::{self, Scripts};
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need, wrong_input};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -30,7 +32,9 @@ pub struct Plan {
     /// Its first disk.
     disk: Disk,
     /// What is copied onto it.
-    image: String,
+    image: Option<String>,
+    /// What installs the OS afterwards.
+    scripts: Option<Scripts>,
     /// The OS and its parameters afterwards, if they differ.
     os: Option<(String, BTreeMap<String, String>)>,
     /// The parameters of the OS that nobody is shown, if anything of it differs.
@@ -63,6 +67,7 @@ impl LogicalUnit for InstanceReinstall {
         if let Some(path) = osparams(self, instance).remove(OS_IMAGE) {
             queries.push((node, Question::image(&path).into()));
         }
+        queries.extend(runs_scripts(self, instance).then_some((node, FactQuery::OsDefinitions)));
         Ok(queries)
     }
 
@@ -89,18 +94,17 @@ impl LogicalUnit for InstanceReinstall {
         }
         super::growth::check_finished(instance)?;
         let osparams = osparams(self, instance);
-        let Some(image) = osparams.get(OS_IMAGE).cloned() else {
-            let text = format!(
-                "nothing to install on instance {name}: it has no {OS_IMAGE} yet, give -O \
-                 {OS_IMAGE}=PATH"
-            );
-            return Err(Fault::new(FaultCode::WrongInput, text));
-        };
-        let size = need(facts, node, &Question::image(&image))?;
-        if *size > disk.size {
-            let text = format!("image {image} needs a disk of {size}; disk 0 has {}", disk.size);
-            return Err(Fault::new(FaultCode::WrongInput, text));
+        let image = osparams.get(OS_IMAGE).cloned();
+        match &image {
+            Some(image) => check_image(image, disk, node, facts)?,
+            None if runs_scripts(self, instance) => {}
+            None => {
+                return Err(wrong_input(format!(
+                    "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
+                )));
+            }
         }
+        self.os_type.iter().try_for_each(|os| os::check_allowed(state, os))?;
         let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
         let private = instance.osparams_private.with(&self.osparams_private);
         let all = OsParams::new(&osparams, &private, &self.osparams_secret);
@@ -109,11 +113,19 @@ impl LogicalUnit for InstanceReinstall {
             || osparams != instance.osparams
             || private != instance.osparams_private;
         let (instance, disk) = (instance.as_ref().clone(), disk.clone());
+        let scripts = || {
+            let (os, osparams, osparams_private) = (os.clone(), osparams.clone(), private.clone());
+            let new = Instance { os, osparams, osparams_private, ..instance.clone() };
+            // A variant that was forced once stays accepted.
+            let force = self.force_variant || self.os_type.is_none();
+            Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, force)
+        };
+        let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
+        let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
         let os = differs.then_some((os, osparams));
-        Ok(Plan { instance, disk, image, os, private, node: node.as_ref().clone() })
+        Ok(Plan { instance, disk, image, scripts, os, private, node: node.as_ref().clone() })
     }
 
-    /// The disk first: the configuration then says what is on it. Nothing brings back what was.
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         Hook::of_instance("instance-reinstall", state, &self.instance_name)
     }
@@ -122,13 +134,20 @@ impl LogicalUnit for InstanceReinstall {
         states.instance(&self.instance_name)
     }
 
+    /// The disk first: the configuration then says what is on it. Nothing brings back what was.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
-        let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
-        let call = DiskWriteImage { disk: disk.clone(), image: plan.image.clone() };
-        let write = Act::call(plan.instance.primary, call);
-        let write =
-            Step::new("copy an image onto disk 0", write).settles().says(beginning(self, plan));
-        let mut steps = Replicas::among(vec![disk], plan.instance.primary).written(vec![write]);
+        let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
+        if let Some(image) = plan.image.clone() {
+            let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
+            let write = Act::call(plan.node.uuid, DiskWriteImage { disk: disk.clone(), image });
+            let write = Step::new("copy an image onto disk 0", write);
+            let write = write.settles().says(beginning(self, plan));
+            steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(vec![write]));
+        }
+        if let Some(scripts) = &plan.scripts {
+            let says = "Running the instance OS create scripts...";
+            steps.extend(scripts.run(OsScript::Create, |step| step.settles().says(says)));
+        }
         if let Some((os, osparams)) = plan.os.clone() {
             let says =
                 (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));
@@ -139,6 +158,20 @@ impl LogicalUnit for InstanceReinstall {
         }
         steps
     }
+}
+
+fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
+    let os = op.os_type.as_ref().unwrap_or(&instance.os);
+    os::has_scripts(os, instance.disk_template, instance.disks.len())
+}
+
+fn check_image(image: &str, disk: &Disk, node: &Node, facts: &Facts) -> Result<(), Fault> {
+    let size = need(facts, node, &Question::image(image))?;
+    if *size > disk.size {
+        let text = format!("image {image} needs a disk of {size}; disk 0 has {}", disk.size);
+        return Err(wrong_input(text));
+    }
+    Ok(())
 }
 
 /// What Ganeti says first, in its words: which image, if that was said now, and that it is copied.

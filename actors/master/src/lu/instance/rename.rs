@@ -1,5 +1,5 @@
 //! OP_INSTANCE_RENAME (rows O35, X127). Disk files move to a directory of the new name, and volumes
-//! get a tag with it. The host name inside the guest does not change.
+//! get a tag with it. Then the `rename` script of the OS changes the host name inside the guest.
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
@@ -12,10 +12,14 @@ use gantry_model::names::InstanceName;
 use gantry_model::node_calls::DiskRename;
 use gantry_model::objects::{Disk, Instance, Volume};
 use gantry_model::opcodes::InstanceRename;
+use gantry_model::os::OsScript;
+use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::name_check::NameCheck;
+use crate::lu::os::{Scripts, has_scripts};
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, one_stage};
 
 fn name_check(op: &InstanceRename) -> NameCheck<'_> {
@@ -41,9 +45,30 @@ pub(super) fn give_to(
     Some(step.undone_by(rename(&new, &old, old_owner)))
 }
 
-impl LogicalUnit for InstanceRename {
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
     /// The instance as it was.
-    type Plan = Instance;
+    instance: Instance,
+    scripts: Option<Scripts>,
+    /// Why the script of its OS cannot run.
+    warning: Option<String>,
+}
+
+fn runs_script(instance: &Instance) -> bool {
+    has_scripts(&instance.os, instance.disk_template, instance.disks.len())
+}
+
+/// The instance with its new name, and the steps that move its disks.
+fn renamed(old: &Instance, name: &InstanceName) -> (Instance, Vec<Step>) {
+    let mut new = Instance { name: name.clone(), ..old.clone() };
+    let steps = new.disks.iter_mut().filter_map(|disk| give_to(old, disk, (&old.name, name)));
+    let steps = steps.collect();
+    (new, steps)
+}
+
+impl LogicalUnit for InstanceRename {
+    type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
         name_check(self).arguments()
@@ -59,10 +84,12 @@ impl LogicalUnit for InstanceRename {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = guest::all_queries(state, instance)?;
         queries.extend(name_check(self).query(state));
+        queries
+            .extend(runs_script(instance).then_some((instance.primary, FactQuery::OsDefinitions)));
         Ok(queries)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Instance, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         if state.instance_by_name(&self.new_name).is_some() {
             let text = format!("Instance '{}' is already in the cluster", self.new_name);
@@ -70,30 +97,44 @@ impl LogicalUnit for InstanceRename {
         }
         NameCheck::check(state, facts)?;
         guest::check_stopped(state, facts, instance, "rename")?;
-        Ok(instance.as_ref().clone())
+        let scripts = || {
+            let (new, node) =
+                (renamed(instance, &self.new_name).0, guest::primary(state, instance)?);
+            let (scripts, _) = Scripts::of((state, facts), (&new, node), &SecretParams::default())?;
+            Ok::<_, Fault>(scripts.with("OLD_INSTANCE_NAME", &instance.name))
+        };
+        let (scripts, warning) = match runs_script(instance).then(scripts).transpose() {
+            Ok(scripts) => (scripts, None),
+            Err(fault) => {
+                let why = fault.one_line();
+                (None, Some(format!(" - WARNING: The guest keeps its host name: {why}")))
+            }
+        };
+        Ok(Plan { instance: instance.as_ref().clone(), scripts, warning })
     }
 
-    fn hook(&self, state: &ClusterState, _plan: Option<&Instance>) -> Option<Hook> {
+    fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
         Hook::of_instance("instance-rename", state, &self.instance_name)
     }
 
-    fn hook_env(&self, states: &HookStates<'_>, _plan: &Instance) -> HookEnv {
+    fn hook_env(&self, states: &HookStates<'_>, _plan: &Plan) -> HookEnv {
         states.instance(&self.instance_name).set("INSTANCE_NEW_NAME", &self.new_name)
     }
 
-    fn steps(&self, instance: &Instance, _done: &[StepRecord]) -> Vec<Step> {
-        let (mut steps, mut disks) = (Vec::new(), instance.disks.clone());
-        for disk in &mut disks {
-            steps.extend(give_to(instance, disk, (&instance.name, &self.new_name)));
-        }
-        let change = InstanceChange::Rename { name: self.new_name.clone(), disks };
-        let name = format!("rename instance {} to {}", instance.name, self.new_name);
-        steps
-            .push(Step::new(name, guest::change(instance.uuid, instance.serial, change)).settles());
+    /// As in Ganeti, the instance keeps its new name if the script fails.
+    fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let Plan { instance, scripts, warning } = plan;
+        let (new, mut steps) = renamed(instance, &self.new_name);
+        let name = format!("rename instance {} to {}", instance.name, new.name);
+        let change = InstanceChange::Rename { name: new.name, disks: new.disks };
+        let change = guest::change(instance.uuid, instance.serial, change);
+        steps.push(Step::new(name, change).says_if(warning.clone()).settles());
+        let script = scripts.iter().flat_map(|it| it.run(OsScript::Rename, |step| step));
+        steps.extend(script.map(Step::may_fail));
         steps
     }
 
-    fn result(&self, _plan: &Instance, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
         Ok(json!(self.new_name))
     }
 }

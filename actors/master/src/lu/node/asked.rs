@@ -54,9 +54,11 @@ impl<'a> Asked<'a> {
             match facts.get(node.uuid, question.query()) {
                 Some(Fact::No { reason } | Fact::Unreachable { reason }) => {
                     let name = &node.name;
-                    silent.push(format!(
-                        " - WARNING: Can't get storage data from node {name}: {reason}"
-                    ));
+                    let what = match question.query() {
+                        FactQuery::OsDefinitions => "OS definitions",
+                        _ => "storage data",
+                    };
+                    silent.push(format!(" - WARNING: Can't get {what} from node {name}: {reason}"));
                 }
                 answer => {
                     let answer = answer.and_then(|answer| question.read(answer));

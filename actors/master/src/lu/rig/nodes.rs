@@ -130,7 +130,9 @@ impl Nodes {
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
             NodeCall::StorageModify(_) | NodeCall::InstanceHotplug(_) => {}
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
-            NodeCall::NodeRunRestricted(_) | NodeCall::NodePowerCycle(_) => {}
+            NodeCall::InstanceRunOsScript(_)
+            | NodeCall::NodeRunRestricted(_)
+            | NodeCall::NodePowerCycle(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);
             }

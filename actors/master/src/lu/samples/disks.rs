@@ -95,6 +95,16 @@ pub(super) fn all() -> Vec<Sample> {
             op("EXT_STORAGE_DIAGNOSE", json!({ "output_fields": ["name"] })),
             with_lvm(),
         ),
+        named("systems", op("OS_DIAGNOSE", json!({ "output_fields": ["name"] })), with_lvm()),
+        named(
+            "install on DRBD",
+            gantry_model::opcodes::InstanceCreate {
+                os_type: Some("debian".into()),
+                ..one_disk(Drbd, create_mirrored())
+            }
+            .into(),
+            with_lvm(),
+        ),
         named("recreate elsewhere", op("INSTANCE_RECREATE_DISKS", anywhere), lost.clone()),
         named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
         named("move live", move_live(), with_kvm(Plain)),

@@ -317,6 +317,7 @@ impl SettingsArgs {
             hv_state: hypervisor_states(&self.hypervisor_state)?,
             disk_state: disk_states(&self.disk_state)?,
             no_etc_hosts: self.no_etc_hosts,
+            os: gantry_model::os::OsSettings::default(),
             // There are no other nodes yet.
             auto_failover: false,
             job_placement: JobPlacement::Master,

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use gantry_model::disks::check_group_name;
 use gantry_model::errors::Fault;
 use gantry_model::objects::Cluster;
-use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
+use gantry_model::os::{ListChange, OsSettings, split_variant};
 use gantry_model::params::is_plain_path;
 
+use crate::lu::instance::OS_IMAGE;
 use crate::lu::parameters::{change_diskparams, change_ndparams, change_states};
 use crate::lu::wrong_input;
 
@@ -56,7 +58,41 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     let given = (op.hv_state.as_ref(), op.disk_state.as_ref());
     change_states((&mut own.hv_state, &mut own.disk_state), given)?;
     change_uids(op, &mut own.uid_pool);
+    change_os(op, &mut own.os)?;
     Ok(new)
+}
+
+/// An OS need not be installed yet.
+fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
+    let check = |field: &str, os: &str| match split_variant(os).0 {
+        name if name.is_empty() || name.starts_with('.') || name.contains('/') => {
+            Err(wrong_input(format!("{field}: {os:?} is not the name of an OS")))
+        }
+        _ => Ok(()),
+    };
+    let lists = [
+        ("hidden_os", &mut own.hidden, &op.hidden_os),
+        ("blacklisted_os", &mut own.blacklisted, &op.blacklisted_os),
+    ];
+    for (field, list, changes) in lists {
+        for (change, os) in changes.iter().flatten() {
+            check(field, os)?;
+            list.retain(|it| it != os);
+            list.extend((*change == ListChange::Add).then(|| os.clone()));
+        }
+        list.sort();
+    }
+    for (os, changes) in op.osparams.iter().flatten() {
+        check("osparams", os)?;
+        if changes.contains_key(OS_IMAGE) {
+            return Err(wrong_input(format!("osparams: only an instance can have {OS_IMAGE}")));
+        }
+        let parameters = own.parameters.entry(os.clone()).or_default();
+        parameters.extend(changes.clone());
+        parameters.retain(|_, value| value != PARAMETER_DEFAULT);
+    }
+    own.parameters.retain(|_, parameters| !parameters.is_empty());
+    Ok(())
 }
 
 fn check_lists(op: &ClusterSetParams) -> Result<(), Fault> {

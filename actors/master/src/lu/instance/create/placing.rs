@@ -10,13 +10,14 @@ use std::sync::Arc;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
+use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::objects::{Cluster, Node};
 use gantry_model::opcodes::InstanceCreate;
+use gantry_model::os::usable;
 
-use super::{OS_IMAGE, disks};
+use super::{content, disks};
 use crate::lu::allocator::{self, Choice, Wanted, allocator, takers};
 use crate::lu::{first_stage, guest};
 
@@ -30,9 +31,8 @@ pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> Lo
 
 /// What each of them is asked.
 fn queries(op: &InstanceCreate, cluster: &Cluster) -> Vec<FactQuery> {
-    let image = op.osparams.get(OS_IMAGE).map(|path| Question::image(path).into());
     let rooms = disks::queries(op, cluster);
-    std::iter::once(FactQuery::Node).chain(rooms).chain(image).collect()
+    std::iter::once(FactQuery::Node).chain(rooms).chain(content::queries(op)).collect()
 }
 
 /// What there is to ask of all of them.
@@ -62,7 +62,7 @@ pub(super) fn choice<'a>(
     Ok(Choice { allocator, state, cluster, facts, wanted: Wanted::New(op), fit })
 }
 
-/// Names of the nodes that answered and have room and the image. Without any, the reasons.
+/// Names of the nodes that answered and have room, the image and the OS. Without any, the reasons.
 fn fit_nodes(
     op: &InstanceCreate,
     cluster: &Cluster,
@@ -74,6 +74,7 @@ fn fit_nodes(
     for node in allocator::eligible(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
+            Some(Fact::OsDefinitions(all)) => usable(all, op.os_type.as_deref()?).err(),
             Some(answer) => disks::lacks(op, cluster, query, answer),
             None => Some("it was not asked".to_owned()),
         });

@@ -114,10 +114,20 @@ fn arguments_about_the_os() {
         }),
         "os-image needs a disk to copy it to"
     );
-    assert_eq!(
-        refused_arguments(|op| op.osparams.clear()),
-        "OS 'debian' has no installation scripts here: give -O os-image=PATH, or add --no-install"
-    );
+}
+
+fn with_os() -> InstanceCreate {
+    InstanceCreate { os_type: Some("debian".into()), ..create() }
+}
+
+// covers: L42
+#[test]
+fn the_os_is_installed_over_the_image_without_the_locks_of_the_node() {
+    let (rig, op) = (Rig::new(), with_os().into());
+    let steps = crate::lu::rig::all_steps(&op, &rig.check(&op).expect("accepted"));
+    let at = steps.iter().position(|step| step.name.contains("create script")).expect("runs");
+    assert_eq!(steps[at - 1].name, "copy an image onto disk 0");
+    assert_eq!(steps[at].keeps.as_ref().map(Vec::len), Some(2), "the cluster and the instance");
 }
 
 fn private(name: &str, value: &str) -> PrivateParams {
@@ -128,7 +138,7 @@ fn private(name: &str, value: &str) -> PrivateParams {
 #[test]
 fn parameters_of_an_os_are_kept_for_it_private_ones_too() {
     let mut rig = Rig::new();
-    let mut op = InstanceCreate { osparams_private: private("key", "hunter2"), ..create() };
+    let mut op = InstanceCreate { osparams_private: private("key", "hunter2"), ..with_os() };
     op.osparams.insert("dhcp".into(), "yes".into());
     lu::arguments(&op.clone().into()).expect("accepted");
     rig.run(op);
@@ -149,6 +159,7 @@ fn a_parameter_is_public_or_private_and_the_image_is_public() {
         "{twice}"
     );
     let image = refused_arguments(|op| {
+        op.os_type = with_os().os_type;
         op.osparams.clear();
         op.osparams_private = private("os-image", "/a");
     });
@@ -163,7 +174,7 @@ fn an_os_or_an_image_must_be_named_unless_nothing_is_installed() {
         op.os_type = None;
         op.osparams = [("osimage".into(), "/srv/a".into())].into();
     });
-    assert!(text.contains("give -O os-image=PATH (not osimage), or --no-install"), "{text}");
+    assert!(text.contains("-O os-image=PATH (not osimage), or --no-install"), "{text}");
     let empty = InstanceCreate { os_type: None, osparams: [].into(), no_install: true, ..create() };
     assert!(lu::arguments(&empty.into()).is_ok());
     let only_image = InstanceCreate { os_type: None, ..create() };
@@ -172,7 +183,7 @@ fn an_os_or_an_image_must_be_named_unless_nothing_is_installed() {
 
 #[test]
 fn any_os_is_on_disks_without_content() {
-    let mut op = create();
+    let mut op = with_os();
     op.osparams.clear();
     op.disk_template = DiskTemplate::Fake;
     assert!(lu::arguments(&op.into()).is_ok());

@@ -42,12 +42,16 @@ fn what_is_not_given_stays_and_is_used_again() {
     let mut rig = Rig::with_instance();
     rig.run(reinstall());
     let again = InstanceReinstall { os_type: None, osparams: BTreeMap::new(), ..reinstall() };
-    assert_eq!(rig.step_names(again.clone()), ["copy an image onto disk 0"]);
-    assert_eq!(said(&rig, again.clone()), [IMAGING]);
+    assert_eq!(
+        rig.step_names(again.clone()),
+        ["copy an image onto disk 0", "run the create script of OS debian"]
+    );
+    assert_eq!(said(&rig, again.clone()), [IMAGING, RUNNING]);
     rig.run(again);
     assert_eq!(rig.instance().os, "debian");
 }
 
+const RUNNING: &str = "Running the instance OS create scripts...";
 const IMAGING: &str = " - INFO: Imaging disk '0' for instance 'web1' on node 'node2'";
 
 fn said(rig: &Rig, op: InstanceReinstall) -> Vec<String> {
@@ -62,7 +66,7 @@ fn said(rig: &Rig, op: InstanceReinstall) -> Vec<String> {
 fn the_log_has_the_lines_of_ganeti() {
     let using = "Using OS image '/images/new.raw'";
     let changing = "Changing OS scripts to 'debian'...";
-    assert_eq!(said(&Rig::with_instance(), reinstall()), [using, IMAGING, changing]);
+    assert_eq!(said(&Rig::with_instance(), reinstall()), [using, IMAGING, RUNNING, changing]);
 }
 
 // covers: I8
@@ -85,7 +89,7 @@ fn an_instance_that_should_run_or_does_is_refused() {
 #[test]
 fn there_must_be_an_image_and_a_disk_that_holds_it() {
     let rig = Rig::with_instance();
-    let nothing = InstanceReinstall { osparams: BTreeMap::new(), ..reinstall() };
+    let nothing = InstanceReinstall { os_type: None, osparams: BTreeMap::new(), ..reinstall() };
     assert_eq!(rig.refusal(nothing).0, FaultCode::WrongInput);
     let mut small = Rig::with_instance();
     small.image_size = MiB(1_000_000);

@@ -1,0 +1,64 @@
+//! What is put on the disks of a new instance: an image, an OS, both, or nothing.
+
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::objects::Node;
+use gantry_model::opcodes::InstanceCreate;
+
+use super::disks;
+use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
+use crate::lu::{need, os, wrong_input};
+
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let refuse = |text: String| Err(wrong_input(text));
+    let image = op.osparams.get(OS_IMAGE);
+    let os = op.os_type.as_deref().unwrap_or_default();
+    if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
+        let typo =
+            op.osparams.keys().next().map(|name| format!(" (not {name})")).unwrap_or_default();
+        return refuse(format!(
+            "No guest OS or OS image specified: give -o OS, -O {OS_IMAGE}=PATH{typo}, or \
+             --no-install for empty disks"
+        ));
+    }
+    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
+    params.check().and_then(|()| params.check_owner(os))?;
+    match image {
+        None => Ok(()),
+        Some(path) if !path.starts_with('/') => {
+            refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"))
+        }
+        _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),
+        _ if op.disks.is_empty() => refuse(format!("{OS_IMAGE} needs a disk to copy it to")),
+        _ if disks::adopts(op) => {
+            refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
+    let os = op.os_type.as_deref().unwrap_or_default();
+    !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
+}
+
+/// What the primary node is asked.
+pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
+    let image = op.osparams.get(OS_IMAGE).map(|path| Question::image(path).into());
+    image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
+}
+
+pub(super) fn check_image(
+    op: &InstanceCreate,
+    node: &Node,
+    facts: &Facts,
+) -> Result<Option<String>, Fault> {
+    let Some(path) = op.osparams.get(OS_IMAGE) else { return Ok(None) };
+    let disk_size = op.disks.first().map(|disk| disk.size).unwrap_or_default();
+    let size = need(facts, node, &Question::image(path))?;
+    if *size > disk_size {
+        let text = format!("image {path} needs a disk of {size}; disk 0 has {disk_size}");
+        return Err(wrong_input(text));
+    }
+    Ok(Some(path.clone()))
+}

@@ -1,0 +1,146 @@
+//! Operating systems: what their definitions allow, and the steps that run their scripts.
+
+mod diagnose;
+mod env;
+
+use std::collections::BTreeMap;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::disks::DiskKind;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::node_calls::InstanceRunOsScript;
+use gantry_model::objects::{DiskTemplate, Instance, Node};
+use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable};
+use gantry_model::params::SecretParams;
+use gantry_model::steps::{Act, Step};
+use serde::{Deserialize, Serialize};
+
+use super::instance::OS_IMAGE;
+use super::mirror::Replicas;
+use super::{guest, need, wrong_input};
+
+/// Whether there are scripts to run: the OS has a name, and the disks can hold it.
+pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
+    !os.is_empty() && n_disks > 0 && template.rules().kind != DiskKind::Record
+}
+
+pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {
+    match guest::cluster(state)?.settings.os.forbids(os) {
+        true => Err(wrong_input(format!("Guest OS '{os}' is not allowed for installation"))),
+        false => Ok(()),
+    }
+}
+
+/// The scripts of an instance's OS, ready to run on its primary node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Scripts {
+    node: NodeUuid,
+    /// The call of `create`.
+    call: InstanceRunOsScript,
+    has_verify: bool,
+}
+
+impl Scripts {
+    /// Fails unless the node has a definition that works. `instance` is as the scripts see it.
+    pub(super) fn of(
+        (state, facts): (&ClusterState, &Facts),
+        (instance, node): (&Instance, &Node),
+        secret: &SecretParams,
+    ) -> Result<(Self, OsDefinition), Fault> {
+        let all = need(facts, node, &Question::os_definitions())?;
+        let definition = usable(all, &instance.os)
+            .map_err(|why| wrong_input(format!("node {}: {why}", node.name)))?;
+        let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
+        let call = InstanceRunOsScript {
+            instance: instance.uuid,
+            name: instance.name.clone(),
+            os: instance.os.clone(),
+            script: OsScript::Create,
+            disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
+            env: env::of_instance(state, instance)?,
+            private: instance.osparams_private.clone(),
+            secret: secret.clone(),
+        };
+        let has_verify = definition.api_version() >= API_WITH_PARAMETERS;
+        Ok((Self { node: node.uuid, call, has_verify }, definition.clone()))
+    }
+
+    /// The same for an installation, whose variant and parameters the definition must know.
+    pub(super) fn to_install(
+        (state, facts): (&ClusterState, &Facts),
+        (instance, node): (&Instance, &Node),
+        secret: &SecretParams,
+        force_variant: bool,
+    ) -> Result<Self, Fault> {
+        let (scripts, definition) = Self::of((state, facts), (instance, node), secret)?;
+        if !definition.trusted {
+            let name = &definition.name;
+            return Err(wrong_input(format!(
+                "OS {name} has a script create_untrusted, which Gantry cannot run yet"
+            )));
+        }
+        if !force_variant {
+            check_variant(&definition, split_variant(&instance.os).1)?;
+        }
+        let public = guest::cluster(state)?.settings.os.filled(&instance.os, &instance.osparams);
+        let hidden = instance.osparams_private.names().chain(secret.names());
+        check_parameters(&definition, public.keys().map(String::as_str).chain(hidden))?;
+        Ok(scripts)
+    }
+
+    /// One more variable for the scripts.
+    pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
+        self.call.env.insert(name.to_owned(), value.to_string());
+        self
+    }
+
+    /// Lets the OS check the values of its parameters, if it can. Needs no disks.
+    pub(super) fn verify(&self) -> Option<Step> {
+        let is_parameter = |(name, _): &(String, String)| name.starts_with("OSP_");
+        let env: BTreeMap<_, _> = self.call.env.clone().into_iter().filter(is_parameter).collect();
+        let (script, disks) = (OsScript::Verify, Vec::new());
+        let call = InstanceRunOsScript { script, disks, env, ..self.call.clone() };
+        self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
+    }
+
+    /// The steps that run a script on the disks; `finish` adapts the one that runs it.
+    pub(super) fn run(&self, script: OsScript, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
+        let call = InstanceRunOsScript { script, ..self.call.clone() };
+        let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
+        let step = finish(Step::new(name, Act::call(self.node, call)));
+        Replicas::among(self.call.disks.clone(), self.node).written(vec![step])
+    }
+}
+
+fn check_variant(definition: &OsDefinition, variant: &str) -> Result<(), Fault> {
+    let OsDefinition { name, variants, .. } = definition;
+    let text = match (variants.first(), variant) {
+        (None, "") => return Ok(()),
+        _ if variants.iter().any(|it| it == variant) => return Ok(()),
+        (None, _) => format!("OS {name} has no variants"),
+        (Some(first), "") => {
+            format!("OS name {name} must include a variant, such as {name}+{first}")
+        }
+        (Some(_), _) => format!(
+            "OS {name} has the variants {}; --force-variant accepts {variant} anyway",
+            variants.join(", ")
+        ),
+    };
+    Err(wrong_input(text))
+}
+
+/// Older versions of the interface have no list of parameters.
+fn check_parameters<'a>(
+    definition: &OsDefinition,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Result<(), Fault> {
+    let known: Vec<&str> = definition.parameters.iter().map(|(name, _)| name.as_str()).collect();
+    let unknown = names.find(|name| *name != OS_IMAGE && !known.contains(name));
+    let Some(unknown) = unknown.filter(|_| definition.api_version() >= API_WITH_PARAMETERS) else {
+        return Ok(());
+    };
+    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    Err(wrong_input(format!("OS {} has no parameter {unknown}; it has {known}", definition.name)))
+}

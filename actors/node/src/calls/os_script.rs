@@ -1,0 +1,290 @@
+//! Runs the scripts of OS definitions (X76 to X79).
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, CommandError, Device, progress};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
+use gantry_model::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
+use gantry_model::params::{PrivateParams, REDACTED, SecretParams};
+
+use super::disk::{await_closed, fault, refuse_in_use, storage_of};
+use super::{CallHandler, instance::detach_all};
+use crate::env::{NodeEnv, pool_fault};
+
+/// The call is given up much earlier if nothing happens; this ends a script that only talks.
+const TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A script that prints more is in a loop, and would fill the disk of the node's journal.
+const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// How many logs are kept.
+const LOGS_KEPT: usize = 100;
+
+/// How much of its output goes into the job's log, which the cluster keeps for weeks.
+const TAIL_BYTES: u64 = 8 * 1024;
+const TAIL_LINES: usize = 20;
+
+/// Pause between two looks at a script's log and disks.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a killed script may take to release its disks. A recovery has a minute.
+const END_SECONDS_MAX: &str = "50";
+
+pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
+    let (scripts, attempted) = (Arc::clone(&env.scripts), "read the OS definitions");
+    let read = env.quick(attempted, move || scripts.os_definitions()).await;
+    read.map_err(|error| pool_fault(&error, attempted))
+}
+
+fn log_of(call: &InstanceRunOsScript, env: &NodeEnv) -> PathBuf {
+    env.state_dir.join("log/os").join(format!("{}-{}.log", call.script.as_str(), call.instance))
+}
+
+impl CallHandler for InstanceRunOsScript {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("run script {} of OS {}", self.script.as_str(), self.os);
+            let all = definitions(env).await?;
+            let definition =
+                usable(&all, &self.os).map_err(|why| Fault::new(FaultCode::UnknownEntity, why))?;
+            for disk in &self.disks {
+                refuse_in_use(env, disk, &attempted).await?;
+            }
+            let ran = match attach(self, env, &attempted).await {
+                Ok(paths) => run(self, env, definition, &paths).await,
+                Err(fault) => Err(fault),
+            };
+            let warnings = release(self, env).await;
+            Ok(CallOutcome { warnings, ..CallOutcome::with_notes(ran?) })
+        }
+        .boxed()
+    }
+
+    /// The script is being killed. The rollback must not begin before it has ended.
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async move {
+            let log = log_of(self, env);
+            await_end(env, &log).await;
+            Recovery::Unknown(format!(
+                "script {} of OS {} was interrupted, or did nothing for ten minutes; its output \
+                 is in {} on node {}",
+                self.script.as_str(),
+                self.os,
+                log.display(),
+                env.name
+            ))
+        }
+        .boxed()
+    }
+}
+
+async fn await_end(env: &NodeEnv, log: &Path) {
+    let wait =
+        Command::new("/usr/bin/flock").args(["--wait", END_SECONDS_MAX]).arg(log).arg("true");
+    if let Err(error) = env.scripts.run(wait).await {
+        tracing::warn!(%error, "could not wait for the end of an OS script");
+    }
+}
+
+/// Through the kernel, also where a guest would use a library.
+async fn attach(
+    call: &InstanceRunOsScript,
+    env: &NodeEnv,
+    attempted: &str,
+) -> Result<Vec<PathBuf>, Fault> {
+    let mut paths = Vec::new();
+    for disk in &call.disks {
+        match storage_of(env, disk, attempted)?.attach(disk).await {
+            Ok(Device::Path(path)) => paths.push(path),
+            Ok(Device::Record | Device::Rbd(_)) => {
+                let text = format!("disk {} has no device on the node", disk.index);
+                return Err(Fault::new(FaultCode::WrongState, text).within(attempted));
+            }
+            Err(error) => return Err(fault(&error, attempted)),
+        }
+    }
+    Ok(paths)
+}
+
+/// Returns warnings.
+async fn release(call: &InstanceRunOsScript, env: &NodeEnv) -> Vec<String> {
+    for disk in &call.disks {
+        if let Ok(storage) = env.storage.get(disk.template()) {
+            // If it stays open, detaching says so.
+            let _open = await_closed(&*storage, disk).await;
+        }
+    }
+    detach_all(env, &call.disks).await
+}
+
+fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
+    match &call.secret {
+        SecretParams::Given(secret) => call.private.with(secret),
+        SecretParams::Sealed { .. } => call.private.clone(),
+    }
+}
+
+fn variables(
+    call: &InstanceRunOsScript,
+    definition: &OsDefinition,
+    paths: &[PathBuf],
+) -> BTreeMap<String, String> {
+    let variant = match (split_variant(&call.os).1, definition.variants.first()) {
+        (_, None) => "",
+        ("", Some(first)) => first,
+        (variant, _) => variant,
+    };
+    let own = [
+        ("PATH", "/sbin:/bin:/usr/sbin:/usr/bin"),
+        ("OS_API_VERSION", &definition.api_version().to_string()),
+        ("OS_NAME", &definition.name),
+        ("OS_VARIANT", variant),
+        ("DEBUG_LEVEL", "0"),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let (mut all, hidden) = (call.env.clone(), hidden(call));
+    all.extend(own);
+    for (index, path) in paths.iter().enumerate() {
+        all.insert(format!("DISK_{index}_PATH"), path.display().to_string());
+    }
+    for name in hidden.names() {
+        all.insert(variable_of(name), hidden.reveal(name).unwrap_or_default().to_owned());
+    }
+    all
+}
+
+/// The first shell is killed with the daemon, or when the call is given up. The second one then
+/// gets SIGTERM, and can clean up.
+fn command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) -> Command {
+    Command::new("/usr/bin/setpriv")
+        .args(["--pdeathsig", "KILL", "sh", "-c", r#""$@"; exit $?"#, "sh"])
+        .args(["setpriv", "--pdeathsig", "TERM", "sh", "-c", include_str!("os_script.sh"), "sh"])
+        .args([log, &Path::new(&definition.path).join(call.script.as_str())])
+        .args((call.script == OsScript::Verify).then_some("parameters"))
+        .cwd(&definition.path)
+        .timeout(TIME_MAX)
+}
+
+/// Returns the end of the script's output.
+async fn run(
+    call: &InstanceRunOsScript,
+    env: &NodeEnv,
+    definition: &OsDefinition,
+    paths: &[PathBuf],
+) -> Result<Vec<String>, Fault> {
+    let log = log_of(call, env);
+    on_log(env, &log, make_room).await?;
+    let command = command(call, definition, &log).only_env(variables(call, definition, paths));
+    let failure = tokio::select! {
+        biased;
+        ran = env.scripts.run(command) => ran.err().map(|error| match error {
+            CommandError::Failed { status, .. } => format!("ended with {status}"),
+            CommandError::TimedOut { timeout, .. } => format!("was killed after {timeout:?}"),
+            CommandError::CannotStart { source, .. } => format!("could not start: {source}"),
+            other => format!("failed: {other}"),
+        }),
+        () = watch(env, &log, paths) => {
+            Some(format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes"))
+        }
+    };
+    if failure.is_some() {
+        await_end(env, &log).await;
+    }
+    let lines = last_lines(&on_log(env, &log, tail).await.unwrap_or_default(), &hidden(call));
+    let Some(failure) = failure else {
+        return Ok(lines.iter().map(|line| format!("{}: {line}", call.script.as_str())).collect());
+    };
+    let code = match call.script {
+        OsScript::Verify => FaultCode::WrongInput,
+        _ => FaultCode::EnvironmentError,
+    };
+    let (script, os, log) = (call.script.as_str(), &call.os, log.display());
+    let text = format!("script {script} of OS {os} {failure}; {log} ends:\n{}", lines.join("\n"));
+    Err(Fault::new(code, text))
+}
+
+async fn on_log<T: Send + 'static>(
+    env: &NodeEnv,
+    log: &Path,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, Fault> {
+    let (attempted, log) = ("use the log of an OS script", log.to_owned());
+    let done = env.on_disk(attempted, move || work(&log)).await;
+    let done = done.map_err(|error| pool_fault(&error, attempted))?;
+    done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
+}
+
+/// Reports progress while the script prints or writes to a disk. Returns if it prints too much.
+async fn watch(env: &NodeEnv, log: &Path, disks: &[PathBuf]) {
+    let mut before = None;
+    loop {
+        tokio::time::sleep(LOOK_PAUSE).await;
+        let disks = disks.to_vec();
+        let look = move |log: &Path| {
+            Ok((log.metadata()?.len(), disks.iter().map(|it| writes(it)).collect::<Vec<_>>()))
+        };
+        let now = on_log(env, log, look).await.ok();
+        if now.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
+            return;
+        }
+        if now != before {
+            progress::made();
+        }
+        before = now;
+    }
+}
+
+/// Something that changes when a file or a block device is written.
+fn writes(disk: &Path) -> Option<String> {
+    let about = disk.metadata().ok()?;
+    if about.is_file() {
+        return Some(format!("{}.{}", about.mtime(), about.mtime_nsec()));
+    }
+    let [major, minor] = [nix::sys::stat::major, nix::sys::stat::minor].map(|it| it(about.rdev()));
+    let counters = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    // The sectors that were written. Others read it too, such as udev and LVM.
+    counters.split_whitespace().nth(6).map(str::to_owned)
+}
+
+/// Removes the oldest logs, and an earlier one of this name with its lock.
+fn make_room(log: &Path) -> io::Result<()> {
+    let dir = log.parent().unwrap_or(log);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let dated = |it: std::fs::DirEntry| Some((it.metadata().ok()?.modified().ok()?, it.path()));
+    let mut all: Vec<_> = std::fs::read_dir(dir)?.flatten().filter_map(dated).collect();
+    all.sort();
+    let old = all.iter().rev().skip(LOGS_KEPT - 1).map(|(_, path)| path.as_path());
+    old.chain([log]).try_for_each(gantry_host::durable::remove)
+}
+
+/// Whole lines only: a secret that is cut in two would not be recognized.
+fn tail(log: &Path) -> io::Result<String> {
+    let (mut file, mut bytes) = (std::fs::File::open(log)?, Vec::new());
+    let start = file.metadata()?.len().saturating_sub(TAIL_BYTES);
+    file.seek(SeekFrom::Start(start))?;
+    file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(if start == 0 { &text } else { text.split_once('\n').unwrap_or_default().1 }.to_owned())
+}
+
+/// Without hidden values, which a script with `set -x` prints, and without control characters.
+fn last_lines(output: &str, hidden: &PrivateParams) -> Vec<String> {
+    let values = hidden.names().filter_map(|name| hidden.reveal(name)).flat_map(str::lines);
+    let mut values: Vec<_> = values.filter(|value| !value.is_empty()).collect();
+    // One may contain another.
+    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    let output = values.iter().fold(output.to_owned(), |text, value| text.replace(value, "\0"));
+    let lines = output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
+    let shown = |line: &str| line.replace('\0', REDACTED).replace(char::is_control, " ");
+    let mut lines: Vec<_> = lines.rev().take(TAIL_LINES).map(shown).collect();
+    lines.reverse();
+    lines
+}

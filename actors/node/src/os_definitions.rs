@@ -1,0 +1,79 @@
+//! Reads OS definitions from disk (X70 to X74).
+
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use gantry_host::may_execute;
+use gantry_model::os::{API_VERSIONS, API_WITH_PARAMETERS, API_WITH_VARIANTS, OsDefinition};
+
+/// Most directories that are read, and the longest list in one. All of it is in an answer to the
+/// master, and real ones have a few lines.
+const DEFINITIONS_MAX: usize = 256;
+const LIST_BYTES_MAX: u64 = 16 * 1024;
+
+/// The directories in these places, in their order and then by name. Blocks.
+pub(crate) fn read_all(places: &[PathBuf]) -> Vec<OsDefinition> {
+    let in_place = |place: &PathBuf| {
+        let entries = std::fs::read_dir(place).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let mut names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
+        names.sort();
+        names.into_iter().map(|name| (place.join(&name), name)).collect::<Vec<_>>()
+    };
+    let dirs = places.iter().flat_map(in_place).filter(|(dir, _)| dir.is_dir());
+    let read = |(dir, name): (PathBuf, String)| {
+        let path = dir.display().to_string();
+        let mut definition = OsDefinition { name, path, trusted: true, ..OsDefinition::default() };
+        definition.problem = fill(&dir, &mut definition).err();
+        definition
+    };
+    dirs.take(DEFINITIONS_MAX).map(read).collect()
+}
+
+fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), String> {
+    let required = |file| lines(dir, file)?.ok_or_else(|| format!("{file} is missing"));
+    let number = |line: &String| {
+        line.parse().map_err(|_| format!("ganeti_api_version has {line:?} instead of a number"))
+    };
+    definition.api_versions =
+        required("ganeti_api_version")?.iter().map(number).collect::<Result<_, _>>()?;
+    let version = definition.api_version();
+    if version == 0 {
+        return Err(format!("ganeti_api_version has none of the versions {API_VERSIONS:?}"));
+    }
+    definition.trusted = !dir.join("create_untrusted").exists();
+    let create = if definition.trusted { "create" } else { "create_untrusted" };
+    let verify = (version >= API_WITH_PARAMETERS).then_some("verify");
+    let mut scripts = [create, "export", "import", "rename"].into_iter().chain(verify);
+    if let Some(script) = scripts.find(|script| !may_execute(&dir.join(script))) {
+        return Err(format!("script {script} is missing or not executable"));
+    }
+    if version >= API_WITH_VARIANTS {
+        definition.variants = lines(dir, "variants.list")?.unwrap_or_default();
+    }
+    if version >= API_WITH_PARAMETERS {
+        let parameter = |line: &String| {
+            let (name, text) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+            (name.to_owned(), text.trim_start().to_owned())
+        };
+        definition.parameters = required("parameters.list")?.iter().map(parameter).collect();
+    }
+    Ok(())
+}
+
+/// Without empty lines and comments; nothing if there is no such file.
+fn lines(dir: &Path, file: &str) -> Result<Option<Vec<String>>, String> {
+    let (path, mut text) = (dir.join(file), String::new());
+    let unreadable = |error| format!("{file} cannot be read: {error}");
+    match path.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(unreadable(error)),
+        Ok(about) if about.is_file() && about.len() <= LIST_BYTES_MAX => {}
+        Ok(_) => return Err(format!("{file} is not a file of at most {LIST_BYTES_MAX} bytes")),
+    }
+    std::fs::File::open(path)
+        .and_then(|mut it| it.read_to_string(&mut text))
+        .map_err(unreadable)?;
+    let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+    Ok(Some(lines.map(str::to_owned).collect()))
+}

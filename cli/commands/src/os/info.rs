@@ -1,0 +1,71 @@
+//! `gantry os info` (C129)
+
+use gantry_model::os::split_variant;
+use serde_json::Value;
+
+use super::{ask, show, words};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::PriorityArgs;
+use crate::records::{entries, items, leaf};
+
+const FIELDS: [&str; 9] = [
+    "name",
+    "valid",
+    "hidden",
+    "blacklisted",
+    "api_versions",
+    "variants",
+    "parameters",
+    "osparams",
+    "trusted",
+];
+
+/// Show the variants and parameters of OS definitions
+///
+/// Example: gantry os info debootstrap
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Definitions to show; without any, all of them
+    #[arg(value_name = "OS")]
+    names: Vec<String>,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+fn description(os: &Value) -> Vec<String> {
+    let flag =
+        |name: &str| format!("  - {name}: {}", if os[name] == true { "True" } else { "False" });
+    let mut lines = vec![format!("{}:", leaf(&os["name"]))];
+    lines.extend(["valid", "hidden", "blacklisted"].map(flag));
+    let mut list = |title: &str, all: Vec<String>| {
+        lines.push(format!("  - {title}:"));
+        lines.extend(all.iter().map(|entry| format!("    - {entry}")));
+    };
+    if os["valid"] == true {
+        let parameter = |it: &Value| format!("{}: {}", leaf(&it[0]), leaf(&it[1]));
+        list("API versions", words(&os["api_versions"]));
+        list("variants", words(&os["variants"]));
+        list("parameters", items(&os["parameters"]).iter().map(parameter).collect());
+    }
+    for (name, defaults) in entries(&os["osparams"]) {
+        let all = entries(defaults).map(|(key, value)| format!("{key}: {}", leaf(value)));
+        list(&format!("defaults of {name}"), all.collect());
+    }
+    lines.push(flag("trusted"));
+    lines
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let mut systems = ask(ctx, &FIELDS, args.priority).await?;
+    let is = |os: &Value, name: &String| os["name"] == split_variant(name).0;
+    for name in args.names.iter().filter(|name| !systems.iter().any(|os| is(os, name))) {
+        // As in Ganeti this is no error.
+        ctx.warn(&format!("No node has OS {name}; `gantry os diagnose` lists all definitions."))?;
+    }
+    systems.retain(|os| args.names.is_empty() || args.names.iter().any(|name| is(os, name)));
+    if systems.is_empty() && !args.names.is_empty() && !ctx.json() {
+        return Ok(());
+    }
+    show(ctx, &systems, description)
+}

@@ -1,0 +1,36 @@
+//! `gantry os list` (C127)
+
+use super::{ask, words};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::PriorityArgs;
+use crate::records::leaf;
+
+/// List the operating systems that can be installed on all nodes
+///
+/// Hidden and blacklisted ones are left out. If one is missing, `gantry os diagnose` says why.
+///
+/// Example: gantry os list
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Do not print the heading
+    #[arg(long)]
+    no_headers: bool,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let mut names = Vec::new();
+    for os in ask(ctx, &["name", "variants"], args.priority).await? {
+        let (name, variants) = (leaf(&os["name"]), words(&os["variants"]));
+        names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
+        names.extend(variants.is_empty().then_some(name));
+    }
+    if ctx.json() {
+        ctx.set_document(names.into());
+        return Ok(());
+    }
+    let heading = (!args.no_headers).then(|| "Name".to_owned());
+    heading.iter().chain(&names).try_for_each(|line| ctx.say(line))
+}

@@ -1,0 +1,71 @@
+//! `gantry os`, `gnt-os`.
+
+mod diagnose;
+mod info;
+mod list;
+mod modify;
+
+use gantry_model::opcodes::OsDiagnose;
+use serde_json::Value;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+use crate::records::{items, leaf};
+
+/// Commands on OS definitions.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum OsCommand {
+    List(list::Args),
+    Diagnose(diagnose::Args),
+    Info(info::Args),
+    Modify(modify::Args),
+}
+
+impl OsCommand {
+    pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::List(args) => list::run(ctx, args).await,
+            Self::Diagnose(args) => diagnose::run(ctx, args).await,
+            Self::Info(args) => info::run(ctx, args).await,
+            Self::Modify(args) => modify::run(ctx, args).await,
+        }
+    }
+}
+
+fn words(value: &Value) -> Vec<String> {
+    items(value).iter().map(leaf).collect()
+}
+
+/// An object with these fields for each definition.
+async fn ask(
+    ctx: &mut Context<'_>,
+    fields: &[&str],
+    priority: PriorityArgs,
+) -> Result<Vec<Value>, CommandError> {
+    let options = OpOptions { priority: priority.priority.number(), ..OpOptions::default() };
+    let output_fields: Vec<_> = fields.iter().map(ToString::to_string).collect();
+    let op = OsDiagnose { output_fields: output_fields.clone(), names: Vec::new() };
+    let request = ctx.request(op, &options);
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let object = |row| output_fields.iter().cloned().zip(items(row).iter().cloned()).collect();
+    Ok(rows.iter().map(|row| Value::Object(object(row))).collect())
+}
+
+/// Prints the lines of each, or all of them as JSON.
+fn show(
+    ctx: &mut Context<'_>,
+    systems: &[Value],
+    lines: fn(&Value) -> Vec<String>,
+) -> Result<(), CommandError> {
+    ctx.set_document(systems.into());
+    if ctx.json() {
+        return Ok(());
+    }
+    if systems.is_empty() {
+        return ctx.warn("No node has an OS definition; `gnt-cluster info` shows the search path.");
+    }
+    systems.iter().try_for_each(|os| ctx.say(&format!("{}\n", lines(os).join("\n"))))
+}

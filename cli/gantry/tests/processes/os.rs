@@ -1,0 +1,151 @@
+//! OS definitions, with real scripts. `tests/lab/os` runs those of Debian.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::rig::{Cluster, Finished, eventually};
+
+const ADD: &str = "instance add -t file -s 4M --no-start --no-nics -H fake web1.t";
+
+/// Writes its variables to the disk, between two marks.
+const RECORD: &str =
+    r#"{ echo BEGIN; env; echo END; } | dd of="$DISK_0_PATH" conv=notrunc status=none"#;
+
+/// Defines the OS `tiny` on a node. Its `verify` only accepts ext4.
+fn define(cluster: &Cluster, node: usize, create: &str) -> PathBuf {
+    let dir = cluster.node(node).state_dir.join("os/tiny");
+    std::fs::create_dir_all(&dir).expect("made");
+    let verify = r#"[ "$1 ${OSP_FS_TYPE:-ext4}" = "parameters ext4" ] || ! echo only ext4"#;
+    let scripts = [("create", create), ("rename", RECORD), ("verify", verify)];
+    for (name, text) in scripts.into_iter().chain([("import", ""), ("export", "")]) {
+        std::fs::write(dir.join(name), format!("#!/bin/sh\n{text}\n")).expect("written");
+        std::fs::set_permissions(dir.join(name), std::fs::Permissions::from_mode(0o755))
+            .expect("set");
+    }
+    for (name, text) in [
+        ("ganeti_api_version", "5\n20\n"),
+        ("variants.list", "# sizes\nsmall\n\nbig\n"),
+        ("parameters.list", "fs-type the file system\nkey\nword  a password\n"),
+    ] {
+        std::fs::write(dir.join(name), text).expect("written");
+    }
+    dir
+}
+
+fn run(cluster: &Cluster, line: &str) -> Finished {
+    cluster.gantry(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn add(cluster: &Cluster, more: &str) -> Finished {
+    run(cluster, &format!("{ADD} {more}"))
+}
+
+fn assert_told(cluster: &Cluster, variables: &[&str]) {
+    let disk = std::fs::read(cluster.disk_files().first().expect("a disk")).expect("reads");
+    let disk = String::from_utf8_lossy(&disk);
+    let told: Vec<_> = disk.lines().take_while(|line| *line != "END").collect();
+    for variable in variables {
+        assert!(told.contains(variable), "no {variable} in {told:#?}");
+    }
+}
+
+fn is_in_any_file(dir: &Path, text: &[u8]) -> bool {
+    std::fs::read_dir(dir).expect("lists").flatten().any(|entry| match entry.path() {
+        path if path.is_dir() => is_in_any_file(&path, text),
+        path if !path.is_file() => false,
+        path => std::fs::read(path).is_ok_and(|all| all.windows(text.len()).any(|it| it == text)),
+    })
+}
+
+// covers: S47 X70 X72 X73 X75 X76 X78 X79 C69 O33
+#[test]
+fn scripts_install_reinstall_and_rename_with_ganetis_variables() {
+    let cluster = Cluster::of_one();
+    define(
+        &cluster,
+        1,
+        &format!("{RECORD}; echo installed from $(cat variants.list | wc -l) lines"),
+    );
+    run(&cluster, "os modify -O key=shared,word=shared tiny").success();
+    assert!(add(&cluster, "-o tiny+big -O key=own").success().contains("installed from 4 lines"));
+    let parameters = ["OSP_KEY=own", "OSP_WORD=shared"];
+    assert_told(&cluster, &parameters);
+    assert_told(
+        &cluster,
+        &["OS_API_VERSION=20", "OS_VARIANT=big", "DISK_COUNT=1", "DISK_0_SIZE=4"],
+    );
+    run(&cluster, "instance reinstall -f -o tiny+small web1.t").success();
+    assert_told(&cluster, &["INSTANCE_REINSTALL=1", "INSTANCE_OS=tiny+small", parameters[0]]);
+    run(&cluster, "instance rename web1.t web2.t").success();
+    assert_told(&cluster, &["OLD_INSTANCE_NAME=web1.t", "INSTANCE_NAME=web2.t"]);
+}
+
+// covers: X73 X74 X77 P51
+#[test]
+fn what_the_definition_does_not_accept_is_refused_and_leaves_nothing() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "echo no mirror >&2; exit 3");
+    run(&cluster, "os modify --blacklisted yes tiny+small").success();
+    for (options, why) in [
+        ("-o other", "not in the search path"),
+        ("-o ../os/tiny+big", "not in the search path"),
+        ("-o tiny", "must include a variant"),
+        ("-o tiny+huge", "small, big"),
+        ("-o tiny+small", "not allowed"),
+        ("-o tiny+big -O colour=red", "no parameter colour"),
+        ("-o tiny+big -O fs-type=xfs", "only ext4"),
+        ("-o tiny+huge --force-variant", "no mirror"),
+    ] {
+        let refused = add(&cluster, options);
+        assert!(refused.failure(1).contains(why), "{options}: {}", refused.failure(1));
+    }
+    assert!(cluster.disk_files().is_empty() && cluster.instances().is_empty());
+}
+
+// covers: X74 Q13
+#[test]
+fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, &format!("{RECORD}; echo the key is $OSP_KEY"));
+    let hidden =
+        "-o tiny+big --os-parameters-private key=sesame --os-parameters-secret word=hunter2";
+    assert!(add(&cluster, hidden).success().contains("the key is <redacted>"));
+    assert_told(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
+    assert!(!cluster.job(cluster.jobs().last().expect("one").0).to_string().contains("sesame"));
+    assert!(is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
+    assert!(!is_in_any_file(&cluster.node(1).state_dir, b"hunter2"));
+}
+
+#[test]
+fn a_script_dies_with_its_daemon_and_is_not_run_again() {
+    let mut cluster = Cluster::of_one();
+    let dir = define(&cluster, 1, "exec 9>>runs; flock 9; echo once >&9; sleep 600 & wait");
+    let client = cluster.spawn(1, &format!("{ADD} -o tiny+big").split(' ').collect::<Vec<_>>());
+    let runs = || std::fs::read_to_string(dir.join("runs")).unwrap_or_default();
+    eventually("the script runs", || (runs() == "once\n").then_some(()));
+    cluster.kill(1);
+    cluster.start(1);
+    assert!(client.finish().failure(1).contains("was interrupted"));
+    let lock = std::fs::File::open(dir.join("runs")).expect("opens");
+    assert!(lock.try_lock().is_ok(), "all its processes have ended");
+    assert_eq!((runs().as_str(), cluster.disk_files().len()), ("once\n", 0));
+}
+
+// covers: S120 C127 C128 C129 C130 O57 X59 X71
+#[test]
+fn an_os_is_listed_if_it_works_on_all_nodes() {
+    let cluster = Cluster::of(2);
+    define(&cluster, 2, RECORD);
+    let broken = define(&cluster, 1, RECORD).join("rename");
+    std::fs::remove_file(broken).expect("removed");
+    assert_eq!(run(&cluster, "os list").success(), "Name\n");
+    assert_eq!(run(&cluster, "os diagnose").code(), Some(1));
+    add(&cluster, "-o tiny+big").success();
+    assert_eq!(run(&cluster, "instance list --no-headers -o pnode").success().trim(), "node2.t");
+    define(&cluster, 1, RECORD);
+    assert_eq!(run(&cluster, "os list --no-headers").success(), "tiny+small\ntiny+big\n");
+    assert!(run(&cluster, "os info tiny").success().contains("    - word: a password\n"));
+    run(&cluster, "os modify --hidden yes tiny").success();
+    assert_eq!(run(&cluster, "os list").success(), "Name\n");
+    assert!(run(&cluster, "os diagnose").success().contains("[global status: valid] [hidden]"));
+}
