@@ -78,8 +78,8 @@ impl Act {
         Self::Config(vec![delta])
     }
 
-    /// The node and the guest, if it gives that time to shut down, sends it to another node, or
-    /// copies its disks. Such a call can be cut short.
+    /// The node and the guest, if it gives that time to shut down, sends it to another node,
+    /// copies its disks, or installs it. Such a call can be cut short.
     #[must_use]
     pub fn awaits_guest(&self) -> Option<(NodeUuid, InstanceUuid)> {
         let Self::Call { node, call } = self else { return None };
@@ -90,6 +90,9 @@ impl Act {
             }
             NodeCall::InstanceCopyDisks(copy) if matches!(copy.stage, CopyStage::Run { .. }) => {
                 Some((*node, copy.instance))
+            }
+            NodeCall::InstanceRunOsScript(it) if it.script != crate::os::OsScript::Rename => {
+                Some((*node, it.instance))
             }
             NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
                 Some((*node, it.instance))

@@ -222,6 +222,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceStop(_)
                 | NodeCall::InstanceCopyDisks(_)
                 | NodeCall::InstanceSnapshot(_)
+                | NodeCall::InstanceRunOsScript(_)
         ) {
             self.env.stops.begin(self.instance);
         }

@@ -13,7 +13,7 @@ use gantry_host::{Command, CommandError, Device, progress};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
 use gantry_model::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
-use gantry_model::params::{PrivateParams, REDACTED, SecretParams};
+use gantry_model::params::{PrivateParams, SecretParams};
 
 use super::disk::{await_closed, fault, refuse_in_use, storage_of};
 use super::{CallHandler, instance::detach_all};
@@ -36,7 +36,7 @@ const TAIL_LINES: usize = 20;
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a killed script may take to release its disks. A recovery has a minute.
-const END_SECONDS_MAX: &str = "50";
+const END_SECONDS_MAX: &str = "40";
 
 pub(crate) async fn definitions(env: &NodeEnv) -> Result<Vec<OsDefinition>, Fault> {
     let (scripts, attempted) = (Arc::clone(&env.scripts), "read the OS definitions");
@@ -73,6 +73,7 @@ impl CallHandler for InstanceRunOsScript {
         async move {
             let log = log_of(self, env);
             await_end(env, &log).await;
+            let _logged = detach_all(env, &self.disks).await;
             Recovery::Unknown(format!(
                 "script {} of OS {} was interrupted, or did nothing for ten minutes; its output \
                  is in {} on node {}",
@@ -183,32 +184,41 @@ async fn run(
     let log = log_of(call, env);
     on_log(env, &log, make_room).await?;
     let command = command(call, definition, &log).only_env(variables(call, definition, paths));
-    let failure = tokio::select! {
-        biased;
-        ran = env.scripts.run(command) => ran.err().map(|error| match error {
-            CommandError::Failed { status, .. } => format!("ended with {status}"),
-            CommandError::TimedOut { timeout, .. } => format!("was killed after {timeout:?}"),
-            CommandError::CannotStart { source, .. } => format!("could not start: {source}"),
-            other => format!("failed: {other}"),
-        }),
-        () = watch(env, &log, paths) => {
-            Some(format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes"))
-        }
-    };
-    if failure.is_some() {
-        await_end(env, &log).await;
-    }
-    let lines = last_lines(&on_log(env, &log, tail).await.unwrap_or_default(), &hidden(call));
-    let Some(failure) = failure else {
-        return Ok(lines.iter().map(|line| format!("{}: {line}", call.script.as_str())).collect());
-    };
     let code = match call.script {
         OsScript::Verify => FaultCode::WrongInput,
         _ => FaultCode::EnvironmentError,
     };
-    let (script, os, log) = (call.script.as_str(), &call.os, log.display());
-    let text = format!("script {script} of OS {os} {failure}; {log} ends:\n{}", lines.join("\n"));
-    Err(Fault::new(code, text))
+    let failure = tokio::select! {
+        biased;
+        ran = env.scripts.run(command) => ran.err().map(|error| (code, how_it_failed(&error))),
+        killed = watch(call, env, paths) => Some(killed),
+    };
+    if failure.is_some() {
+        await_end(env, &log).await;
+    }
+    // A script can print a hidden value in any form, as `set -x` does.
+    let lines = match hidden(call).names().next() {
+        Some(_) => Vec::new(),
+        None => last_lines(&on_log(env, &log, tail).await.unwrap_or_default()),
+    };
+    let (script, os) = (call.script.as_str(), &call.os);
+    let Some((code, failure)) = failure else {
+        if call.secret.names().next().is_some() {
+            on_log(env, &log, gantry_host::durable::remove).await?;
+        }
+        return Ok(lines.iter().map(|line| format!("{script}: {line}")).collect());
+    };
+    let text = format!("script {script} of OS {os} {failure}; its output is in {}", log.display());
+    Err(Fault::new(code, [vec![text], lines].concat().join("\n")))
+}
+
+fn how_it_failed(error: &CommandError) -> String {
+    match error {
+        CommandError::Failed { status, .. } => format!("ended with {status}"),
+        CommandError::TimedOut { timeout, .. } => format!("was killed after {timeout:?}"),
+        CommandError::CannotStart { source, .. } => format!("could not start: {source}"),
+        other => format!("failed: {other}"),
+    }
 }
 
 async fn on_log<T: Send + 'static>(
@@ -222,18 +232,27 @@ async fn on_log<T: Send + 'static>(
     done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
 }
 
-/// Reports progress while the script prints or writes to a disk. Returns if it prints too much.
-async fn watch(env: &NodeEnv, log: &Path, disks: &[PathBuf]) {
-    let mut before = None;
+/// Reports progress while the script prints or writes to a disk. Returns why it must be killed.
+async fn watch(
+    call: &InstanceRunOsScript,
+    env: &NodeEnv,
+    disks: &[PathBuf],
+) -> (FaultCode, String) {
+    let (log, mut before) = (&log_of(call, env), None);
+    let mut patience = env.stops.patience(call.instance, TIME_MAX);
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
+        if matches!(patience.left(), gantry_hv::Left::GivenUp) {
+            return (FaultCode::Canceled, "was killed".to_owned());
+        }
         let disks = disks.to_vec();
         let look = move |log: &Path| {
             Ok((log.metadata()?.len(), disks.iter().map(|it| writes(it)).collect::<Vec<_>>()))
         };
         let now = on_log(env, log, look).await.ok();
         if now.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
-            return;
+            let why = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
+            return (FaultCode::EnvironmentError, why);
         }
         if now != before {
             progress::made();
@@ -265,25 +284,18 @@ fn make_room(log: &Path) -> io::Result<()> {
     old.chain([log]).try_for_each(gantry_host::durable::remove)
 }
 
-/// Whole lines only: a secret that is cut in two would not be recognized.
 fn tail(log: &Path) -> io::Result<String> {
     let (mut file, mut bytes) = (std::fs::File::open(log)?, Vec::new());
     let start = file.metadata()?.len().saturating_sub(TAIL_BYTES);
     file.seek(SeekFrom::Start(start))?;
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
-    let text = String::from_utf8_lossy(&bytes);
-    Ok(if start == 0 { &text } else { text.split_once('\n').unwrap_or_default().1 }.to_owned())
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Without hidden values, which a script with `set -x` prints, and without control characters.
-fn last_lines(output: &str, hidden: &PrivateParams) -> Vec<String> {
-    let values = hidden.names().filter_map(|name| hidden.reveal(name)).flat_map(str::lines);
-    let mut values: Vec<_> = values.filter(|value| !value.is_empty()).collect();
-    // One may contain another.
-    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-    let output = values.iter().fold(output.to_owned(), |text, value| text.replace(value, "\0"));
+/// Without control characters, which would reach the operator's terminal.
+fn last_lines(output: &str) -> Vec<String> {
     let lines = output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
-    let shown = |line: &str| line.replace('\0', REDACTED).replace(char::is_control, " ");
+    let shown = |line: &str| line.replace(char::is_control, " ");
     let mut lines: Vec<_> = lines.rev().take(TAIL_LINES).map(shown).collect();
     lines.reverse();
     lines

@@ -106,29 +106,47 @@ fn what_the_definition_does_not_accept_is_refused_and_leaves_nothing() {
 #[test]
 fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
     let cluster = Cluster::of_one();
-    define(&cluster, 1, &format!("{RECORD}; echo the key is $OSP_KEY"));
+    define(&cluster, 1, &format!("{RECORD}; echo the key is $OSP_KEY $OSP_WORD"));
     let hidden =
         "-o tiny+big --os-parameters-private key=sesame --os-parameters-secret word=hunter2";
-    assert!(add(&cluster, hidden).success().contains("the key is <redacted>"));
+    assert!(!add(&cluster, hidden).success().contains("the key is"));
     assert_told(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
     assert!(!cluster.job(cluster.jobs().last().expect("one").0).to_string().contains("sesame"));
     assert!(is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"hunter2"));
 }
 
-#[test]
-fn a_script_dies_with_its_daemon_and_is_not_run_again() {
+/// Does something while a script runs. Returns why its job has failed.
+fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
     let mut cluster = Cluster::of_one();
     let dir = define(&cluster, 1, "exec 9>>runs; flock 9; echo once >&9; sleep 600 & wait");
     let client = cluster.spawn(1, &format!("{ADD} -o tiny+big").split(' ').collect::<Vec<_>>());
     let runs = || std::fs::read_to_string(dir.join("runs")).unwrap_or_default();
     eventually("the script runs", || (runs() == "once\n").then_some(()));
-    cluster.kill(1);
-    cluster.start(1);
-    assert!(client.finish().failure(1).contains("was interrupted"));
+    interrupt(&mut cluster);
+    let why = client.finish().failure(1).to_owned();
     let lock = std::fs::File::open(dir.join("runs")).expect("opens");
     assert!(lock.try_lock().is_ok(), "all its processes have ended");
     assert_eq!((runs().as_str(), cluster.disk_files().len()), ("once\n", 0));
+    why
+}
+
+#[test]
+fn a_script_dies_with_its_daemon_and_is_not_run_again() {
+    let why = interrupted_by(|cluster| {
+        cluster.kill(1);
+        cluster.start(1);
+    });
+    assert!(why.contains("was interrupted"), "{why}");
+}
+
+#[test]
+fn a_script_ends_when_its_job_is_canceled() {
+    let why = interrupted_by(|cluster| {
+        let job = cluster.jobs().last().expect("one").0;
+        run(cluster, &format!("job cancel {job}")).success();
+    });
+    assert!(why.contains("canceled"), "{why}");
 }
 
 // covers: S120 C127 C128 C129 C130 O57 X59 X71

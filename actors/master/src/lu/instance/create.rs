@@ -8,6 +8,8 @@ mod placing;
 mod wipe;
 mod words;
 
+use std::collections::BTreeSet;
+
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
@@ -249,7 +251,11 @@ impl LogicalUnit for InstanceCreate {
             let start = guest::start_step(&plan.spec, &plan.node, false);
             steps.push(start.says("* starting instance..."));
         }
-        keeping(steps, &Vec::from_iter(address_locks(self.nics.iter())))
+        // Only a reserved address keeps a network from being removed without its lock.
+        let networks = instance.nics.iter().filter(|nic| nic.ip.is_none());
+        let networks: BTreeSet<_> = networks.filter_map(|nic| nic.network).collect();
+        let networks = networks.into_iter().map(|it| (LockName::network(it), LockMode::Shared));
+        keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
@@ -441,7 +447,7 @@ fn new_instance(
         admin_state: AdminState::Down,
         run_epoch: RunEpoch(0),
         open_migration: None,
-        unstopped: std::collections::BTreeSet::new(),
+        unstopped: BTreeSet::new(),
         snapshots: Vec::new(),
         ctime: facts.now,
         mtime: facts.now,

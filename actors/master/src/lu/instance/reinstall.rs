@@ -63,7 +63,7 @@ impl LogicalUnit for InstanceReinstall {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?.uuid;
-        let mut queries = vec![(node, guest::guest_query(instance))];
+        let mut queries = guest::all_queries(state, instance)?;
         if let Some(path) = osparams(self, instance).remove(OS_IMAGE) {
             queries.push((node, Question::image(&path).into()));
         }
@@ -92,6 +92,7 @@ impl LogicalUnit for InstanceReinstall {
             let text = format!("Instance {name} is running, cannot reinstall");
             return Err(Fault::new(FaultCode::WrongState, text));
         }
+        guest::not_elsewhere(state, facts, instance, None)?;
         super::growth::check_finished(instance)?;
         let osparams = osparams(self, instance);
         let image = osparams.get(OS_IMAGE).cloned();
@@ -146,7 +147,7 @@ impl LogicalUnit for InstanceReinstall {
         }
         if let Some(scripts) = &plan.scripts {
             let says = "Running the instance OS create scripts...";
-            steps.extend(scripts.run(OsScript::Create, |step| step.settles().says(says)));
+            steps.extend(scripts.run(OsScript::Create, |step| step.says(says)));
         }
         if let Some((os, osparams)) = plan.os.clone() {
             let says =
