@@ -97,7 +97,7 @@ pub trait CertificateSigner: Send + Sync + 'static {
     /// Opens a secret of the log.
     ///
     /// # Errors
-    /// When there is none of that name, or this node does not have its key.
+    /// When the log has no secret with this name, or this node lacks the key.
     fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError>;
 
     /// Makes the cluster key that follows, durably, and seals every secret with it. Asked again

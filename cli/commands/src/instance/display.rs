@@ -34,7 +34,7 @@ impl Display {
         Self::new(instance, port, uses_tls, |name| params[name].as_str())
     }
 
-    /// That of the running guest.
+    /// The display that the running guest was started with.
     pub(super) fn opened(instance: &Record<'_>, opened: &OpenedDisplay) -> Option<Self> {
         let uses_tls = opened.hvparams.get("spice_use_tls") == Some(ParamRef::Flag(true));
         Self::new(instance, opened.port?, uses_tls, |name| match opened.hvparams.get(name) {
