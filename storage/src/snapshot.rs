@@ -13,7 +13,7 @@ use crate::error::StorageError;
 
 /// Disks that can have snapshots.
 pub trait Snapshot: Send + Sync {
-    /// Takes a read-only snapshot of `disk`. Repeated with the same `id`, it returns the first one,
+    /// Takes [`Volume::snapshot`] of `disk`. Repeated with the same `id`, it returns the first one,
     /// so it is safe to call again after a crash.
     ///
     /// # Errors

@@ -6,6 +6,7 @@
 //! means stays: a script that has refused has still refused.
 
 use crate::errors::Fault;
+use crate::exports::CONFIG_BYTES_MAX;
 use crate::facts::Fact;
 use crate::hooks::HookFailure;
 use crate::messages::{LocalAct, LocalActEnd};
@@ -210,6 +211,17 @@ impl Fact {
                 }
             }
             Self::OsDefinitions(all) => shorten_definitions(all, &mut room),
+            Self::Exports(names) => {
+                names.truncate(GUESTS_MAX);
+                names.iter_mut().for_each(|name| cut(name, DETAIL_BYTES_MAX));
+            }
+            // A part of it would describe another instance.
+            Self::Export(Some(found)) => {
+                let names: usize = found.dump_bytes.keys().map(|it| it.len() + 8).sum();
+                if found.path.len() + names + found.config.to_text().len() > 2 * CONFIG_BYTES_MAX {
+                    return Self::No { reason: "the export's config.ini is too large".into() };
+                }
+            }
             Self::DelaySocket { path } => room.text(path),
             Self::Hooks(scripts) => {
                 room.texts(&mut scripts.pre);
@@ -217,6 +229,7 @@ impl Fact {
             }
             Self::No { reason } | Self::Unreachable { reason } => room.text(reason),
             Self::Guest(None)
+            | Self::Export(None)
             | Self::BootId(_)
             | Self::Host(_)
             | Self::Movable(None)

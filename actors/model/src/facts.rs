@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::disks::DiskTemplate;
+use crate::exports::FoundExport;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::objects::{GuestSpec, MirrorState, Volume};
@@ -62,6 +63,13 @@ pub enum FactQuery {
     Providers,
     /// Its OS definitions, also those that cannot be used.
     OsDefinitions,
+    /// The names of the exports that it keeps.
+    Exports,
+    /// The export in this directory, if there is one.
+    Export {
+        /// Absolute, or relative to its directory of exports.
+        path: String,
+    },
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -131,6 +139,10 @@ pub enum Fact {
     Providers(Vec<ProviderReport>),
     /// The definitions, in the order of the search path.
     OsDefinitions(Vec<OsDefinition>),
+    /// The names, sorted.
+    Exports(Vec<String>),
+    /// The export, if there is one.
+    Export(Option<Box<FoundExport>>),
     /// The image is there.
     Image {
         /// Its size, rounded up.
@@ -239,6 +251,11 @@ questions! {
     /// [`FactQuery::OsDefinitions`].
     os_definitions() -> Vec<OsDefinition>
         = FactQuery::OsDefinitions, Fact::OsDefinitions(all) => all;
+    /// [`FactQuery::Exports`].
+    exports() -> Vec<String> = FactQuery::Exports, Fact::Exports(names) => names;
+    /// [`FactQuery::Export`].
+    export(path: &str) -> Option<Box<FoundExport>>
+        = FactQuery::Export { path: path.to_owned() }, Fact::Export(found) => found;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;

@@ -12,6 +12,7 @@ pub mod answers;
 pub mod deltas;
 pub mod disks;
 pub mod errors;
+pub mod exports;
 pub mod facts;
 pub mod hooks;
 pub mod ids;

@@ -79,6 +79,10 @@ pub enum OsScript {
     Create,
     /// Changes the host name in the guest.
     Rename,
+    /// Writes a disk to its output.
+    Export,
+    /// Restores a disk from its input.
+    Import,
 }
 
 impl OsScript {
@@ -89,6 +93,8 @@ impl OsScript {
             Self::Verify => "verify",
             Self::Create => "create",
             Self::Rename => "rename",
+            Self::Export => "export",
+            Self::Import => "import",
         }
     }
 }

@@ -46,3 +46,6 @@ pub fn is_program_name(name: &str) -> bool {
 /// or one of several on its machine: what is installed there for the machine's own node is not for
 /// it, and it looks for scripts below its own directory.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/gantry";
+
+/// Where the machine's own daemon keeps exports (S73).
+pub const EXPORT_DIR: &str = "/srv/ganeti/export";

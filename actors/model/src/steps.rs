@@ -79,7 +79,7 @@ impl Act {
     }
 
     /// The node and the guest, if it gives that time to shut down, sends it to another node,
-    /// copies its disks, or installs it. Such a call can be cut short.
+    /// copies or dumps its disks, or installs it. Such a call can be cut short.
     #[must_use]
     pub fn awaits_guest(&self) -> Option<(NodeUuid, InstanceUuid)> {
         let Self::Call { node, call } = self else { return None };
@@ -94,6 +94,7 @@ impl Act {
             NodeCall::InstanceRunOsScript(it) if it.script != crate::os::OsScript::Rename => {
                 Some((*node, it.instance))
             }
+            NodeCall::InstanceDump(it) => Some((*node, it.disk.instance)),
             NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
                 Some((*node, it.instance))
             }

@@ -67,6 +67,8 @@ pub(crate) struct NodeEnv {
     pub(crate) departures: Departures,
     /// Disks that other nodes may read.
     pub(crate) offers: crate::calls::Offers,
+    /// Exports whose dumps other nodes may read or write.
+    pub(crate) grants: crate::calls::Grants,
     /// For what goes to other nodes beside the messages. Weak, because it holds this.
     pub(crate) link: OnceLock<Weak<dyn Link>>,
     journal: Arc<Journal>,
@@ -105,6 +107,7 @@ impl NodeEnv {
             arrivals: Arrivals::default(),
             departures: Departures::default(),
             offers: crate::calls::Offers::default(),
+            grants: crate::calls::Grants::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),

@@ -53,6 +53,8 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         FactQuery::OsDefinitions => {
             crate::calls::os_definitions(&env).await.map(Fact::OsDefinitions)
         }
+        FactQuery::Exports => crate::calls::look_at_exports(&env, None).await,
+        FactQuery::Export { path } => crate::calls::look_at_exports(&env, Some(path.clone())).await,
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {

@@ -19,6 +19,7 @@ mod delays;
 mod departures;
 mod disk_links;
 mod env;
+mod exports;
 mod facts;
 pub mod feed;
 pub mod journal;

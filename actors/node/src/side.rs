@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::arrivals::{Coming, GuestMemory, receive};
-use crate::calls::{DiskPart, receive_disk, send_part};
+use crate::calls::{DiskPart, DumpFile, receive_disk, send_part, serve_dump};
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
@@ -140,6 +140,7 @@ impl NodeSide {
             },
         )?;
         self.offer_disks()?;
+        self.serve_dumps()?;
         self.receive_disks()?;
         self.receive_pages()?;
         if let Some(link) = self.system.link() {
@@ -179,6 +180,23 @@ impl NodeSide {
             move |_, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
                 crate::arrivals::receive_pages(&env, coming, stream);
+            },
+        )
+    }
+
+    fn serve_dumps(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<DumpFile>(
+            move |peer, dump| match check.upgrade() {
+                Some(env) => env.grants.check(peer.node.into(), dump).map(drop),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |peer, dump, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = serve_dump(env, peer.node.into(), dump, stream);
+                // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
             },
         )
     }

@@ -6,6 +6,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, Subcommand};
 
 use crate::arity::wrong_arguments;
+use crate::backup::BackupCommand;
 use crate::cluster::ClusterCommand;
 use crate::context::Context;
 use crate::debug::DebugCommand;
@@ -84,6 +85,9 @@ pub(crate) enum GantryCommand {
     /// Manage rules that pause, reject or limit jobs
     #[command(subcommand)]
     Filter(FilterCommand),
+    /// Export and import instances
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Manage OS definitions
     #[command(subcommand)]
     Os(OsCommand),
@@ -130,6 +134,7 @@ impl GantryCommand {
             Self::Group(command) => command.run(ctx).await,
             Self::Network(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
+            Self::Backup(command) => command.run(ctx).await,
             Self::Os(command) => command.run(ctx).await,
             Self::Storage(command) => command.run(ctx).await,
             Self::Instance(command) => command.run(ctx).await,
@@ -174,6 +179,7 @@ impl GantryCommand {
             Self::Group(_) => "group",
             Self::Network(_) => "network",
             Self::Filter(_) => "filter",
+            Self::Backup(_) => "backup",
             Self::Os(_) => "os",
             Self::Storage(_) => "storage",
             Self::Instance(_) => "instance",
@@ -270,6 +276,9 @@ pub fn command_of(program: Program) -> Command {
         Program::Group => (GroupCommand::augment_subcommands(base), "Manage node groups"),
         Program::Network => (NetworkCommand::augment_subcommands(base), "Manage networks"),
         Program::Filter => (FilterCommand::augment_subcommands(base), "Manage job filters"),
+        Program::Backup => {
+            (BackupCommand::augment_subcommands(base), "Export and import instances")
+        }
         Program::Os => (OsCommand::augment_subcommands(base), "Manage OS definitions"),
         Program::Storage => {
             (StorageCommand::augment_subcommands(base), "Inspect external storage providers")
@@ -397,6 +406,7 @@ fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand,
         Program::Group => GantryCommand::Group(GroupCommand::from_arg_matches(matches)?),
         Program::Network => GantryCommand::Network(NetworkCommand::from_arg_matches(matches)?),
         Program::Filter => GantryCommand::Filter(FilterCommand::from_arg_matches(matches)?),
+        Program::Backup => GantryCommand::Backup(BackupCommand::from_arg_matches(matches)?),
         Program::Os => GantryCommand::Os(OsCommand::from_arg_matches(matches)?),
         Program::Storage => GantryCommand::Storage(StorageCommand::from_arg_matches(matches)?),
         Program::Instance => GantryCommand::Instance(InstanceCommand::from_arg_matches(matches)?),

@@ -1,8 +1,5 @@
 //! Commands of Ganeti that Gantry does not have yet. The refusal says so, and suggests nothing.
 
-/// Nouns that come later as a whole.
-const NOUNS: [&str; 1] = ["backup"];
-
 /// Verbs that come later, by noun.
 const VERBS: [(&str, &[&str]); 2] = [
     ("cluster", &["repair-disk-sizes", "upgrade", "verify", "verify-disks"]),
@@ -11,11 +8,7 @@ const VERBS: [(&str, &[&str]); 2] = [
 
 /// The name in Ganeti of a command that comes later. `words` are those behind `gantry`.
 pub(crate) fn comes_later(words: &[&str]) -> Option<String> {
-    let (noun, verb) = match words {
-        [noun, ..] if NOUNS.contains(noun) => return Some(format!("gnt-{noun}")),
-        [noun, verb, ..] => (noun, verb),
-        _ => return None,
-    };
+    let [noun, verb, ..] = words else { return None };
     let is_it = |(known, verbs): &&(&str, &[&str])| known == noun && verbs.contains(verb);
     VERBS.iter().find(is_it).map(|_| format!("gnt-{noun} {verb}"))
 }
@@ -30,7 +23,6 @@ mod tests {
             comes_later(&["cluster", "verify", "-v"]).as_deref(),
             Some("gnt-cluster verify")
         );
-        assert_eq!(comes_later(&["backup", "list"]).as_deref(), Some("gnt-backup"));
         assert_eq!(comes_later(&["cluster", "verif"]), None);
         let gantry = crate::app::command_of(crate::program::Program::Gantry);
         for (noun, verbs) in VERBS {
@@ -38,7 +30,5 @@ mod tests {
             let there = verbs.iter().find(|verb| noun.find_subcommand(verb).is_some());
             assert_eq!(there, None, "it is there now");
         }
-        let there = NOUNS.iter().find(|noun| gantry.find_subcommand(noun).is_some());
-        assert_eq!(there, None, "it is there now");
     }
 }

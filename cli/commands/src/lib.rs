@@ -10,6 +10,7 @@
 
 mod app;
 mod arity;
+mod backup;
 mod cluster;
 mod columns;
 mod command_log;

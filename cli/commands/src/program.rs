@@ -21,6 +21,8 @@ pub enum Program {
     Network,
     /// `gnt-filter`.
     Filter,
+    /// `gnt-backup`.
+    Backup,
     /// `gnt-os`.
     Os,
     /// `gnt-storage`.
@@ -53,13 +55,14 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
         Self::Group,
         Self::Network,
         Self::Filter,
+        Self::Backup,
         Self::Os,
         Self::Storage,
         Self::Instance,
@@ -86,6 +89,7 @@ impl Program {
             Self::Group => "gnt-group",
             Self::Network => "gnt-network",
             Self::Filter => "gnt-filter",
+            Self::Backup => "gnt-backup",
             Self::Os => "gnt-os",
             Self::Storage => "gnt-storage",
             Self::Instance => "gnt-instance",

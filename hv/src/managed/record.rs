@@ -98,11 +98,7 @@ impl Guest {
     }
 
     pub(super) async fn remove_witness(&self) -> Result<(), HvError> {
-        on_path("remove", witness_of(&self.dir), |dir| match std::fs::remove_dir_all(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        })
-        .await
+        on_path("remove", witness_of(&self.dir), gantry_host::durable::remove_dir).await
     }
 
     /// Records that the guest has ended. The driver's logs are kept.

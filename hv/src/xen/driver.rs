@@ -249,7 +249,7 @@ impl Xen {
         for file in guest.disks.iter().filter(|path| !path.starts_with("/dev")) {
             self.config.on_loops(file, "--detach").await?;
         }
-        on_path("remove", nic_files::dir(&guest.spec), nic_files::remove).await
+        on_path("remove", nic_files::dir(&guest.spec), durable::remove_dir).await
     }
 
     async fn unpause(&self, guest: &Guest) -> Result<(), HvError> {

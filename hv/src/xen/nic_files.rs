@@ -27,13 +27,6 @@ pub(super) fn write(spec: &GuestSpec, dir: &Path) -> io::Result<()> {
     })
 }
 
-pub(super) fn remove(dir: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}
-
 fn assignment(name: &str, value: &str) -> String {
     format!("{name}='{}'\n", value.replace('\'', r"'\''"))
 }

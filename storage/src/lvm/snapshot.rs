@@ -1,8 +1,8 @@
-//! Classic LVM snapshots. Thin volumes are not handled here.
+//! Classic LVM snapshots. Those of thin volumes are in `thin.rs`.
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{DiskLocation, DiskMode, Volume};
+use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::{LvmStorage, name_of};
@@ -17,9 +17,7 @@ impl Snapshot for LvmStorage {
     ) -> BoxFuture<'a, Result<Volume, StorageError>> {
         Box::pin(async move {
             let origin = name_of(disk)?;
-            let (group, name) = (origin.group.to_owned(), format!("{id}.snap"));
-            let location = DiskLocation::volume(group, name);
-            let snapshot = Volume { uuid: id, mode: DiskMode::Ro, location, ..disk.clone() };
+            let snapshot = disk.snapshot(id).ok_or(StorageError::NoSnapshots(disk.template()))?;
             let name = name_of(&snapshot)?;
             match self.tools.find(name).await? {
                 Some(found) if found.origin == origin.volume => return Ok(snapshot),

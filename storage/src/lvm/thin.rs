@@ -86,6 +86,7 @@ impl Storage for ThinStorage {
         Capabilities {
             grow: Some(self),
             rename: Some(&*self.0),
+            snapshot: Some(self),
             kept: Some(self),
             ..Capabilities::default()
         }
@@ -160,6 +161,26 @@ impl Grow for ThinStorage {
                 self.0.tools.extend(name, disk.size, &[]).await?;
             }
             Ok(Allocated { size_bytes: check_holds(disk, self.size(disk).await?)?, reads_as_zeros })
+        })
+    }
+}
+
+impl crate::Snapshot for ThinStorage {
+    fn snapshot<'a>(
+        &'a self,
+        disk: &'a Volume,
+        id: gantry_model::ids::DiskUuid,
+    ) -> Done<'a, Volume> {
+        Box::pin(async move {
+            let snapshot = disk.snapshot(id).ok_or(StorageError::NoSnapshots(disk.template()))?;
+            let (tools, origin, name) = (&self.0.tools, name_of(disk)?, name_of(&snapshot)?);
+            if tools.find(name).await?.is_none() {
+                check_holds(disk, self.size(disk).await?)?;
+                self.check_room(origin, MiB(1)).await?;
+                // One without a tag could not be activated.
+                tools.clone_thin(origin, name.volume, Some("temporary")).await?;
+            }
+            Ok(snapshot)
         })
     }
 }

@@ -33,6 +33,7 @@ mod transitions;
 mod trust;
 mod watcher;
 
+pub use self::networks::NO_NETWORK;
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
 

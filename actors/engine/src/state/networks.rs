@@ -93,10 +93,14 @@ impl ClusterState {
         addresses: impl Iterator<Item = (NetworkUuid, Address)>,
     ) -> Result<(), Fault> {
         for (uuid, address) in addresses {
-            let network = self.networks.get(&uuid).ok_or_else(|| no_network(uuid))?;
+            let place = match self.networks.get(&uuid) {
+                Some(network) => format!("in network {}", network.name),
+                None if uuid == NO_NETWORK => "by an import".to_owned(),
+                None => return Err(no_network(uuid)),
+            };
             let owner = self.addresses.entry(uuid).or_default().insert(address, instance);
             if owner.is_some_and(|owner| owner != instance) {
-                let text = format!("IP address {address} is in use in network {}", network.name);
+                let text = format!("IP address {address} is in use {place}");
                 return refuse(FaultCode::ResourceNotUnique, text);
             }
         }
@@ -119,6 +123,9 @@ impl ClusterState {
         }
     }
 }
+
+/// Where an import reserves addresses that belong to no network, until its instance exists.
+pub const NO_NETWORK: NetworkUuid = NetworkUuid(uuid::Uuid::nil());
 
 fn no_network(uuid: NetworkUuid) -> Fault {
     unknown("network", &uuid.to_string())

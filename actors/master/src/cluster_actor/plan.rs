@@ -117,13 +117,14 @@ impl Planner<'_> {
         check_queries(&queries, &self.now, self.may_submit)?;
         let mut facts = gather_facts(self.context.clone(), queries).await;
         facts.answers.extend(foreseen);
-        let facts = Arc::new(facts);
-        let known = Arc::clone(&facts);
-        let ask_more =
-            move |op: &OpCode, state: &ClusterState| Ok(lu::more_facts(op, state, &known));
-        let more = self.compute(&op, &state, ask_more).await?;
-        check_queries(&more, &self.now, self.may_submit)?;
-        let facts = gather_also(self.context.clone(), more, Facts::clone(&facts)).await;
+        for _ in 0..lu::more_rounds(&op) {
+            let known = facts.clone();
+            let ask_more =
+                move |op: &OpCode, state: &ClusterState| Ok(lu::more_facts(op, state, &known));
+            let more = self.compute(&op, &state, ask_more).await?;
+            check_queries(&more, &self.now, self.may_submit)?;
+            facts = gather_also(self.context.clone(), more, facts).await;
+        }
         self.compute(&op, &state, move |op, state| decide(op, state, &facts, locks)).await
     }
 
@@ -220,6 +221,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::Volumes
         | FactQuery::Providers
         | FactQuery::OsDefinitions
+        | FactQuery::Exports
         | FactQuery::Hooks { .. } => None,
         FactQuery::CanRun(spec) => {
             let none = HvOverrides::none(spec.hvparams.kind());
@@ -230,6 +232,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         FactQuery::StorageRoom { .. } => Some("a pool for disks"),
         FactQuery::Host { .. } => Some("a name check"),
         FactQuery::Image { .. } => Some("an image"),
+        FactQuery::Export { .. } => Some("an export"),
         FactQuery::Allocator { .. } | FactQuery::HasAllocator { .. } => {
             Some("a program that chooses nodes")
         }

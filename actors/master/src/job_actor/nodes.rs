@@ -71,10 +71,13 @@ pub(crate) async fn gather_more(
     context: MasterContext,
     op: &OpCode,
     state: &ClusterState,
-    facts: Facts,
+    mut facts: Facts,
 ) -> Facts {
-    let more = lu::more_facts(op, state, &facts);
-    gather_also(context, more, facts).await
+    for _ in 0..lu::more_rounds(op) {
+        let more = lu::more_facts(op, state, &facts);
+        facts = gather_also(context.clone(), more, facts).await;
+    }
+    facts
 }
 
 /// Adds the answers to these questions.

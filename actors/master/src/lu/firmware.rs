@@ -7,7 +7,7 @@ use gantry_model::objects::{
     Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX,
     FirmwareDisk, Instance,
 };
-use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpCode};
+use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, OpCode};
 use gantry_model::params::{HvParams, ParamRef};
 
 use super::wrong_input;
@@ -70,6 +70,8 @@ pub(super) fn lacks_keys(
 pub(crate) fn add_disk(op: &mut OpCode, state: &ClusterState) {
     let Some(cluster) = &state.cluster else { return };
     match op {
+        // Its export may have them.
+        OpCode::InstanceCreate(op) if op.mode == CreateMode::Import => {}
         OpCode::InstanceCreate(op) => add_to(op, cluster),
         OpCode::InstanceMultiAlloc(op) => {
             op.instances.iter_mut().for_each(|op| add_to(op, cluster));
@@ -79,7 +81,7 @@ pub(crate) fn add_disk(op: &mut OpCode, state: &ClusterState) {
 }
 
 /// What is wrong with the opcode is left to its own checks.
-fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
+pub(super) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
     let kind = op.hypervisor.or_else(|| cluster.enabled_hypervisors.first().copied());
     let Some(own) = kind.and_then(|kind| op.hvparams.of(kind).ok()) else { return };
     let Some(first) = op.disks.first().filter(|it| it.adopt.is_none()).cloned() else { return };

@@ -8,7 +8,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::node_calls::{CallOutcome, CallTarget, NodeCall};
+use gantry_model::node_calls::{CallOutcome, CallTarget, NodeCall, NodeExport};
 use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::OpCode;
 use gantry_model::report::GuestState;
@@ -249,6 +249,12 @@ fn every_call_that_makes_something_can_be_taken_back() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let Act::Call { call, .. } = &step.act else { continue };
             let makes = match call.as_ref() {
+                // The guest ran before the export, and keeps running if that fails.
+                NodeCall::InstanceStart(_) if matches!(sample.op, OpCode::BackupExport(_)) => false,
+                NodeCall::InstanceCapture(call) => call.take,
+                NodeCall::NodeExport(call) => {
+                    matches!(call, NodeExport::Begin { .. } | NodeExport::Offer { .. })
+                }
                 NodeCall::DiskCreate(_)
                 | NodeCall::DiskRename(_)
                 | NodeCall::InstanceStart(_)
@@ -285,6 +291,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)
                 | NodeCall::InstanceRunOsScript(_)
+                | NodeCall::InstanceDump(_)
                 | NodeCall::NodeRunRestricted(_)
                 | NodeCall::NodePowerCycle(_)
                 | NodeCall::InstanceResume(_)

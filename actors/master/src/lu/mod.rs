@@ -7,6 +7,7 @@
 //! Adding one: with a line in the table of opcodes, the build fails here until there is a unit.
 
 mod allocator;
+mod backup;
 mod cluster;
 mod evacuation;
 mod exclusive;
@@ -103,6 +104,11 @@ pub trait LogicalUnit {
         Vec::new()
     }
 
+    /// How often it is asked for [`LogicalUnit::more_facts`].
+    fn more_rounds(&self) -> u32 {
+        1
+    }
+
     /// Decides.
     ///
     /// # Errors
@@ -178,6 +184,11 @@ pub fn more_facts(op: &OpCode, state: &ClusterState, facts: &Facts) -> Vec<(Node
     let ask = || Ok(on_opcode!(op, unit => unit.more_facts(state, facts)));
     // The check finds that something is missing.
     guarded(op, "more facts", ask).unwrap_or_default()
+}
+
+/// [`LogicalUnit::more_rounds`] of an opcode.
+pub(crate) fn more_rounds(op: &OpCode) -> u32 {
+    on_opcode!(op, unit => unit.more_rounds())
 }
 
 /// [`LogicalUnit::check`] of an opcode, as it is journalled.

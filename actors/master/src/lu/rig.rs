@@ -388,6 +388,8 @@ impl Rig {
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
+            FactQuery::Exports => Fact::Exports(self.nodes.exports_on(node)),
+            FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {
@@ -412,8 +414,10 @@ impl Rig {
         };
         let answers = lu::facts(op, &self.state)?.into_iter().map(answered).collect();
         let mut facts = Facts { now: NOW, seed: self.seed, answers };
-        let more = lu::more_facts(op, &self.state, &facts);
-        facts.answers.extend(more.into_iter().map(answered));
+        for _ in 0..lu::more_rounds(op) {
+            let more = lu::more_facts(op, &self.state, &facts);
+            facts.answers.extend(more.into_iter().map(answered));
+        }
         Ok(facts)
     }
 

@@ -1,6 +1,7 @@
 //! At least one case of every opcode, each with a cluster in which it is not refused.
 
 pub(super) mod disks;
+pub(super) mod exports;
 pub(super) mod model;
 
 use std::collections::BTreeMap;
@@ -436,9 +437,16 @@ fn on_two_nodes() -> Vec<Sample> {
 /// Each as it is, and with scripts on all nodes.
 pub(super) fn all() -> Vec<Sample> {
     let samples = || {
-        [on_no_instance(), on_one_node(), on_two_nodes(), model::all(), disks::all()]
-            .into_iter()
-            .flatten()
+        [
+            on_no_instance(),
+            on_one_node(),
+            on_two_nodes(),
+            model::all(),
+            disks::all(),
+            exports::all(),
+        ]
+        .into_iter()
+        .flatten()
     };
     let with_scripts = samples().map(|mut sample| {
         sample.rig.scripts = scripts();

@@ -15,6 +15,7 @@ mod health;
 mod plain;
 mod rbd;
 mod sharedfile;
+mod temporary;
 mod thin;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@
 
 mod copies;
 mod disk;
+mod exports;
 mod hooks;
 mod instance;
 mod node;
@@ -20,6 +21,7 @@ pub use disk::{
     DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
     DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage, ReplicaChange,
 };
+pub use exports::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 pub use hooks::NodeRunHooks;
 pub use instance::{
     Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
@@ -216,6 +218,12 @@ node_calls! {
         => Unfinished(u64);
     /// Runs a script of an OS definition.
     InstanceRunOsScript = "instance.run-os-script", Long, |call| Instance(call.instance);
+    /// Takes or removes the snapshots that an export reads.
+    InstanceCapture = "instance.capture", Long, |call| Instance(call.instance);
+    /// Exports or imports a disk.
+    InstanceDump = "instance.dump", Long, |call| Instance(call.disk.instance);
+    /// Changes the exports that the node keeps.
+    NodeExport = "node.export", Long, |_| Node;
     /// Waits.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.

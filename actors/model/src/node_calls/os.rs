@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::InstanceUuid;
-use crate::names::InstanceName;
 use crate::objects::Volume;
 use crate::os::OsScript;
 use crate::params::{PrivateParams, SecretParams};
@@ -16,7 +15,6 @@ use crate::params::{PrivateParams, SecretParams};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InstanceRunOsScript {
     pub instance: InstanceUuid,
-    pub name: InstanceName,
     /// The definition, with its variant.
     pub os: String,
     pub script: OsScript,

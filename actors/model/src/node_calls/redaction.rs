@@ -1,6 +1,6 @@
 //! Calls as views get them: without secrets.
 
-use super::{Hotplug, NodeCall};
+use super::{Hotplug, InstanceRunOsScript, NodeCall, NodeExport};
 use crate::objects::{DiskLocation, Volume};
 use crate::params::SecretParams;
 
@@ -10,7 +10,10 @@ impl NodeCall {
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations().into_iter().for_each(DiskLocation::redact);
-        if let Self::InstanceRunOsScript(call) = &mut shown {
+        if let Self::NodeExport(NodeExport::Finish { config, .. }) = &mut shown {
+            config.private = config.private.redacted();
+        }
+        if let Some(call) = shown.script() {
             (call.private, call.secret) = (call.private.redacted(), call.secret.redacted().into());
         }
         shown
@@ -18,8 +21,13 @@ impl NodeCall {
 
     /// The parameters whose values must not be written anywhere.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
+        self.script().map(|call| &mut call.secret)
+    }
+
+    fn script(&mut self) -> Option<&mut InstanceRunOsScript> {
         match self {
-            Self::InstanceRunOsScript(call) => Some(&mut call.secret),
+            Self::InstanceRunOsScript(call) => Some(call),
+            Self::InstanceDump(call) => call.script.as_deref_mut(),
             _ => None,
         }
     }
@@ -45,6 +53,11 @@ impl NodeCall {
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
+            Self::InstanceCapture(call) => call.disks.iter_mut().map(|it| &mut it.0).collect(),
+            Self::InstanceDump(call) => {
+                let others = call.script.iter_mut().flat_map(|script| &mut script.disks);
+                others.chain([&mut call.disk]).collect()
+            }
             Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
             Self::InstanceCopyDisks(call) => call.disks.iter_mut().map(|it| &mut it.1).collect(),
             Self::InstanceHotplug(call) => match &mut call.change {
@@ -55,6 +68,7 @@ impl NodeCall {
             Self::InstanceReboot(_)
             | Self::InstanceMigrate(_)
             | Self::InstanceResume(_)
+            | Self::NodeExport(_)
             | Self::NodeDelay(_)
             | Self::NodeLeave(_)
             | Self::NodeTrust(_)

@@ -99,6 +99,7 @@ fields! {
     DiskTemplate: "the name of a disk template", such as "diskless";
     DiskRequest: "a disk with size, mode and name", such as { "size": 1 };
     NicRequest: "an interface with mac, ip, name, network, mode, link and vlan", such as {};
+    super::CreateMode: "create or import", such as "create", else Self::Create;
     RebootType: "soft, hard or full", such as "hard";
     ReplaceMode: "replace_on_primary, replace_on_secondary, replace_new_secondary or replace_auto",
         such as "replace_auto";

@@ -69,24 +69,30 @@ opcode! {
         ip_check: bool,
         /// Wait until the replicas of its disks are in sync.
         wait_for_sync: bool = true,
+        /// An import takes from its export what the other fields leave open.
+        mode: super::CreateMode,
+        /// The node that keeps the export; `None` asks all.
+        src_node: Option<NodeName> as Existing,
+        /// The directory of the export; `None` is the one that is named after the instance.
+        src_path: Option<String>,
+        /// `none`, or one of the cluster's compression tools, for the way from that node.
+        compress: String = "none".to_owned(),
+        /// Do not store parameters of the export that equal the cluster's defaults.
+        identify_defaults: bool,
+        /// Leave out the interfaces of the export. Not in Ganeti.
+        no_nics: bool,
     }
     only {
         commit: false,
-        compress: "none",
         file_driver: "loop",
         forthcoming: false,
         helper_shutdown_timeout: 7_200,
         helper_startup_timeout: 300,
-        identify_defaults: false,
         instance_communication: false,
-        mode: "create",
         source_handshake: (),
         source_instance_name: (),
         source_shutdown_timeout: 120,
         source_x509_ca: (),
-        src_node: (),
-        src_node_uuid: (),
-        src_path: (),
     }
     either {
         opportunistic_locking: false,
@@ -110,8 +116,7 @@ opcode! {
         instance_name: InstanceName as Existing,
         /// The OS that it has from then on; `None` keeps the one it has.
         os_type: Option<String>,
-        /// Take the OS also in a variant that it does not have. Without effect: there are no OS
-        /// definitions that could have variants.
+        /// Accept a variant that the OS does not list.
         force_variant: bool,
         /// OS parameters that change; `os-image` is an absolute path on the node. What is not named
         /// stays as it is.
@@ -253,6 +258,12 @@ impl InstanceCreate {
             name_check: false,
             ip_check: false,
             wait_for_sync: true,
+            mode: super::CreateMode::Create,
+            src_node: None,
+            src_path: None,
+            compress: "none".to_owned(),
+            identify_defaults: false,
+            no_nics: false,
         }
     }
 }

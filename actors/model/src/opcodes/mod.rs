@@ -4,6 +4,7 @@
 //! at the dispatch of logical units, and the enumeration test names the missing command, help and
 //! test.
 
+mod backup;
 mod cluster;
 mod declare;
 mod devices;
@@ -19,6 +20,7 @@ mod request;
 mod tags;
 mod test;
 
+pub use backup::{BackupExport, BackupQuery, BackupRemove, CreateMode};
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
@@ -278,6 +280,12 @@ opcodes! {
     InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
     /// Copies the disks of an instance to another node.
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
+    /// Exports an instance.
+    BackupExport = "OP_BACKUP_EXPORT", "backup/export";
+    /// Removes an export.
+    BackupRemove = "OP_BACKUP_REMOVE", "backup/remove";
+    /// Lists the exports.
+    BackupQuery = "OP_BACKUP_QUERY", "backup/list";
     /// Lists the OS definitions.
     OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose";
     /// Lists the external storage providers.

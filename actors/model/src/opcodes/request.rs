@@ -186,6 +186,7 @@ pub(super) fn id_field(named: &str) -> &'static str {
         "pnode" => "pnode_uuid",
         "remote_node" => "remote_node_uuid",
         "snode" => "snode_uuid",
+        "src_node" => "src_node_uuid",
         "target_node" => "target_node_uuid",
         other => unreachable!("{other} names what exists, and has no field for its id here"),
     }

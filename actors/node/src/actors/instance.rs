@@ -223,6 +223,7 @@ impl CallActor for InstanceActor {
                 | NodeCall::InstanceCopyDisks(_)
                 | NodeCall::InstanceSnapshot(_)
                 | NodeCall::InstanceRunOsScript(_)
+                | NodeCall::InstanceDump(_)
         ) {
             self.env.stops.begin(self.instance);
         }

@@ -6,7 +6,10 @@
 //! Deliberately absent: fencing, journalling and the order of things, which are the same for every
 //! call (`flow`), and every decision whether a call should be made at all.
 
+mod capture;
 mod disk;
+mod dump;
+mod exports;
 mod flow;
 mod grow;
 mod hooks;
@@ -26,6 +29,8 @@ mod storage;
 mod transfer;
 
 pub(crate) use disk::fault as disk_fault;
+pub(crate) use dump::serve as serve_dump;
+pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
 pub(crate) use grow::room as disk_room;
 pub(crate) use hooks::{hooks_there, run_as_master};
 pub(crate) use instance::{fault as guest_fault, find_guest};

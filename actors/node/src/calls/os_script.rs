@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, Device, progress};
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
 use gantry_model::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
 use gantry_model::params::{PrivateParams, SecretParams};
@@ -48,22 +50,41 @@ fn log_of(call: &InstanceRunOsScript, env: &NodeEnv) -> PathBuf {
     env.state_dir.join("log/os").join(format!("{}-{}.log", call.script.as_str(), call.instance))
 }
 
+/// The output of `export`, or the input of `import`.
+pub(super) struct Pipe {
+    /// Closed when the script has ended.
+    pub(super) end: std::fs::File,
+    pub(super) disk: DiskUuid,
+}
+
+fn attempt(call: &InstanceRunOsScript) -> String {
+    format!("run script {} of OS {}", call.script.as_str(), call.os)
+}
+
+/// The caller makes sure that no guest uses the disks.
+pub(super) async fn run_on_disks(
+    call: &InstanceRunOsScript,
+    env: &NodeEnv,
+    pipe: Option<Pipe>,
+) -> Result<CallOutcome, Fault> {
+    let all = definitions(env).await?;
+    let definition =
+        usable(&all, &call.os).map_err(|why| Fault::new(FaultCode::UnknownEntity, why))?;
+    let ran = match attach(call, env, &attempt(call)).await {
+        Ok(paths) => run(call, env, definition, (&paths, pipe)).await,
+        Err(fault) => Err(fault),
+    };
+    let warnings = release(call, env).await;
+    Ok(CallOutcome { warnings, ..CallOutcome::with_notes(ran?) })
+}
+
 impl CallHandler for InstanceRunOsScript {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("run script {} of OS {}", self.script.as_str(), self.os);
-            let all = definitions(env).await?;
-            let definition =
-                usable(&all, &self.os).map_err(|why| Fault::new(FaultCode::UnknownEntity, why))?;
             for disk in &self.disks {
-                refuse_in_use(env, disk, &attempted).await?;
+                refuse_in_use(env, disk, &attempt(self)).await?;
             }
-            let ran = match attach(self, env, &attempted).await {
-                Ok(paths) => run(self, env, definition, &paths).await,
-                Err(fault) => Err(fault),
-            };
-            let warnings = release(self, env).await;
-            Ok(CallOutcome { warnings, ..CallOutcome::with_notes(ran?) })
+            run_on_disks(self, env, None).await
         }
         .boxed()
     }
@@ -136,7 +157,7 @@ fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
 fn variables(
     call: &InstanceRunOsScript,
     definition: &OsDefinition,
-    paths: &[PathBuf],
+    (paths, pipe): (&[PathBuf], Option<&Pipe>),
 ) -> BTreeMap<String, String> {
     let variant = match (split_variant(&call.os).1, definition.variants.first()) {
         (_, None) => "",
@@ -154,7 +175,19 @@ fn variables(
     let (mut all, hidden) = (call.env.clone(), hidden(call));
     all.extend(own);
     for (index, path) in paths.iter().enumerate() {
-        all.insert(format!("DISK_{index}_PATH"), path.display().to_string());
+        let path = path.display().to_string();
+        if let Some(pipe) = pipe.filter(|pipe| pipe.disk == call.disks[index].uuid) {
+            let verb = call.script.as_str().to_uppercase();
+            let end = format!("/proc/{}/fd/{}", std::process::id(), pipe.end.as_raw_fd());
+            let own = [
+                ("DEVICE", path.clone()),
+                ("DISK_PATH", path.clone()),
+                ("INDEX", index.to_string()),
+                ("PIPE", end),
+            ];
+            all.extend(own.map(|(name, value)| (format!("{verb}_{name}"), value)));
+        }
+        all.insert(format!("DISK_{index}_PATH"), path);
     }
     for name in hidden.names() {
         all.insert(variable_of(name), hidden.reveal(name).unwrap_or_default().to_owned());
@@ -179,11 +212,12 @@ async fn run(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
     definition: &OsDefinition,
-    paths: &[PathBuf],
+    (paths, pipe): (&[PathBuf], Option<Pipe>),
 ) -> Result<Vec<String>, Fault> {
     let log = log_of(call, env);
     on_log(env, &log, make_room).await?;
-    let command = command(call, definition, &log).only_env(variables(call, definition, paths));
+    let variables = variables(call, definition, (paths, pipe.as_ref()));
+    let command = command(call, definition, &log).only_env(variables);
     let code = match call.script {
         OsScript::Verify => FaultCode::WrongInput,
         _ => FaultCode::EnvironmentError,

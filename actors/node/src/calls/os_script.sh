@@ -21,7 +21,13 @@ before=$(loops)
   -sys_module,-sys_boot,-sys_time,-sys_rawio,-sys_ptrace,-net_admin,-mac_admin,-mac_override,-audit_control \
   "$@"
 trap 'kill -9 -$! 2>/dev/null || exit 143' TERM
-setsid "$@" &
+to=$EXPORT_PIPE from=$IMPORT_PIPE
+unset EXPORT_PIPE IMPORT_PIPE
+if [ -n "$to" ]; then
+  EXP_SIZE_FD=3 setsid "$@" >"$to" 3>/dev/null &
+else
+  setsid "$@" <"${from:-/dev/null}" &
+fi
 wait $!
 status=$?
 trap '' TERM

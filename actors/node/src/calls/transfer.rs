@@ -30,7 +30,7 @@ use crate::env::NodeEnv;
 /// higher stalls the stream for longer meanwhile.
 const BATCH_BYTES: usize = 1 << 20;
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Which bytes of which disk are wanted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,14 +66,17 @@ impl Offers {
     }
 }
 
-async fn device_of(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {
+pub(super) async fn device_of(
+    storage: &dyn Storage,
+    disk: &Volume,
+) -> Result<PathBuf, StorageError> {
     match storage.attach(disk).await? {
         Device::Path(path) => Ok(path),
         Device::Record | Device::Rbd(_) => Err(StorageError::NoData(disk.template())),
     }
 }
 
-async fn on_thread<T: Send + 'static>(
+pub(super) async fn on_thread<T: Send + 'static>(
     env: &NodeEnv,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -126,6 +129,22 @@ pub(crate) async fn send_part(
     }
 }
 
+/// Reads enough for one turn of the thread that writes. Returns whether the stream has ended.
+pub(super) async fn next_batch(
+    stream: &mut BulkStream,
+    batch: &mut Vec<bytes::Bytes>,
+) -> Result<bool, Failure> {
+    let mut n_bytes = 0;
+    while n_bytes < BATCH_BYTES {
+        let Some(next) = stream.reader.read().await? else { return Ok(true) };
+        // Zeros fill a batch very slowly.
+        gantry_host::progress::made();
+        n_bytes += next.len();
+        batch.push(next);
+    }
+    Ok(false)
+}
+
 async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, Failure> {
     let end = call.offset.0.checked_add(call.size.0).filter(|end| *end <= call.disk.size.0);
     let bytes = call.offset.bytes()..end.ok_or("the part is not inside the disk")? << 20;
@@ -140,13 +159,8 @@ async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, 
     let mut writer = on_thread(env, move || PartWriter::open(&device, bytes, is_blank)).await?;
     let mut has_ended = false;
     while !has_ended {
-        let (mut batch, mut n_bytes) = (Vec::new(), 0);
-        while n_bytes < BATCH_BYTES && !has_ended {
-            let next = stream.reader.read().await?;
-            (has_ended, n_bytes) =
-                (next.is_none(), n_bytes + next.as_ref().map_or(0, |it| it.len()));
-            batch.extend(next);
-        }
+        let mut batch = Vec::new();
+        has_ended = next_batch(&mut stream, &mut batch).await?;
         let write = move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
         writer = on_thread(env, write).await?;
     }

@@ -61,6 +61,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskGrow(_)
         | NodeCall::DiskOffer(_)
         | NodeCall::InstanceSnapshot(_)
+        | NodeCall::InstanceDump(_)
         | NodeCall::DiskFetch(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
         }
@@ -68,13 +69,11 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             let old = Volume { location: call.from.clone(), ..disk(bench) };
             node.done(&message(0, new_disk(&old))).await;
         }
-        // Its disk has grown since it was started.
         NodeCall::InstanceResizeDisk(call) => start_and_grow(bench, &node, &call.disk).await,
         NodeCall::InstanceHotplug(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
             node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
         }
-        // The replica of a disk that has another on another node.
         NodeCall::DiskSetRole(_)
         | NodeCall::DiskAwaitSync(_)
         | NodeCall::DiskChangeReplica(_)
@@ -93,7 +92,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             write.step.op_idx = 1;
             node.done(&write).await;
         }
-        NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) => {
+        NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {
             node.done(&message(0, start(1))).await;
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
@@ -110,6 +109,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::InstanceAccept(_)
         | NodeCall::InstanceStart(_)
         | NodeCall::NodeDelay(_)
+        | NodeCall::NodeExport(_)
         | NodeCall::NodeLeave(_)
         | NodeCall::NodeTrust(_)
         | NodeCall::NodeRenewCertificate(_)
@@ -152,12 +152,15 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             let guests = bench.world.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [disk(bench).size]);
         }
+        NodeCall::NodeExport(_) => assert!(bench.dir.path().join("export/.new").is_dir()),
         NodeCall::InstanceRunOsScript(_)
+        | NodeCall::InstanceDump(_)
         | NodeCall::NodeRunRestricted(_)
         | NodeCall::NodePowerCycle(_) => {
             unreachable!("they have no effect here")
         }
         NodeCall::InstanceStop(_) => assert_eq!(bench.running().await, []),
+        NodeCall::InstanceCapture(_) => assert_eq!(executing(bench).await, [("node1", true)]),
         NodeCall::InstanceAccept(_) => assert_eq!(executing(bench).await, [("node1", false)]),
         NodeCall::InstanceMigrate(_) => {
             assert_eq!(executing(bench).await, [("node1", false), ("node2", false)]);
@@ -268,8 +271,8 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     } else if matches!(call, NodeCall::InstanceRunOsScript(_)) {
         let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::UnknownEntity };
         assert_eq!(answer.clone().expect_err("there is no such OS").code, expected);
-    } else if matches!(call, NodeCall::DiskFetch(_)) {
-        answer.clone().expect_err("no other node is here");
+    } else if matches!(call, NodeCall::DiskFetch(_) | NodeCall::InstanceDump(_)) {
+        answer.clone().expect_err("nothing is offered");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
         let fault = answer.clone().expect_err("there is no LVM here");
         assert_eq!(fault.code, FaultCode::EnvironmentError);
@@ -343,6 +346,9 @@ crash_tests! {
     instance_snapshot = "instance.snapshot";
     instance_copy_disks = "instance.copy-disks";
     instance_run_os_script = "instance.run-os-script";
+    instance_capture = "instance.capture";
+    instance_dump = "instance.dump";
+    node_export = "node.export";
     node_delay = "node.delay";
     node_leave = "node.leave";
     node_trust = "node.trust";

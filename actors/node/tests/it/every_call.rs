@@ -86,7 +86,6 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         .into(),
         gantry_model::node_calls::InstanceRunOsScript {
             instance: WEB1,
-            name: spec(1).name,
             os: "missing".into(),
             script: gantry_model::os::OsScript::Create,
             disks: Vec::new(),
@@ -95,6 +94,9 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
             secret: Default::default(),
         }
         .into(),
+        capture().into(),
+        dump(bench).into(),
+        begin_export().into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),
@@ -109,4 +111,26 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     let names: Vec<_> = calls.iter().map(NodeCall::wire_name).collect();
     assert_eq!(names, NodeCall::ALL, "every call of the table is tested");
     calls
+}
+
+/// Snapshots need LVM, which `tests/lab/run` has.
+fn capture() -> gantry_model::node_calls::InstanceCapture {
+    let (hypervisor, disks) = (HypervisorKind::Fake, Vec::new());
+    gantry_model::node_calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
+}
+
+fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
+    gantry_model::node_calls::InstanceDump {
+        disk: disk(bench),
+        direction: gantry_model::node_calls::DumpDirection::Export,
+        script: None,
+        keeper: NODE,
+        keeper_address: String::new(),
+        file: "dump".into(),
+        compression: 0,
+    }
+}
+
+fn begin_export() -> gantry_model::node_calls::NodeExport {
+    gantry_model::node_calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
-use gantry_model::opcodes::InstanceCreate;
-use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides, PrivateParams};
+use gantry_model::opcodes::{CreateMode, InstanceCreate};
+use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
 use gantry_model::units::MiB;
 
@@ -26,21 +26,42 @@ use crate::parse::template::parse_template;
 
 /// Create an instance
 ///
-/// Name an OS, or an image that is copied to the first disk. OS scripts are not implemented yet, so
-/// without an image you also need --no-install. The new instance is started, unless nothing was
-/// installed. If something fails, everything created so far is removed.
+/// Name an OS, an image that is copied to the first disk, or --no-install. The new instance is
+/// started, unless nothing was installed. If something fails, everything created so far is removed.
 ///
 /// Example: gantry instance add -t file -s 4G -O os-image=/srv/debian.raw -B memory=1G web1
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Name of the instance
-    instance_name: InstanceName,
     /// Copy the definition of this instance; other options override it
     ///
     /// The new instance gets the same parameters, OS image, tags, and kinds of disks and
     /// interfaces, but not its data, addresses or private parameters.
     #[arg(long, value_name = "INSTANCE")]
     like: Option<InstanceName>,
+    /// Operating system to install, as in `gantry os list`
+    #[arg(short, long, value_name = "NAME")]
+    os_type: Option<String>,
+    /// Accept a variant that the OS does not list
+    #[arg(long)]
+    force_variant: bool,
+    /// Image to copy to the first disk, which has 10 GiB unless you give -s or --disk
+    ///
+    /// This is short for -O os-image=PATH. The image is a file on the node: raw (also compressed by
+    /// gzip, xz or zstd), qcow2, vdi, vhdx or vmdk.
+    #[arg(long, value_name = "PATH")]
+    image: Option<String>,
+    /// Do not install an operating system
+    #[arg(long)]
+    no_install: bool,
+    #[command(flatten)]
+    new: NewInstanceArgs,
+}
+
+/// What `add` and `import` share.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct NewInstanceArgs {
+    /// Name of the instance
+    instance_name: InstanceName,
     /// Disk template: drbd, plain, thin, file, sharedfile, rbd, gluster, ext, blockdev or diskless
     ///
     /// The default is the first enabled template.
@@ -75,20 +96,7 @@ pub(crate) struct Args {
     /// Node group in which the allocator chooses; the default is any group
     #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "node")]
     node_group: Option<GroupName>,
-    /// Image to copy to the first disk, which has 10 GiB unless you give -s or --disk
-    ///
-    /// This is short for -O os-image=PATH.
-    #[arg(long, value_name = "PATH")]
-    image: Option<String>,
-    /// Operating system to install, as in `gantry os list`
-    #[arg(short, long, value_name = "NAME")]
-    os_type: Option<String>,
-    /// OS parameters; os-image=PATH copies that image to disk 0
-    ///
-    /// The image is a file on the node: raw (also compressed by gzip, xz or zstd), qcow2, vdi, vhdx
-    /// or vmdk.
-    ///
-    /// Other parameters are stored, but not used yet, because OS scripts are not implemented.
+    /// OS parameters, as in `gantry os info`
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]
@@ -104,13 +112,13 @@ pub(crate) struct Args {
     /// Tags of the instance
     #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
     tags: Vec<String>,
-    /// Do not install an operating system
-    #[arg(long)]
-    no_install: bool,
     /// Do not start the instance
     #[arg(long)]
     no_start: bool,
-    /// Add network interface N; without --net, one interface with the cluster's defaults is added
+    /// Add network interface N
+    ///
+    /// Without --net, a new instance gets one interface with the cluster's defaults, and an
+    /// imported one those of its export.
     ///
     /// Keys: mac=ADDRESS|auto, ip=ADDRESS|pool|none, name=TEXT, and either network=NAME or
     /// mode=bridged|routed|openvswitch, link=NAME and vlan=ID. With ip=pool, the interface gets the
@@ -136,9 +144,6 @@ pub(crate) struct Args {
     /// Ignored: without -n, all nodes are locked until one is chosen
     #[arg(long)]
     opportunistic_locking: bool,
-    /// Accept a variant that the OS does not list
-    #[arg(long)]
-    force_variant: bool,
     /// Create the instance even if it violates the instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
@@ -223,128 +228,132 @@ const IMAGE_DISK_SIZE: MiB = MiB(10 * 1024);
 impl Args {
     /// Takes from another instance what the options leave open.
     fn copy(&mut self, mut other: Definition) {
-        let is_same_template = self.disk_template.is_none_or(|it| it == other.template);
-        let template = *self.disk_template.get_or_insert(other.template);
-        if self.disks.is_empty() && template != DiskTemplate::Diskless {
+        let new = &mut self.new;
+        let is_same_template = new.disk_template.is_none_or(|it| it == other.template);
+        let template = *new.disk_template.get_or_insert(other.template);
+        if new.disks.is_empty() && template != DiskTemplate::Diskless {
             for disk in other.disks.iter_mut().filter(|_| !is_same_template) {
                 disk.request.vg = None;
             }
             if let Some(first) = other.disks.first_mut() {
-                first.request.size = self.os_size.take().unwrap_or(first.request.size);
+                first.request.size = new.os_size.take().unwrap_or(first.request.size);
             }
-            self.disks = other.disks;
+            new.disks = other.disks;
         }
-        if self.net.is_empty() && !self.no_nics {
-            (self.no_nics, self.net) = (other.nics.is_empty(), other.nics);
+        if new.net.is_empty() && !new.no_nics {
+            (new.no_nics, new.net) = (other.nics.is_empty(), other.nics);
         }
         let own = (other.hypervisor.clone(), KeyValues::new());
-        let (hypervisor, given) = self.hypervisor_parameters.get_or_insert(own);
+        let (hypervisor, given) = new.hypervisor_parameters.get_or_insert(own);
         if *hypervisor == other.hypervisor {
             like::fill(given, other.hvparams);
         }
-        like::fill(&mut self.backend_parameters.get_or_insert_default().0, other.beparams);
-        let takes_image = self.image.is_none() && !self.disks.is_empty();
+        like::fill(&mut new.backend_parameters.get_or_insert_default().0, other.beparams);
+        let takes_image = self.image.is_none() && !new.disks.is_empty();
         other.osparams.retain(|(key, _)| key != "os-image" || takes_image);
-        let osparams = &mut self.os_parameters.get_or_insert_default().0;
+        let osparams = &mut new.os_parameters.get_or_insert_default().0;
         like::fill(osparams, other.osparams);
         // Like the other one, it has nothing to install.
         self.no_install |=
             self.image.is_none() && osparams.iter().all(|(key, _)| key != "os-image");
         self.os_type = self.os_type.take().or(Some(other.os).filter(|os| !os.is_empty()));
-        if self.tags.is_empty() {
-            self.tags = other.tags;
+        if new.tags.is_empty() {
+            new.tags = other.tags;
         }
     }
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
-    args.later.refuse()?;
     if let Some(other) = args.like.clone() {
         args.copy(like::of(ctx, &other).await?);
     }
-    args.checks.warn(ctx)?;
-    if let Some(driver) = args.file_driver.as_deref().filter(|driver| *driver != "loop") {
-        let text = format!("--file-driver {driver}: only Xen supports this driver");
-        return Err(
-            CommandError::argument(text).hint("use --file-driver loop, or leave the option out")
-        );
+    if args.image.is_some() && args.new.disks.is_empty() {
+        args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }
-    let hvparams = match &args.hypervisor_parameters {
-        Some((name, pairs)) => Some(hypervisor_overrides(name, pairs)?),
-        None => None,
-    };
-    let beparams = match &args.backend_parameters {
-        Some(KeyValuesArgument(pairs)) => backend_overrides(pairs)?,
-        None => BackendOverrides::default(),
-    };
-    let mut osparams = os_parameters(args.os_parameters.as_ref())?;
-    if args.image.clone().and_then(|path| osparams.insert("os-image".into(), path)).is_some() {
+    let mut op = args.new.opcode(ctx, CreateMode::Create).await?;
+    if args.image.and_then(|path| op.osparams.insert("os-image".into(), path)).is_some() {
         return Err(CommandError::argument("--image and -O os-image cannot be used together"));
     }
-    let (private, secret) = args.hidden.read(ctx).await?;
-    let osparams = (osparams, private, secret);
-    let disk_template = match args.disk_template {
-        Some(template) => template,
-        None => default_template(ctx).await?,
-    };
-    let op = create(args.clone(), disk_template, hvparams, beparams, osparams)?;
-    // The instance is new; a name that does not exist can only be the node's.
-    let node: Vec<String> = args.node.iter().map(|pair| pair.primary.to_string()).collect();
-    ctx.typed(Resource::Node, &node);
-    let names_secondary = args.node.as_ref().is_some_and(|pair| pair.secondary.is_some());
-    if names_secondary && !disk_template.is_mirrored() {
-        let time = format_log_time((ctx.io.now)(), &(ctx.io.time_zone)());
-        let text = "Secondary node will be ignored on non-mirrored disk template";
-        // Ganeti's job says it, so it stands with what the job says.
-        ctx.say(&format!("{time}  - WARNING: {text}"))?;
-    }
-    let request = ctx.request(op, &args.job.op());
-    run_one(ctx, request, args.job.submit).await?;
-    Ok(())
+    let Args { os_type, force_variant, no_install, new, .. } = args;
+    new.submit(ctx, InstanceCreate { os_type, force_variant, no_install, ..op }).await
 }
 
-/// Public, private and secret ones.
-type OsParameters = (BTreeMap<String, String>, PrivateParams, PrivateParams);
+impl NewInstanceArgs {
+    pub(crate) async fn opcode(
+        &self,
+        ctx: &mut Context<'_>,
+        mode: CreateMode,
+    ) -> Result<InstanceCreate, CommandError> {
+        self.later.refuse()?;
+        self.checks.warn(ctx)?;
+        if let Some(driver) = self.file_driver.as_deref().filter(|driver| *driver != "loop") {
+            let text = format!("--file-driver {driver}: only Xen supports this driver");
+            return Err(CommandError::argument(text)
+                .hint("use --file-driver loop, or leave the option out"));
+        }
+        let hvparams = match &self.hypervisor_parameters {
+            Some((name, pairs)) => Some(hypervisor_overrides(name, pairs)?),
+            None => None,
+        };
+        let beparams = match &self.backend_parameters {
+            Some(KeyValuesArgument(pairs)) => backend_overrides(pairs)?,
+            None => BackendOverrides::default(),
+        };
+        let osparams = os_parameters(self.os_parameters.as_ref())?;
+        let (osparams_private, secret) = self.hidden.read(ctx).await?;
+        let disk_template = match self.disk_template {
+            Some(template) => template,
+            None => default_template(ctx).await?,
+        };
+        let (imports, pair) = (mode == CreateMode::Import, self.node.as_ref());
+        Ok(InstanceCreate {
+            disks: match imports && self.os_size.is_none() && self.disks.is_empty() {
+                true => Vec::new(),
+                false => collect_disks(disk_template, self.os_size, &self.disks)?,
+            },
+            nics: collect_nics(self.no_nics || (imports && self.net.is_empty()), &self.net)?,
+            no_nics: imports && self.no_nics,
+            wait_for_sync: !self.no_wait_for_sync,
+            group_name: self.node_group.clone(),
+            name_check: self.checks.name_check,
+            ip_check: self.checks.ip_check,
+            conflicts_check: !self.no_conflicts_check,
+            file_storage_dir: self.file_storage_dir.clone(),
+            ignore_ipolicy: self.ignore_ipolicy,
+            pnode: pair.map(|pair| pair.primary.clone()),
+            snode: pair.and_then(|it| it.secondary.clone()).filter(|_| disk_template.is_mirrored()),
+            iallocator: self.iallocator.clone().and_then(Allocator::named),
+            hypervisor: hvparams.as_ref().map(HvOverrides::kind),
+            hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
+            beparams,
+            osparams,
+            osparams_private,
+            osparams_secret: secret.into(),
+            start: !self.no_start,
+            tags: self.tags.clone(),
+            mode,
+            ..InstanceCreate::new(self.instance_name.clone(), disk_template)
+        })
+    }
 
-fn create(
-    args: Args,
-    disk_template: DiskTemplate,
-    hvparams: Option<HvOverrides>,
-    beparams: BackendOverrides,
-    (osparams, osparams_private, osparams_secret): OsParameters,
-) -> Result<InstanceCreate, CommandError> {
-    let for_image = (args.image.is_some() && args.disks.is_empty()).then_some(IMAGE_DISK_SIZE);
-    Ok(InstanceCreate {
-        wait_for_sync: !args.no_wait_for_sync,
-        disks: collect_disks(disk_template, args.os_size.or(for_image), &args.disks)?,
-        group_name: args.node_group,
-        name_check: args.checks.name_check,
-        ip_check: args.checks.ip_check,
-        nics: collect_nics(args.no_nics, &args.net)?,
-        conflicts_check: !args.no_conflicts_check,
-        file_storage_dir: args.file_storage_dir,
-        ignore_ipolicy: args.ignore_ipolicy,
-        instance_name: args.instance_name,
-        snode: args
-            .node
-            .as_ref()
-            .and_then(|pair| pair.secondary.clone())
-            .filter(|_| disk_template.is_mirrored()),
-        pnode: args.node.map(|pair| pair.primary),
-        iallocator: args.iallocator.and_then(Allocator::named),
-        disk_template,
-        hypervisor: hvparams.as_ref().map(HvOverrides::kind),
-        hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
-        beparams,
-        os_type: args.os_type,
-        force_variant: args.force_variant,
-        osparams,
-        osparams_private,
-        osparams_secret: osparams_secret.into(),
-        no_install: args.no_install,
-        start: !args.no_start,
-        tags: args.tags,
-    })
+    pub(crate) async fn submit(
+        &self,
+        ctx: &mut Context<'_>,
+        op: InstanceCreate,
+    ) -> Result<(), CommandError> {
+        // The instance is new; a name that does not exist can only be a node's.
+        let nodes = op.pnode.iter().chain(&op.src_node);
+        ctx.typed(Resource::Node, &nodes.map(ToString::to_string).collect::<Vec<_>>());
+        let names_secondary = self.node.as_ref().is_some_and(|pair| pair.secondary.is_some());
+        if names_secondary && !op.disk_template.is_mirrored() {
+            let time = format_log_time((ctx.io.now)(), &(ctx.io.time_zone)());
+            let text = "Secondary node will be ignored on non-mirrored disk template";
+            // Ganeti's job says it, so it stands with what the job says.
+            ctx.say(&format!("{time}  - WARNING: {text}"))?;
+        }
+        let request = ctx.request(op, &self.job.op());
+        run_one(ctx, request, self.job.submit).await.map(drop)
+    }
 }
 
 async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {

@@ -26,8 +26,6 @@ pub(super) struct HiddenParameters {
     #[arg(long, value_name = "FILE")]
     os_parameters_private_from: Option<PathBuf>,
     /// OS parameters for this job only; they are stored encrypted until it ends, then deleted
-    ///
-    /// They are not used yet, because OS scripts are not implemented.
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters_secret: Option<KeyValuesArgument>,
     /// Read these parameters from a file, one KEY=VALUE per line; `-` is standard input

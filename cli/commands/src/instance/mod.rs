@@ -34,6 +34,7 @@ mod snapshot;
 mod startup;
 mod tags;
 
+pub(crate) use add::NewInstanceArgs;
 pub(crate) use console::connect;
 pub(crate) use console_io::Line;
 

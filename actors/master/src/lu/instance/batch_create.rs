@@ -56,6 +56,9 @@ fn check_one(op: &InstanceCreate, chooses: bool) -> Result<(), Fault> {
     if op.osparams_secret.names().next().is_some() {
         return Err(wrong_input("secret OS parameters cannot be used in a batch"));
     }
+    if op.mode != gantry_model::opcodes::CreateMode::Create {
+        return Err(wrong_input("mode: a batch cannot import"));
+    }
     if chooses && op.pnode.is_some() {
         return Err(wrong_input("either all instances name their nodes, or none does"));
     }

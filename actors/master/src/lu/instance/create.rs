@@ -2,6 +2,7 @@
 
 mod content;
 mod disks;
+mod import;
 mod mirrored;
 mod nics;
 mod placing;
@@ -33,15 +34,14 @@ use serde_json::Value;
 
 pub(in crate::lu) use self::disks::check_disk;
 pub(super) use self::disks::{create_disk, reads_as_zeros};
+use self::import::{Import, is_import};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(super) use self::wipe::{parts, wipe_disks, wipe_parts};
 use self::words::beginning;
 use super::name_check::NameCheck;
-use super::nics::network_locks;
-use super::nics::{address_locks, keeping};
-
+use super::nics::{address_locks, keeping, network_locks};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
 use crate::lu::mirror::Replicas;
@@ -72,6 +72,8 @@ pub struct Plan {
     image: Option<String>,
     /// What installs its OS afterwards.
     scripts: Option<Scripts>,
+    /// What fills its disks instead.
+    import: Option<Import>,
     /// Whether it may be started: one on which nothing is installed is not, whatever was asked for.
     may_start: bool,
     /// The volumes that become its disks; empty if new ones are made.
@@ -96,24 +98,11 @@ impl LogicalUnit for InstanceCreate {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        name_check(self).arguments()?;
-        disks::check_arguments(self)?;
-        mirrored::check_arguments(self)?;
-        check_iallocator(self.iallocator.as_ref(), &[&self.pnode, &self.snode])?;
-        if self.group_name.is_some() && self.pnode.is_some() {
-            let text = "group_name and pnode are both given: a node is already in a group";
-            return Err(Fault::new(FaultCode::WrongInput, text));
-        }
-        check_sizes(&self.beparams)?;
-        check_tags(&self.tags)
-            .map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
-        self.hypervisor.map_or(Ok(()), |kind| hvparams_of(self, kind).map(drop))?;
-        check_arguments(&self.nics)?;
-        content::check_arguments(self)
+        import::check_arguments(self).and_then(|()| check_values(self))
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let networks = network_locks(state, self.nics.iter());
+        let networks = network_locks(state, self.nics.iter()).chain(import::locks(self, state));
         if self.pnode.is_none() {
             let mut locks = placing::locks(self, stage, state);
             let networks = networks.filter(|_| stage > 0);
@@ -125,51 +114,43 @@ impl LogicalUnit for InstanceCreate {
         let instance = (LockName::instance(&self.instance_name), LockMode::Exclusive);
         // Without disks it only takes memory, which the log checks again. So creations on one node
         // need not wait for each other, and share the flushes of the log.
-        let mode = if self.disks.is_empty() { LockMode::Shared } else { LockMode::Exclusive };
+        let is_diskless = self.disk_template == DiskTemplate::Diskless;
+        let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
         let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
         Ok(one_stage(std::iter::once(instance).chain(nodes).chain(networks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         check_enabled(self.disk_template, guest::cluster(state)?)?;
-        let mut queries = Vec::from_iter(name_check(self).query(state));
-        if self.pnode.is_none() {
-            queries.extend(placing::facts(self, state)?);
-            return Ok(queries);
-        }
-        let node = find_node(self, state)?;
-        // One that may not be used is not asked either: it might not answer.
-        check_node(node)?;
-        let node = node.uuid;
-        let cluster = guest::cluster(state)?;
-        queries.push((node, FactQuery::Node));
-        if let Some(secondary) = find_secondary(self, state)? {
-            check_secondary(secondary, node)?;
-            let asked = disks::queries(self, cluster).into_iter().chain([FactQuery::Node]);
-            queries.extend(asked.map(|query| (secondary.uuid, query)));
-        }
-        queries.extend(disks::queries(self, cluster).into_iter().map(|query| (node, query)));
-        queries.extend(content::queries(self).map(|query| (node, query)));
-        Ok(queries)
+        if is_import(self) { import::queries(self, state) } else { queries(self, state) }
     }
 
-    /// Whether the node can run the guest is asked before its disks are made. What an allocator
-    /// program chooses is not known yet.
+    fn more_rounds(&self) -> u32 {
+        1 + u32::from(is_import(self))
+    }
+
     fn more_facts(&self, state: &ClusterState, facts: &Facts) -> Vec<(NodeUuid, FactQuery)> {
-        if self.pnode.is_none() {
-            let choice = || placing::choice(self, state, facts);
-            let question = allocator::question(self.iallocator.as_ref(), state, choice);
-            if !question.is_empty() {
-                return question;
-            }
+        if !is_import(self) {
+            return last_queries(self, state, facts);
         }
-        let plan = decide(self, state, facts).ok().filter(|plan| self.start && plan.may_start);
-        plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
+        let Ok((op, ..)) = import::fill(self, state, facts) else { return Vec::new() };
+        match facts.answers.iter().any(|(_, query, _)| *query == FactQuery::Node) {
+            true => last_queries(&op, state, facts),
+            false => queries(&op, state).unwrap_or_default(),
+        }
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         NameCheck::check(state, facts)?;
-        let plan = decide(self, state, facts)?;
+        let plan = if is_import(self) {
+            let (op, os, import) = import::fill(self, state, facts)?;
+            // If this fails, the nodes were not asked.
+            queries(&op, state)?;
+            let plan = decide(&op, state, facts)?;
+            Plan { instance: Instance { os, ..plan.instance }, import: Some(import), ..plan }
+        } else {
+            decide(self, state, facts)?
+        };
         // Its ids depend on the time, so that it was asked about a guest with others.
         let mut answers = facts.answers.iter();
         let asked = answers.find(|(node, query, _)| {
@@ -198,9 +179,12 @@ impl LogicalUnit for InstanceCreate {
 
     /// As in Ganeti its status is whether it is to be started, before and after.
     fn hook_env(&self, states: &HookStates<'_>, plan: &Plan) -> HookEnv {
-        HookEnv::of_instance(states.before, &plan.instance)
-            .set("ADD_MODE", "create")
-            .flag("INSTANCE_STATUS", self.start)
+        let env = HookEnv::of_instance(states.before, &plan.instance);
+        let env = env.flag("INSTANCE_STATUS", self.start);
+        match &plan.import {
+            Some(import) => import.hook_env(env),
+            None => env.set("ADD_MODE", "create"),
+        }
     }
 
     /// What reads as zeros is not wiped.
@@ -209,14 +193,14 @@ impl LogicalUnit for InstanceCreate {
         let mut steps = make_disks(plan);
         if !steps.is_empty() {
             let ports = links::reserve(instance, instance.disks.iter(), None);
-            steps.splice(..0, reserve_addresses(instance).into_iter().chain(ports));
+            steps.splice(..0, reserve_addresses(plan).into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
         let mut adds = add_to_config(plan);
         match steps.first_mut() {
             Some(first) => {
                 first.says = Some(beginning(self, plan));
-                first.keeps = (has_networks || !plan.chosen.is_empty())
+                first.keeps = (has_networks || !plan.chosen.is_empty() || is_import(self))
                     .then(|| locks_of_chosen(&instance.name, instance.nodes()));
             }
             None => adds.says = adds.says.map(|says| format!("{}\n{says}", beginning(self, plan))),
@@ -234,8 +218,10 @@ impl LogicalUnit for InstanceCreate {
                     .written(write),
             );
         }
-        if let Some(scripts) = &plan.scripts {
-            steps.splice(..0, scripts.verify());
+        steps.splice(..0, plan.scripts.as_ref().and_then(Scripts::verify));
+        if let Some(import) = &plan.import {
+            steps.extend(import.steps(plan, done));
+        } else if let Some(scripts) = &plan.scripts {
             steps.extend(scripts.run(OsScript::Create, |step| {
                 let says = "* running the instance OS create scripts...";
                 step.keeps(kept_locks(instance, false)).says(says)
@@ -261,6 +247,64 @@ impl LogicalUnit for InstanceCreate {
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
         Ok(Value::Array(vec![Value::String(plan.node.name.to_string())]))
     }
+}
+
+/// The arguments, which an import checks again with those of its export.
+fn check_values(op: &InstanceCreate) -> Result<(), Fault> {
+    name_check(op).arguments()?;
+    if !(is_import(op) && op.disks.is_empty()) {
+        disks::check_arguments(op)?;
+    }
+    mirrored::check_arguments(op)?;
+    check_iallocator(op.iallocator.as_ref(), &[&op.pnode, &op.snode])?;
+    if op.group_name.is_some() && op.pnode.is_some() {
+        let text = "group_name and pnode are both given: a node is already in a group";
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    check_sizes(&op.beparams)?;
+    check_tags(&op.tags).map_err(|error| Fault::new(FaultCode::InvalidTag, error.to_string()))?;
+    op.hypervisor.map_or(Ok(()), |kind| hvparams_of(op, kind).map(drop))?;
+    check_arguments(&op.nics)?;
+    content::check_arguments(op)
+}
+
+fn queries(op: &InstanceCreate, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    let mut queries = Vec::from_iter(name_check(op).query(state));
+    if op.pnode.is_none() {
+        queries.extend(placing::facts(op, state)?);
+        return Ok(queries);
+    }
+    let node = find_node(op, state)?;
+    // One that may not be used is not asked either: it might not answer.
+    check_node(node)?;
+    let (node, cluster) = (node.uuid, guest::cluster(state)?);
+    queries.push((node, FactQuery::Node));
+    if let Some(secondary) = find_secondary(op, state)? {
+        check_secondary(secondary, node)?;
+        let asked = disks::queries(op, cluster).into_iter().chain([FactQuery::Node]);
+        queries.extend(asked.map(|query| (secondary.uuid, query)));
+    }
+    queries.extend(disks::queries(op, cluster).into_iter().map(|query| (node, query)));
+    queries.extend(content::queries(op).map(|query| (node, query)));
+    Ok(queries)
+}
+
+/// Whether the node can run the guest is asked before its disks are made. What an allocator
+/// program chooses is not known yet.
+fn last_queries(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Vec<(NodeUuid, FactQuery)> {
+    if op.pnode.is_none() {
+        let choice = || placing::choice(op, state, facts);
+        let question = allocator::question(op.iallocator.as_ref(), state, choice);
+        if !question.is_empty() {
+            return question;
+        }
+    }
+    let plan = decide(op, state, facts).ok().filter(|plan| op.start && plan.may_start);
+    plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
 }
 
 /// Refuses memory and processors that no guest can have.
@@ -334,7 +378,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
     // Others can take the memory while the node is shared, or released for a sync or a script.
-    let is_unlocked = op.disks.is_empty() || secondary.is_some() || scripts.is_some();
+    let is_unlocked =
+        op.disks.is_empty() || secondary.is_some() || scripts.is_some() || is_import(op);
     let memory_limit = spare.transpose()?.filter(|_| is_unlocked).map(limit);
     let wipes = cluster.settings.prealloc_wipe_disks && adopted.is_empty();
     let ignores_secondary = secondary.is_none() && op.snode.is_some();
@@ -345,6 +390,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         spec,
         image,
         scripts,
+        import: None,
         may_start,
         adopted,
         memory_limit,
@@ -504,11 +550,14 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &str) -> St
 }
 
 /// From here on the instance is there, whatever becomes of its first start (row I1).
-fn add_to_config(Plan { instance, memory_limit, .. }: &Plan) -> Step {
+fn add_to_config(Plan { instance, memory_limit, import, .. }: &Plan) -> Step {
     let check =
         memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
     let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));
-    let add = Act::Config(check.into_iter().chain([add]).collect());
+    let reserved = import.iter().map(|it| it.outside.clone()).filter(|it| !it.is_empty());
+    let release = reserved
+        .map(|addresses| ConfigDelta::AddressesRelease { instance: instance.uuid, addresses });
+    let add = Act::Config(check.into_iter().chain([add]).chain(release).collect());
     Step::new(format!("add instance {}", instance.name), add)
         .keeps(kept_locks(instance, false))
         .settles()

@@ -82,7 +82,7 @@ pub(super) fn finished(disk: &Disk) -> Step {
 }
 
 /// For operations that would use the new space without a start.
-pub(super) fn check_finished(instance: &Instance) -> Result<(), Fault> {
+pub(in crate::lu) fn check_finished(instance: &Instance) -> Result<(), Fault> {
     let Some(disk) = instance.disks.iter().find(|disk| disk.growth.is_some()) else {
         return Ok(());
     };

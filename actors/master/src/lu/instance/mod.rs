@@ -39,4 +39,5 @@ pub(in crate::lu) use snapshots::check_not_reverting;
 
 pub(super) use self::create::check_disk;
 
+pub(super) use growth::check_finished;
 pub(super) use osparams::OS_IMAGE;

@@ -74,20 +74,11 @@ fn find<'a>(op: &InstanceMove, state: &'a ClusterState) -> Result<(&'a Instance,
     Ok((instance, target))
 }
 
-/// The level of deflate that Ganeti's tool of this name uses.
 fn compression(op: &InstanceMove, state: &ClusterState) -> Result<u8, Fault> {
-    let (tool, allowed) = (&op.compress, &guest::cluster(state)?.settings.compression_tools);
-    let problem = match tool.as_str() {
-        "none" => return Ok(0),
-        _ if op.live => "a live move cannot be compressed".to_owned(),
-        _ if !allowed.contains(tool) => {
-            format!("{tool} is not among the cluster's compression tools ({})", allowed.join(", "))
-        }
-        "gzip" | "gzip-fast" => return Ok(1),
-        "gzip-slow" => return Ok(6),
-        _ => format!("Gantry does not run {tool}; use gzip, gzip-fast or gzip-slow"),
-    };
-    Err(wrong_input(format!("compress: {problem}")))
+    match op.live && op.compress != "none" {
+        true => Err(wrong_input("compress: a live move cannot be compressed")),
+        false => crate::lu::backup::compression(&op.compress, state),
+    }
 }
 
 /// The guest on the new node, which has no disks of it yet.

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use gantry_engine::state::ClusterState;
+use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
 use gantry_model::ids::{InstanceUuid, NicUuid};
@@ -57,10 +57,17 @@ pub(super) fn network_locks<'a>(
 pub(super) fn address_locks<'a>(
     requests: impl Iterator<Item = &'a NicRequest>,
 ) -> impl Iterator<Item = (LockName, LockMode)> {
-    requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
+    let all = requests.filter_map(|nic| match (nic.ip, nic.own_network()) {
         (Some(IpChoice::Address(ip)), None) => Some((LockName::address(ip), LockMode::Exclusive)),
         _ => None,
-    })
+    });
+    let mut all = all.filter(|(name, _)| *name != any_address()).peekable();
+    all.peek().map(|_| (any_address(), LockMode::Shared)).into_iter().chain(all)
+}
+
+/// Stands for all addresses. An import holds it alone until it has read and reserved its own.
+pub(super) fn any_address() -> LockName {
+    LockName::address(std::net::Ipv4Addr::UNSPECIFIED.into())
 }
 
 /// Lets the steps that release locks keep these, too.
@@ -199,6 +206,8 @@ impl Wiring<'_> {
         } else if let Some(other) = others.find(|it| it.nics.iter().any(|n| same(n, it.primary))) {
             let name = &other.name;
             format!("instance {name} already has address {ip} on link {link:?}; choose another")
+        } else if state.address_owner(NO_NETWORK, Address(ip)).is_some() {
+            format!("an instance that is being imported has address {ip}; choose another")
         } else {
             return Ok(());
         };

@@ -56,6 +56,7 @@ impl<'a> Asked<'a> {
                     let name = &node.name;
                     let what = match question.query() {
                         FactQuery::OsDefinitions => "OS definitions",
+                        FactQuery::Exports => "the list of exports",
                         _ => "storage data",
                     };
                     silent.push(format!(" - WARNING: Can't get {what} from node {name}: {reason}"));

@@ -11,7 +11,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::InstanceRunOsScript;
-use gantry_model::objects::{DiskTemplate, Instance, Node};
+use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
 use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable};
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step};
@@ -34,7 +34,7 @@ pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault>
 }
 
 /// The scripts of an instance's OS, ready to run on its primary node.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Scripts {
     node: NodeUuid,
     /// The call of `create`.
@@ -55,7 +55,6 @@ impl Scripts {
         let disks = instance.disks.iter().filter(|disk| !disk.is_firmware());
         let call = InstanceRunOsScript {
             instance: instance.uuid,
-            name: instance.name.clone(),
             os: instance.os.clone(),
             script: OsScript::Create,
             disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
@@ -103,6 +102,18 @@ impl Scripts {
         let (script, disks) = (OsScript::Verify, Vec::new());
         let call = InstanceRunOsScript { script, disks, env, ..self.call.clone() };
         self.has_verify.then(|| Step::new("check the OS parameters", Act::call(self.node, call)))
+    }
+
+    /// The script that dumps or restores one of these disks. Those of the firmware have none.
+    pub(super) fn for_dump(
+        &self,
+        script: OsScript,
+        disk: &Volume,
+        all: &[Volume],
+    ) -> Option<Box<InstanceRunOsScript>> {
+        let disks = all.iter().filter(|it| it.firmware.is_none()).cloned().collect();
+        let call = InstanceRunOsScript { script, disks, ..self.call.clone() };
+        disk.firmware.is_none().then(|| Box::new(call))
     }
 
     /// The steps that run a script on the disks; `finish` adapts the one that runs it.

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{DiskActivate, DiskChangeReplica};
+use gantry_model::node_calls::{DiskActivate, DiskChangeReplica, NodeExport};
 use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
 use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
@@ -42,9 +43,21 @@ pub(in crate::lu) struct Nodes {
     pub(in crate::lu) certified: BTreeMap<NodeUuid, String>,
     /// Machines that were switched off.
     pub(in crate::lu) off: BTreeSet<NodeName>,
+    /// Finished exports, by name.
+    pub(in crate::lu) exports: BTreeMap<(NodeUuid, String), Box<ExportConfig>>,
 }
 
 impl Nodes {
+    pub(super) fn exports_on(&self, node: NodeUuid) -> Vec<String> {
+        self.exports.keys().filter(|(at, _)| *at == node).map(|(_, name)| name.clone()).collect()
+    }
+
+    pub(super) fn export(&self, node: NodeUuid, path: &str) -> Option<Box<FoundExport>> {
+        let config = *self.exports.get(&(node, path.to_owned()))?.clone();
+        let dump_bytes = config.dumps().map(|(_, file)| (file.clone(), 1 << 30)).collect();
+        Some(Box::new(FoundExport { path: path.to_owned(), stamp: 1, dump_bytes, config }))
+    }
+
     pub(super) fn guests_on(&self, node: NodeUuid) -> Vec<GuestReport> {
         let here = self.guests.iter().filter(|(id, _)| self.places.get(id) == Some(&node));
         here.map(|(_, guest)| guest.clone()).collect()
@@ -133,6 +146,13 @@ impl Nodes {
             NodeCall::InstanceRunOsScript(_)
             | NodeCall::NodeRunRestricted(_)
             | NodeCall::NodePowerCycle(_) => {}
+            NodeCall::NodeExport(NodeExport::Finish { name, config, .. }) => {
+                self.exports.insert((node, name.to_string()), config.clone());
+            }
+            NodeCall::NodeExport(NodeExport::Remove { name, .. }) => {
+                self.exports.remove(&(node, name.to_string()));
+            }
+            NodeCall::NodeExport(_) | NodeCall::InstanceCapture(_) | NodeCall::InstanceDump(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);
             }

@@ -275,7 +275,7 @@ fn hidden_parameters_are_read_and_shown_without_their_values() {
 fn what_comes_later_may_only_say_that_it_is_not_wanted() {
     let create = of("OP_INSTANCE_CREATE");
     assert_eq!(read(&with(&create, "forthcoming", json!(false))), read(&create));
-    for (field, value) in [("forthcoming", json!(true)), ("mode", json!("import"))] {
+    for (field, value) in [("forthcoming", json!(true)), ("commit", json!(true))] {
         let error = refused(&with(&create, field, value));
         assert!(matches!(error, OpJsonError::NotAvailable { .. }), "{error}");
     }

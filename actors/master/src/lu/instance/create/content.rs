@@ -6,12 +6,17 @@ use gantry_model::objects::Node;
 use gantry_model::opcodes::InstanceCreate;
 
 use super::disks;
+use super::import::is_import;
 use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
 use crate::lu::{need, os, wrong_input};
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(wrong_input(text));
-    let image = op.osparams.get(OS_IMAGE);
+    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
+    if is_import(op) {
+        return params.check();
+    }
+    let image = image(op);
     let os = op.os_type.as_deref().unwrap_or_default();
     if os.is_empty() && image.is_none() && !op.no_install && !disks::adopts(op) {
         let typo =
@@ -21,7 +26,6 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
              --no-install for empty disks"
         ));
     }
-    let params = OsParams::new(&op.osparams, &op.osparams_private, &op.osparams_secret);
     params.check().and_then(|()| params.check_owner(os))?;
     match image {
         None => Ok(()),
@@ -37,6 +41,11 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     }
 }
 
+/// An import keeps the parameter for a reinstall, but has its own content.
+fn image(op: &InstanceCreate) -> Option<&String> {
+    op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
+}
+
 pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
     let os = op.os_type.as_deref().unwrap_or_default();
     !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
@@ -44,7 +53,7 @@ pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
 
 /// What the primary node is asked.
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
-    let image = op.osparams.get(OS_IMAGE).map(|path| Question::image(path).into());
+    let image = image(op).map(|path| Question::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
 }
 
@@ -53,7 +62,7 @@ pub(super) fn check_image(
     node: &Node,
     facts: &Facts,
 ) -> Result<Option<String>, Fault> {
-    let Some(path) = op.osparams.get(OS_IMAGE) else { return Ok(None) };
+    let Some(path) = image(op) else { return Ok(None) };
     let disk_size = op.disks.first().map(|disk| disk.size).unwrap_or_default();
     let size = need(facts, node, &Question::image(path))?;
     if *size > disk_size {

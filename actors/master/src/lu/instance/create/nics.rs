@@ -5,7 +5,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
-use gantry_model::objects::{Defaults, Instance, NICS_MAX, Nic};
+use gantry_model::objects::{Defaults, NICS_MAX, Nic};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step};
@@ -40,8 +40,9 @@ pub(super) fn new_nics(
 }
 
 /// Sets its IP addresses aside, so that the networks need no lock while the disks are made.
-pub(super) fn reserve_addresses(instance: &Instance) -> Option<Step> {
-    let (addresses, instance): (Vec<_>, _) = (instance.addresses().collect(), instance.uuid);
+pub(super) fn reserve_addresses(plan: &super::Plan) -> Option<Step> {
+    let all = plan.instance.addresses().chain(plan.import.iter().flat_map(|it| it.outside.clone()));
+    let (addresses, instance): (Vec<_>, _) = (all.collect(), plan.instance.uuid);
     addresses.first()?;
     let reserve = ConfigDelta::AddressesReserve { instance, addresses: addresses.clone() };
     let release = ConfigDelta::AddressesRelease { instance, addresses };

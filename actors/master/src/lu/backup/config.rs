@@ -1,0 +1,379 @@
+//! An instance as the `config.ini` of an export, and back (X204, S77).
+//!
+//! Ganeti refuses parameters that it does not know. So hypervisor parameters that nobody has
+//! changed, which include all new ones of Gantry, are in a section that Ganeti ignores.
+
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::names::InstanceName;
+use gantry_model::objects::{
+    Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
+};
+use gantry_model::opcodes::{BackupExport, DiskRequest, InstanceCreate, NicRequest};
+use gantry_model::params::{
+    BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
+};
+use gantry_model::units::{MiB, Timestamp};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::lu::{firmware, guest, some_names, wrong_input};
+
+const EXPORT: &str = "export";
+const INSTANCE: &str = "instance";
+const HYPERVISOR: &str = "hypervisor";
+const UNCHANGED: &str = "gantry_hypervisor_defaults";
+const BACKEND: &str = "backend";
+const OS: &str = "os";
+
+/// Marks an export of whole disks, and has the OS of its instance, which may be empty.
+const LABEL: &str = "os_label";
+
+/// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
+const RAW_OS: &str = "noop";
+
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "None".to_owned(), |value| value.to_string())
+}
+
+pub(super) fn of_instance(
+    op: &BackupExport,
+    state: &ClusterState,
+    instance: &Instance,
+    now: Timestamp,
+) -> Result<ExportConfig, Fault> {
+    let (cluster, mut config) = (guest::cluster(state)?, ExportConfig::default());
+    config.set(EXPORT, "version", 0);
+    config.set(EXPORT, "timestamp", now.0 / 1_000_000);
+    config.set(EXPORT, "id", now.0);
+    config.set(EXPORT, "source", instance.primary);
+    config.set(EXPORT, "compression", "none");
+    config.set(EXPORT, OS, RAW_OS);
+    config.set(EXPORT, if op.raw || instance.os.is_empty() { LABEL } else { OS }, &instance.os);
+    let beparams = instance.beparams.over(&cluster.beparams);
+    config.set(INSTANCE, "name", &instance.name);
+    config.set(INSTANCE, "disk_template", instance.disk_template.rules().in_ganeti);
+    config.set(INSTANCE, "hypervisor", instance.hypervisor());
+    config.set(INSTANCE, "tags", instance.tags.join(" "));
+    config.set(INSTANCE, "maxmem", beparams.maxmem);
+    config.set(INSTANCE, "minmem", beparams.minmem);
+    config.set(INSTANCE, "memory", beparams.maxmem);
+    config.set(INSTANCE, "vcpus", beparams.vcpus);
+    beparams.rows().into_iter().for_each(|(name, value)| config.set(BACKEND, name, value));
+    let hvparams = instance.hvparams.over(&cluster.hvparams);
+    for spec in instance.hypervisor().specs().iter().filter(|it| !CLUSTER_ONLY.contains(&it.name)) {
+        let Some(value) = hvparams.get(spec.name) else { continue };
+        let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
+        config.set(if is_unchanged { UNCHANGED } else { HYPERVISOR }, spec.name, value.to_text());
+        // With Ganeti's default, the guest would boot a kernel of the node.
+        if (instance.hypervisor(), spec.name) == (HypervisorKind::Kvm, "kernel_path") {
+            config.set(HYPERVISOR, spec.name, value.to_text());
+        }
+    }
+    for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
+        // The cluster may have a public default for a private parameter.
+        if instance.osparams_private.reveal(&name).is_none() {
+            config.set(OS, name, value);
+        }
+    }
+    if op.include_private {
+        config.private = instance.osparams_private.clone();
+    }
+    add_devices(&mut config, state, instance).map(|()| config)
+}
+
+fn add_devices(
+    config: &mut ExportConfig,
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<(), Fault> {
+    let defaults = guest::defaults(state, instance.primary)?;
+    config.set(INSTANCE, "nic_count", instance.nics.len());
+    for (index, nic) in instance.nics.iter().enumerate() {
+        let network = nic.network.and_then(|network| state.networks.get(&network));
+        let params = defaults.nic_parameters(nic);
+        for (key, value) in [
+            ("mac", nic.mac.clone()),
+            ("ip", or_none(nic.ip)),
+            ("name", or_none(nic.name.as_ref())),
+            // Another cluster does not know its UUID.
+            ("network", or_none(network.map(|network| &network.name))),
+            ("mode", params.mode.to_string()),
+            ("link", params.link),
+            ("vlan", params.vlan),
+        ] {
+            config.set(INSTANCE, format!("nic{index}_{key}"), value);
+        }
+    }
+    config.set(INSTANCE, "disk_count", instance.disks.len());
+    for (index, disk) in instance.disks.iter().enumerate() {
+        for (key, value) in [
+            ("ivname", format!("disk/{index}")),
+            ("dump", disk.uuid.to_string()),
+            ("size", disk.size.0.to_string()),
+            ("name", or_none(disk.name.as_ref())),
+            ("mode", disk.mode.as_str().to_owned()),
+        ] {
+            config.set(INSTANCE, format!("disk{index}_{key}"), value);
+        }
+    }
+    Ok(())
+}
+
+/// What an export adds to an import.
+pub(in crate::lu) struct Filled {
+    /// With `os_type` only if its scripts restore the disks.
+    pub(in crate::lu) op: InstanceCreate,
+    pub(in crate::lu) os: String,
+    pub(in crate::lu) old_name: String,
+    /// For each disk of `op`: the file that it gets, if any.
+    pub(in crate::lu) dumps: Vec<Option<String>>,
+    pub(in crate::lu) warnings: Vec<String>,
+}
+
+fn invalid(key: &str, value: &str) -> Fault {
+    let problem =
+        if value.is_empty() { "is missing".to_owned() } else { format!("cannot be {value:?}") };
+    wrong_input(format!("config.ini of the export: {key} {problem}"))
+}
+
+/// A value of the section `instance`, as an opcode would have it in a string.
+fn read<T: DeserializeOwned>(config: &ExportConfig, key: &str) -> Result<Option<T>, Fault> {
+    let read = |text| T::deserialize(json!(text)).map_err(|_| invalid(key, text));
+    config.get(INSTANCE, key).map(read).transpose()
+}
+
+/// The opcode's own values win.
+pub(in crate::lu) fn fill(
+    given: &InstanceCreate,
+    found: &FoundExport,
+    cluster: &Cluster,
+) -> Result<Filled, Fault> {
+    let config = &found.config;
+    let version = config.get(EXPORT, "version").unwrap_or_default();
+    if version != "0" {
+        return Err(invalid("version", version));
+    }
+    let old_name: InstanceName = read(config, "name")?.ok_or_else(|| invalid("name", ""))?;
+    let (mut op, mut warnings) = (given.clone(), Vec::new());
+    let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
+    let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
+    op.os_type = Some(os.clone()).filter(|os| !is_raw && !os.is_empty());
+    // The variant was accepted when the instance was installed.
+    op.force_variant = true;
+    if op.tags.is_empty() {
+        let tags = config.section(INSTANCE).filter(|(key, _)| *key == "tags");
+        op.tags = tags.flat_map(|(_, all)| all.split_whitespace()).map(str::to_owned).collect();
+    }
+    fill_hypervisor(&mut op, config, cluster, &mut warnings)?;
+    fill_backend(&mut op, config, cluster)?;
+    fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
+    fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
+    if !op.no_nics && config.get(INSTANCE, &format!("nic{}_mac", op.nics.len())).is_some() {
+        let first = op.nics.len();
+        warnings.push(format!(" - WARNING: The exported interfaces from {first} on are left out"));
+    }
+    let mut dumps = fill_disks(&mut op, found, &mut warnings)?;
+    firmware::add_to(&mut op, cluster);
+    dumps.resize(op.disks.len(), None);
+    Ok(Filled { op, os, old_name: old_name.to_string(), dumps, warnings })
+}
+
+fn fill_hypervisor(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    cluster: &Cluster,
+    warnings: &mut Vec<String>,
+) -> Result<(), Fault> {
+    let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
+    op.hypervisor = op.hypervisor.or(exported);
+    let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
+    let (mut own, mut unknown) = (HvOverrides::none(kind), Vec::new());
+    let defaults = own.over(&cluster.hvparams);
+    for section in [UNCHANGED, HYPERVISOR] {
+        for (name, text) in config.section(section) {
+            if CLUSTER_ONLY.contains(&name.as_str()) || op.hvparams.names().any(|it| it == name) {
+                continue;
+            }
+            let Some(default) = defaults.get(name) else {
+                unknown.push(name);
+                continue;
+            };
+            let is_implied =
+                op.identify_defaults || config.section(UNCHANGED).any(|it| it == (name, text));
+            // Python's word for a parameter without a value.
+            if text != "None" && !(is_implied && default.to_text() == *text) {
+                own.set(name, text).map_err(|error| {
+                    wrong_input(format!("config.ini of the export: {error}; -H overrides it"))
+                })?;
+            }
+        }
+    }
+    op.hvparams.put_into(&mut own).map_err(|error| guest::refused(&error))?;
+    op.hvparams = GivenParams::from(&own);
+    warnings.extend(some_names(unknown).map(|names| {
+        format!(" - WARNING: Hypervisor {kind} lacks these parameters of the export: {names}")
+    }));
+    Ok(())
+}
+
+fn fill_backend(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    cluster: &Cluster,
+) -> Result<(), Fault> {
+    let (given, defaults) = (op.beparams.rows(), cluster.beparams.rows());
+    for name in BackendOverrides::names().filter(|name| !given.contains_key(name)) {
+        let old = || config.get(INSTANCE, "memory").filter(|_| name.ends_with("mem"));
+        let found = config.get(BACKEND, name).or(config.get(INSTANCE, name)).or_else(old);
+        let is_default = |text: &&str| defaults.iter().any(|it| (it.0, &*it.1) == (name, *text));
+        if let Some(text) = found.filter(|text| !(op.identify_defaults && is_default(text))) {
+            op.beparams.set(name, text).map_err(|_| invalid(name, text))?;
+        }
+    }
+    Ok(())
+}
+
+fn fill_os(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    defaults: &gantry_model::exports::Section,
+) {
+    let hidden = op.osparams_private.names().chain(op.osparams_secret.names());
+    let given: Vec<String> = hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();
+    for (name, value) in config.section(OS).filter(|(name, _)| !given.contains(name)) {
+        let is_default = op.identify_defaults && defaults.get(name) == Some(value);
+        if !is_default && config.private.reveal(name).is_none() {
+            op.osparams.insert(name.clone(), value.clone());
+        }
+    }
+    let names = config.private.names().filter(|name| !given.iter().any(|it| it == name));
+    let revealed = |name: &str| Some((name.to_owned(), config.private.reveal(name)?.to_owned()));
+    op.osparams_private = op.osparams_private.with(&names.filter_map(revealed).collect());
+}
+
+/// An instance that returns under its name also gets its MAC addresses back.
+fn fill_nics(
+    op: &mut InstanceCreate,
+    config: &ExportConfig,
+    cluster: &Cluster,
+    is_same_name: bool,
+) -> Result<(), Fault> {
+    let copies = op.nics.is_empty() && !op.no_nics;
+    for index in 0..NICS_MAX {
+        let key = |name: &str| format!("nic{index}_{name}");
+        let Some(mac) = read::<String>(config, &key("mac"))? else { break };
+        if !copies {
+            let is_open = |it: &&mut NicRequest| it.mac.as_deref().is_none_or(|mac| mac == "auto");
+            if let Some(nic) = op.nics.get_mut(index).filter(is_open).filter(|_| is_same_name) {
+                nic.mac = Some(mac);
+            }
+            continue;
+        }
+        let (ip, name) = (read(config, &key("ip"))?, read(config, &key("name"))?);
+        let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
+        let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
+        if nic.network.is_none() {
+            let (usual, all) = (&cluster.nicparams, !op.identify_defaults);
+            let mode = read(config, &key("mode"))?;
+            nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
+            nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
+            nic.vlan = read(config, &key("vlan"))?.filter(|it| all || *it != usual.vlan);
+        }
+        op.nics.push(nic);
+    }
+    Ok(())
+}
+
+/// A disk of an export.
+struct Exported {
+    disk: DiskRequest,
+    file: String,
+    /// The length of the file when it was written. Ganeti does not record it.
+    bytes: Option<u64>,
+}
+
+fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, Fault> {
+    config.get(INSTANCE, key).map(|text| text.parse().map_err(|_| invalid(key, text))).transpose()
+}
+
+fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
+    let needed = |key: &str| number(config, key)?.ok_or_else(|| invalid(key, ""));
+    let exported = |index| {
+        let key = |name: &str| format!("disk{index}_{name}");
+        let (size, name) = (MiB(needed(&key("size"))?), read(config, &key("name"))?);
+        let mode = read::<DiskMode>(config, &key("mode"))?.unwrap_or_default();
+        Ok(Exported {
+            disk: DiskRequest { size, mode, name, ..DiskRequest::default() },
+            file: read(config, &key("dump"))?.ok_or_else(|| invalid(&key("dump"), ""))?,
+            bytes: number(config, &key("dump_bytes"))?,
+        })
+    };
+    match needed("disk_count")? {
+        count if count > DISKS_MAX.into() => Err(invalid("disk_count", &count.to_string())),
+        count => (0..count).map(exported).collect(),
+    }
+}
+
+/// The dump is complete, and fits. Only a script knows whether a dump of files does.
+fn check_dump(
+    old: &Exported,
+    new: &DiskRequest,
+    is_raw: bool,
+    found: &FoundExport,
+) -> Result<(), String> {
+    let (file, size) = (&old.file, old.disk.size);
+    let bytes =
+        *found.dump_bytes.get(file).ok_or_else(|| format!("the export has no dump {file}"))?;
+    let whole = size.0.saturating_mul(1 << 20);
+    if old.bytes.map_or(is_raw && bytes < whole, |written| written != bytes) {
+        let written = old.bytes.unwrap_or(whole);
+        Err(format!("dump {file} is damaged: it has {bytes} bytes instead of {written}"))
+    } else if (is_raw || bytes == whole) && size > new.size {
+        Err(format!("it has {}, but its dump needs {size}", new.size))
+    } else {
+        Ok(())
+    }
+}
+
+/// Disks that are given get the dumps in order; those of the firmware are found by their names.
+fn fill_disks(
+    op: &mut InstanceCreate,
+    found: &FoundExport,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Option<String>>, Fault> {
+    let mut exported = exported_disks(&found.config)?;
+    if op.disks.is_empty() && op.disk_template != DiskTemplate::Diskless {
+        if exported.is_empty() {
+            return Err(wrong_input("the export has no disks; import it with -t diskless"));
+        }
+        op.disks = exported.iter().map(|old| old.disk.clone()).collect();
+    }
+    for disk in exported.iter().map(|old| &old.disk).filter(|disk| disk.is_firmware()) {
+        let lacks = |_: &&DiskRequest| op.disks.iter().all(|it| it.name != disk.name);
+        if let Some(first) = op.disks.first().filter(lacks).cloned() {
+            op.disks.push(DiskRequest {
+                vg: first.vg,
+                ext_params: first.ext_params,
+                ..disk.clone()
+            });
+        }
+    }
+    let mut dumps = Vec::new();
+    for (index, disk) in op.disks.iter().enumerate() {
+        let fits = |old: &Exported| match disk.is_firmware() {
+            true => old.disk.name == disk.name,
+            false => !old.disk.is_firmware(),
+        };
+        let old = exported.iter().position(fits).map(|at| exported.remove(at));
+        let is_raw = op.os_type.is_none() || disk.is_firmware();
+        let checked = old.iter().try_for_each(|old| check_dump(old, disk, is_raw, found));
+        checked.map_err(|why| wrong_input(format!("disk {index}: {why}")))?;
+        dumps.push(old.map(|old| old.file));
+    }
+    if !exported.is_empty() {
+        warnings.push(format!(" - WARNING: {} of the exported disks are left out", exported.len()));
+    }
+    Ok(dumps)
+}

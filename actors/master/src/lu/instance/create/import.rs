@@ -1,0 +1,195 @@
+//! A creation from an export (rows C4, S76, S77, O104).
+//!
+//! The nodes are first asked for the export. It completes the opcode, which is then checked and
+//! placed like any other.
+
+use gantry_engine::state::{ClusterState, NO_NETWORK};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::exports::FoundExport;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::{NetworkUuid, NodeUuid};
+use gantry_model::locks::{LockMode, LockName};
+use gantry_model::node_calls::{DumpDirection, InstanceDump, NodeExport};
+use gantry_model::objects::{Address, Node};
+use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
+use gantry_model::os::OsScript;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+
+use super::{Plan, disks, kept_locks};
+use crate::lu::backup::{compression, config};
+use crate::lu::instance::nics::any_address;
+use crate::lu::mirror::Replicas;
+use crate::lu::node::asked::{Asked, usable};
+use crate::lu::{HookEnv, guest, need, some_names, wrong_input};
+
+/// Where the disks come from.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Import {
+    source: Node,
+    path: String,
+    stamp: u64,
+    old_name: String,
+    /// For each disk: the file that it gets, if any.
+    dumps: Vec<Option<String>>,
+    compression: u8,
+    /// Addresses outside of networks that the export has given it. It has no locks for them.
+    pub(super) outside: Vec<(NetworkUuid, Address)>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) fn is_import(op: &InstanceCreate) -> bool {
+    op.mode == CreateMode::Import
+}
+
+fn takes_nics(op: &InstanceCreate) -> bool {
+    is_import(op) && op.nics.is_empty() && !op.no_nics
+}
+
+pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
+    let is_absolute = op.src_path.as_ref().is_some_and(|path| path.starts_with('/'));
+    let has_options = op.src_node.is_some() || op.src_path.is_some() || op.compress != "none";
+    Err(wrong_input(match is_import(op) {
+        false if has_options || op.identify_defaults || op.no_nics => {
+            "src_node, src_path, compress, identify_defaults and no_nics need mode import"
+        }
+        true if op.no_install || disks::adopts(op) => "an import cannot use no_install or adopt",
+        true if op.os_type.is_some() => "os_type: an import has the OS of its export",
+        true if op.no_nics && !op.nics.is_empty() => "no_nics and nics are both given",
+        true if is_absolute && op.src_node.is_none() => "an absolute --src-dir needs --src-node",
+        _ => return Ok(()),
+    }))
+}
+
+/// Which networks and addresses the export names is not known yet.
+pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName, LockMode)> {
+    let all = state.networks.keys().map(|network| LockName::network(*network));
+    let all = all.chain([any_address()]).filter(|_| takes_nics(op));
+    all.map(|name| (name, LockMode::Exclusive)).collect()
+}
+
+fn path(op: &InstanceCreate) -> &str {
+    op.src_path.as_deref().unwrap_or(op.instance_name.as_str())
+}
+
+pub(super) fn queries(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
+}
+
+fn find<'a>(
+    op: &InstanceCreate,
+    state: &'a ClusterState,
+    facts: &'a Facts,
+) -> Result<(&'a Node, &'a FoundExport), Fault> {
+    let (path, question) = (path(op), Question::export(path(op)));
+    if let Some(name) = &op.src_node {
+        need(facts, usable(state, name)?, &question)?;
+    }
+    let (answers, silent) = Asked::of(op.src_node.as_slice(), state)?.answers(facts, &question);
+    let found: Vec<_> =
+        answers.into_iter().filter_map(|(node, it)| Some((node, it.as_deref()?))).collect();
+    match found[..] {
+        [one] => Ok(one),
+        [] => {
+            let place = op.src_node.as_ref().map(|name| format!(" on node {name}"));
+            let text = format!(
+                "there is no export {path}{}; `gnt-backup list` shows all, and --src-dir names one",
+                place.unwrap_or_default()
+            );
+            Err(Fault::new(FaultCode::UnknownEntity, [vec![text], silent].concat().join("\n")))
+        }
+        _ => Err(wrong_input(format!(
+            "several nodes have an export {path}: {}; choose one with --src-node",
+            some_names(found.iter().map(|(node, _)| &node.name)).unwrap_or_default()
+        ))),
+    }
+}
+
+fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
+    match (nic.ip, nic.own_network()) {
+        (Some(IpChoice::Address(ip)), None) => Some((NO_NETWORK, Address(ip))),
+        _ => None,
+    }
+}
+
+/// The complete opcode, the OS of the instance, and the rest.
+pub(super) fn fill(
+    op: &InstanceCreate,
+    state: &ClusterState,
+    facts: &Facts,
+) -> Result<(InstanceCreate, String, Import), Fault> {
+    let (source, found) = find(op, state, facts)?;
+    let filled = config::fill(op, found, guest::cluster(state)?)?;
+    super::check_values(&filled.op)?;
+    let macs = filled.op.nics.iter().filter_map(|nic| nic.mac.as_ref());
+    if let Some(mac) = macs.filter(|_| takes_nics(op)).find(|mac| state.macs.contains_key(*mac)) {
+        let text = format!(
+            "MAC address {mac} already in use in cluster; to import a copy, describe its \
+             interfaces, such as --net 0:mac=generate"
+        );
+        return Err(Fault::new(FaultCode::ResourceNotUnique, text));
+    }
+    let import = Import {
+        source: source.clone(),
+        path: found.path.clone(),
+        stamp: found.stamp,
+        old_name: filled.old_name,
+        dumps: filled.dumps,
+        compression: compression(&op.compress, state)?,
+        outside: filled.op.nics.iter().filter(|_| takes_nics(op)).filter_map(outside).collect(),
+        warnings: filled.warnings,
+    };
+    Ok((filled.op, filled.os, import))
+}
+
+impl Import {
+    pub(super) fn hook_env(&self, env: HookEnv) -> HookEnv {
+        let files = self.dumps.iter().flatten().map(|file| format!("'{}/{file}'", self.path));
+        // Ganeti passes a list as Python prints it.
+        let files = format!("[{}]", files.collect::<Vec<_>>().join(", "));
+        (env.set("ADD_MODE", "import").set("SRC_NODE", &self.source.name))
+            .set("SRC_PATH", &self.path)
+            .set("SRC_IMAGES", files)
+    }
+
+    /// As in Ganeti, a failure of the `rename` script is a warning.
+    pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let (instance, node, keeper) = (plan.instance.uuid, plan.node.uuid, self.source.uuid);
+        let volumes = plan.instance.volumes(node);
+        let mut dumps = Vec::new();
+        for ((disk, volume), file) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
+            let (Some(file), script) = (file.clone(), plan.scripts.as_ref()) else { continue };
+            let call = InstanceDump {
+                disk: volume.clone(),
+                direction: DumpDirection::Import {
+                    is_blank: plan.wipes || disks::reads_as_zeros(disk, done),
+                },
+                script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
+                keeper,
+                keeper_address: self.source.address.clone(),
+                file,
+                compression: self.compression,
+            };
+            let step = Step::new(format!("import disk {}", disk.index), Act::call(node, call));
+            dumps.push(
+                step.says(format!("Importing disk/{} from {}", disk.index, self.source.name)),
+            );
+        }
+        if dumps.is_empty() {
+            return dumps;
+        }
+        let (path, stamp) = (self.path.clone(), self.stamp);
+        let offer = Act::call(keeper, NodeExport::Offer { path, stamp, instance, to: node });
+        let withdraw = Act::call(keeper, NodeExport::Withdraw { instance });
+        let offer = Step::new("offer the export", offer).undone_by(withdraw.clone());
+        let mut steps = vec![offer.keeps(kept_locks(&plan.instance, false))];
+        steps.extend(Replicas::among(volumes, node).written(dumps));
+        steps.push(Step::new("withdraw the export", withdraw).may_fail());
+        let scripts = plan.scripts.clone().map(|it| it.with("OLD_INSTANCE_NAME", &self.old_name));
+        steps.extend(scripts.iter().flat_map(|it| it.run(OsScript::Rename, Step::may_fail)));
+        steps
+    }
+}

@@ -1,0 +1,56 @@
+//! Cases of exports and imports.
+
+use gantry_model::objects::DiskTemplate;
+use gantry_model::opcodes::{NicRequest, OpCode};
+use serde_json::{Value, json};
+
+use super::disks::{with_drbd, with_stopped};
+use super::model::op;
+use super::{Sample, create};
+use crate::lu::rig::Rig;
+
+fn with_fields(name: &str, mut usual: Value, more: Value) -> OpCode {
+    usual["instance_name"] = json!("web1");
+    more.as_object().into_iter().flatten().for_each(|(key, value)| usual[key] = value.clone());
+    op(name, usual)
+}
+
+pub(in crate::lu) fn export(more: Value) -> OpCode {
+    with_fields("BACKUP_EXPORT", json!({ "target_node": "node3" }), more)
+}
+
+pub(in crate::lu) fn import(more: Value) -> OpCode {
+    let usual = json!({ "mode": "import", "disk_template": "file", "pnode": "node2" });
+    with_fields("INSTANCE_CREATE", usual, more)
+}
+
+/// `web1` runs on node 2, with two files and an interface.
+pub(in crate::lu) fn with_running() -> Rig {
+    let (mut rig, mut op) = (Rig::new(), create());
+    op.nics.push(NicRequest { ip: "192.0.2.7".parse().ok(), ..NicRequest::default() });
+    (op.tags, op.beparams.vcpus) = (vec!["a".into(), "none".into()], Some(2));
+    rig.run(op);
+    Rig { seed: 8, ..rig }
+}
+
+/// Only the export of `web1` is left, on node 3.
+pub(in crate::lu) fn with_export() -> Rig {
+    let mut rig = with_running();
+    rig.run(export(json!({ "remove_instance": true })));
+    Rig { seed: 9, ..rig }
+}
+
+pub(super) fn all() -> Vec<Sample> {
+    let named = |name, op, rig| Sample { name, op, rig };
+    let long_sleep = export(json!({ "long_sleep": true }));
+    vec![
+        named("export from snapshots", export(json!({})), with_drbd()),
+        named("export stopped", export(json!({})), with_stopped(DiskTemplate::Drbd)),
+        named("export without snapshots", long_sleep, with_running()),
+        named("export and remove", export(json!({ "remove_instance": true })), with_running()),
+        named("import", import(json!({})), with_export()),
+        named("import anywhere", import(json!({ "pnode": null })), with_export()),
+        named("list exports", op("BACKUP_QUERY", json!({})), with_export()),
+        named("remove export", with_fields("BACKUP_REMOVE", json!({}), json!({})), with_export()),
+    ]
+}

@@ -1,0 +1,33 @@
+//! Temporary snapshots, from which a disk is read while its guest runs (D122).
+
+use super::DiskLocation;
+use crate::ids::DiskUuid;
+use crate::objects::{DiskMode, Volume};
+
+impl Volume {
+    /// The logical volume that holds its data, if there is one. Only these have such snapshots.
+    #[must_use]
+    pub fn data_volume(&self) -> Option<Self> {
+        let location = match &self.location {
+            DiskLocation::Plain { .. } | DiskLocation::Thin { .. } => self.location.clone(),
+            DiskLocation::Drbd { group, name, .. } => {
+                DiskLocation::volume(group.clone(), name.clone())
+            }
+            _ => return None,
+        };
+        Some(Self { location, replica: None, ..self.clone() })
+    }
+
+    /// Its snapshot with this id, whether that exists or not.
+    #[must_use]
+    pub fn snapshot(&self, id: DiskUuid) -> Option<Self> {
+        let data = self.data_volume()?;
+        let location = match data.location.clone() {
+            DiskLocation::Thin { group, .. } => {
+                DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
+            }
+            other => DiskLocation::volume(other.pool().to_owned(), format!("{id}.snap")),
+        };
+        Some(Self { uuid: id, mode: DiskMode::Ro, location, ..data })
+    }
+}

@@ -1,0 +1,69 @@
+//! Opcodes on exports. An import is a mode of `OP_INSTANCE_CREATE`.
+
+use serde::{Deserialize, Serialize};
+
+use super::SHUTDOWN_TIMEOUT;
+use super::declare::opcode;
+use crate::names::{InstanceName, NodeName};
+use crate::units::Seconds;
+
+opcode! {
+    /// Writes the disks and the description of an instance to a directory of a node (O60).
+    BackupExport(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// The node that keeps the export.
+        target_node: NodeName as Existing,
+        /// `none`, or one of the cluster's compression tools, for the way to that node.
+        compress: String = "none".to_owned(),
+        /// Shut the guest down until its disks are captured.
+        shutdown: bool = true,
+        /// How long the guest may take to shut down.
+        shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
+        /// Keep the guest down during the whole export if its disks have no snapshots.
+        long_sleep: bool,
+        /// Remove the instance afterwards.
+        remove_instance: bool,
+        /// Remove it even if one of its disks cannot be removed.
+        ignore_remove_failures: bool,
+        /// Copy whole disks, instead of running the script of the OS. Not in Ganeti.
+        raw: bool,
+        /// Write private OS parameters too, in plain text. Ganeti always does.
+        include_private: bool,
+    }
+    only {
+        destination_x509_ca: (),
+        mode: "local",
+        x509_key_name: (),
+        zero_free_space: false,
+        zeroing_timeout_fixed: (),
+        zeroing_timeout_per_mib: (),
+    }
+}
+
+opcode! {
+    /// Removes the export of an instance from all nodes (O61).
+    BackupRemove(instance_name) {
+        /// The instance need not exist any more.
+        instance_name: InstanceName,
+    }
+}
+
+opcode! {
+    /// Lists exports as pairs of a node's and an instance's name (X57). Ganeti uses a query.
+    BackupQuery {
+        /// The nodes to ask; all if there are none.
+        nodes: Vec<NodeName> as Existing,
+    }
+}
+
+/// Where the content of a new instance comes from (O104).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum CreateMode {
+    /// From its OS or image.
+    #[default]
+    Create,
+    /// From an export.
+    Import,
+}

@@ -1,0 +1,252 @@
+//! The directory of exports (X203): one directory per instance, with `config.ini` and the dumps.
+//!
+//! An export is built in `.new/NAME`. The one that it replaces waits in `.old/NAME` between the two
+//! renames, so a crash never leaves the node without a complete one. All calls block their thread.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use gantry_host::durable;
+use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport};
+use gantry_model::names::InstanceName;
+use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
+
+const CONFIG: &str = "config.ini";
+const NEW: &str = ".new";
+const OLD: &str = ".old";
+
+pub(crate) struct Exports(PathBuf);
+
+fn stamp_of(about: &std::fs::Metadata) -> u64 {
+    let nanos = about.mtime().wrapping_mul(1_000_000_000).wrapping_add(about.mtime_nsec());
+    nanos.cast_unsigned() ^ about.ino().rotate_left(32)
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The name of a dump comes from another node, or from a file that anybody may have written.
+fn dump_in(dir: &Path, file: &str) -> io::Result<PathBuf> {
+    match file.is_empty() || file.contains('/') || file.starts_with('.') || file == CONFIG {
+        true => Err(io::Error::other(format!("{file:?} cannot be the name of a dump"))),
+        false => Ok(dir.join(file)),
+    }
+}
+
+impl Exports {
+    /// Those of the daemon with this state directory.
+    pub(crate) fn of(state_dir: &Path) -> Self {
+        let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
+        Self(if is_own { state_dir.join("export") } else { EXPORT_DIR.into() })
+    }
+
+    /// The finished export, the one that is being built, and the one that is being replaced.
+    fn places(&self, name: &InstanceName) -> [PathBuf; 3] {
+        ["", NEW, OLD].map(|stage| self.0.join(stage).join(name.as_str()))
+    }
+
+    pub(crate) fn list(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in unless_missing(std::fs::read_dir(&self.0))?.into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if InstanceName::new(&name).is_ok() && entry.path().join(CONFIG).is_file() {
+                names.push(name);
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    /// Opens a file, wherever links lead, if it is a regular one in the directory of exports.
+    fn open(&self, path: &Path) -> io::Result<File> {
+        let real = path.canonicalize()?;
+        if !real.starts_with(self.0.canonicalize()?) || !real.is_file() {
+            return Err(self.outside(path));
+        }
+        File::open(real)
+    }
+
+    fn outside(&self, path: &Path) -> io::Error {
+        io::Error::other(format!("{} must be a file in {}", path.display(), self.0.display()))
+    }
+
+    pub(crate) fn find(&self, path: &str) -> io::Result<Option<FoundExport>> {
+        let dir = self.0.join(path);
+        let file = match self.open(&dir.join(CONFIG)) {
+            Err(_) if !dir.starts_with(&self.0) => return Err(self.outside(&dir.join(CONFIG))),
+            opened => unless_missing(opened)?,
+        };
+        let Some(file) = file else { return Ok(None) };
+        let (about, mut text) = (file.metadata()?, String::new());
+        if about.len() > CONFIG_BYTES_MAX as u64 {
+            return Err(io::Error::other(format!("{CONFIG} exceeds {CONFIG_BYTES_MAX} bytes")));
+        }
+        file.take(about.len()).read_to_string(&mut text)?;
+        let config = ExportConfig::parse(&text);
+        let config = config.map_err(|why| io::Error::other(format!("{CONFIG}: {why}")))?;
+        let length = |(_, file): (_, &String)| {
+            let dump = dump_in(&dir, file).and_then(|path| self.open(&path)?.metadata());
+            Some((file.clone(), dump.ok()?.len()))
+        };
+        let (path, dump_bytes) = (dir.display().to_string(), config.dumps().filter_map(length));
+        let dump_bytes = dump_bytes.collect();
+        Ok(Some(FoundExport { path, stamp: stamp_of(&about), dump_bytes, config }))
+    }
+
+    /// The stamp is compared afterwards, so that all dumps of an import belong to one export.
+    pub(crate) fn open_dump(&self, dir: &str, stamp: u64, file: &str) -> io::Result<File> {
+        let dir = self.0.join(dir);
+        let dump = self.open(&dump_in(&dir, file)?);
+        match unless_missing(dir.join(CONFIG).metadata())?.as_ref().map(stamp_of) == Some(stamp) {
+            true => dump.map_err(|it| io::Error::other(format!("cannot open {file}: {it}"))),
+            false => Err(io::Error::other("the export was replaced or removed meanwhile")),
+        }
+    }
+
+    pub(crate) fn begin(&self, name: &InstanceName) -> io::Result<()> {
+        self.abandon(name)?;
+        self.make_stages()?;
+        let [_, new, _] = self.places(name);
+        DirBuilder::new().mode(0o700).create(&new)?;
+        durable::sync_parent(&new)
+    }
+
+    /// A new file each time, because an earlier attempt may still write to its own.
+    pub(crate) fn create_dump(&self, name: &InstanceName, file: &str) -> io::Result<File> {
+        let [_, new, _] = self.places(name);
+        let path = dump_in(&new, file)?;
+        durable::remove(&path)?;
+        File::options().write(true).create_new(true).mode(0o600).open(path)
+    }
+
+    pub(crate) fn finish(&self, name: &InstanceName, config: &ExportConfig) -> io::Result<PathBuf> {
+        let [done, new, old] = self.places(name);
+        let (is_new, mut complete) = (new.try_exists()?, config.clone());
+        // So that an import notices a copy that was cut short.
+        for (key, file) in config.dumps() {
+            let dump = dump_in(if is_new { &new } else { &done }, file)?;
+            complete.set("instance", format!("{key}_bytes"), dump.metadata()?.len());
+        }
+        let text = complete.to_text();
+        if is_new {
+            durable::write(&new.join(CONFIG), text.as_bytes())?;
+            unless_missing(durable::rename(&done, &old))?;
+            durable::rename(&new, &done)?;
+        } else if durable::read(&done.join(CONFIG))? != Some(text.into_bytes()) {
+            return Err(io::Error::other(format!("{} has disappeared", new.display())));
+        }
+        durable::remove_dir(&old).map(|()| done)
+    }
+
+    pub(crate) fn abandon(&self, name: &InstanceName) -> io::Result<()> {
+        let [done, new, old] = self.places(name);
+        if !done.try_exists()? {
+            unless_missing(durable::rename(&old, &done))?;
+        }
+        durable::remove_dir(&new).and_then(|()| durable::remove_dir(&old))
+    }
+
+    /// It is moved first, so that half of it is never listed. The id is read again after the move,
+    /// because an NFS client may have shown the directory that another node has just replaced.
+    pub(crate) fn remove(&self, name: &InstanceName, except: Option<&str>) -> io::Result<()> {
+        let [done, new, old] = self.places(name);
+        let goes = |dir: &Path| {
+            let Some(id) = except else { return dir.try_exists() };
+            let found = self.find(&dir.to_string_lossy())?;
+            Ok(found.is_some_and(|it| it.config.get("export", "id") != Some(id)))
+        };
+        self.abandon(name)?;
+        if goes(&done)? {
+            self.make_stages()?;
+            durable::rename(&done, &old)?;
+            if goes(&old)? {
+                durable::rename(&old, &new)?;
+            }
+        }
+        self.abandon(name)
+    }
+
+    fn make_stages(&self) -> io::Result<()> {
+        [OLD, NEW].into_iter().try_for_each(|stage| durable::create_dir(&self.0.join(stage)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn web1() -> InstanceName {
+        InstanceName::new("web1").expect("valid")
+    }
+
+    fn config(version: u32) -> ExportConfig {
+        let mut config = ExportConfig::default();
+        config.set("export", "timestamp", version);
+        config
+    }
+
+    /// With a finished export and a second one that is begun.
+    fn exports(dir: &Path) -> Exports {
+        let exports = Exports::of(dir);
+        exports.begin(&web1()).and_then(|()| exports.create_dump(&web1(), "d")).expect("begun");
+        exports.finish(&web1(), &config(1)).and_then(|_| exports.begin(&web1())).expect("begun");
+        exports
+    }
+
+    fn found(exports: &Exports) -> FoundExport {
+        exports.find("web1").expect("readable").expect("there")
+    }
+
+    // covers: X203
+    #[test]
+    fn a_crash_between_the_renames_is_finished_or_rolled_back() {
+        for version in [1, 2] {
+            let dir = tempfile::tempdir().expect("made");
+            let exports = exports(dir.path());
+            let [done, new, old] = exports.places(&web1());
+            std::fs::rename(&done, &old).expect("moved");
+            for _repeated in 0..2 {
+                match version {
+                    1 => exports.abandon(&web1()).expect("abandoned"),
+                    _ => drop(exports.finish(&web1(), &config(2)).expect("finished")),
+                }
+                assert_eq!(found(&exports).config, config(version));
+                assert!(!new.exists() && !old.exists());
+            }
+        }
+    }
+
+    #[test]
+    fn an_import_notices_that_its_export_was_replaced() {
+        let dir = tempfile::tempdir().expect("made");
+        let exports = exports(dir.path());
+        let first = found(&exports);
+        assert!(exports.open_dump(&first.path, first.stamp, "d").is_ok());
+        exports.create_dump(&web1(), "d").expect("made");
+        exports.finish(&web1(), &config(2)).expect("finished");
+        assert!(exports.open_dump(&first.path, first.stamp, "d").is_err());
+    }
+
+    #[test]
+    fn no_name_or_link_leads_out_of_the_directory() {
+        let dir = tempfile::tempdir().expect("made");
+        let (exports, other) = (exports(dir.path()), dir.path().join(CONFIG));
+        let FoundExport { path, stamp, .. } = found(&exports);
+        std::fs::write(&other, "[export]\n").expect("written");
+        std::os::unix::fs::symlink(&other, Path::new(&path).join("link")).expect("linked");
+        for file in ["link", "../../config.ini", other.to_str().expect("text")] {
+            assert!(exports.open_dump(&path, stamp, file).is_err(), "{file}");
+        }
+        assert!(exports.create_dump(&web1(), "../d").is_err());
+        assert!(
+            exports.find("..").is_err() && exports.find(&dir.path().to_string_lossy()).is_err()
+        );
+    }
+}

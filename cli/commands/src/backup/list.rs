@@ -1,0 +1,40 @@
+//! `gantry backup list` (C1)
+
+use gantry_model::names::NodeName;
+use gantry_model::opcodes::BackupQuery;
+use gantry_model::query::{Cell, FieldKind, Resource};
+use serde_json::Value;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::{ListArgs, OpOptions, SubmitArgs, UnitsArgs};
+use crate::records::items;
+use crate::rows::{Column, column, show_rows_in};
+
+/// List the exports on all nodes
+///
+/// Example: gantry backup list
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Only this node; can be repeated
+    #[arg(short, long, value_name = "NODE")]
+    node: Vec<NodeName>,
+    #[command(flatten)]
+    list: ListArgs,
+    #[command(flatten)]
+    units: UnitsArgs,
+}
+
+const COLUMNS: &[Column<Value>] = &[
+    column!("node", "Node", Text, |row| Cell::Value(row[0].clone())),
+    column!("export", "Export", Text, |row| Cell::Value(row[1].clone())),
+];
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    ctx.typed(Resource::Node, &args.node.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let request = ctx.request(BackupQuery { nodes: args.node }, &OpOptions::default());
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    show_rows_in(ctx, COLUMNS, rows, &args.list, args.units)
+}

@@ -1,0 +1,39 @@
+//! `gantry backup list-fields` (C2)
+
+use gantry_model::query::{Cell, FieldKind};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::{FieldsArgs, ListArgs};
+use crate::rows::{Column, column, show_rows};
+
+/// List the fields available for exports
+///
+/// Example: gantry backup list-fields
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    wanted: FieldsArgs,
+}
+
+const FIELDS: [[&str; 3]; 2] = [["export", "Export", "Export name"], ["node", "Node", "Node name"]];
+
+const COLUMNS: &[Column<Value>] = &[
+    column!("name", "Name", Text, |row| Cell::Value(row[0].clone())),
+    column!("type", "Type", Text, |_| Cell::Value("Text".into())),
+    column!("title", "Title", Text, |row| Cell::Value(row[1].clone())),
+    column!("description", "Description", Text, |row| Cell::Value(row[2].clone())),
+];
+
+pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
+    let FieldsArgs { fields, headers } = &args.wanted;
+    if let Some(unknown) = fields.iter().find(|name| FIELDS.iter().all(|it| it[0] != *name)) {
+        return Err(CommandError::argument(format!("exports have no field {unknown}")));
+    }
+    let wanted =
+        FIELDS.iter().filter(|it| fields.is_empty() || fields.iter().any(|name| name == it[0]));
+    let (no_headers, separator) = (headers.no_headers, headers.separator.clone());
+    let list = ListArgs { no_headers, separator, ..ListArgs::default() };
+    show_rows(ctx, COLUMNS, &wanted.map(|it| json!(it)).collect::<Vec<_>>(), &list)
+}

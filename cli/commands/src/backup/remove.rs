@@ -1,0 +1,29 @@
+//! `gantry backup remove` (C5)
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::BackupRemove;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Remove the export of an instance from all nodes
+///
+/// As in Ganeti, it does not ask for confirmation. It needs the full name, so that it cannot remove
+/// another export than you mean.
+///
+/// Example: gantry backup remove web1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the export, as in `gantry backup list`
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let request = ctx.request(BackupRemove { instance_name: args.instance_name }, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

@@ -1,0 +1,211 @@
+//! Exports and imports between real daemons. `tests/lab/run` has those from snapshots, and
+//! `tests/lab/exchange` those with a real Ganeti.
+
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
+use std::path::PathBuf;
+
+use crate::rig::{Cluster, Finished, eventually};
+
+const ADD: &str = "instance add -t file -s 4M --no-start -H fake -n node1.t web1.t";
+
+fn run(cluster: &Cluster, line: &str) -> Finished {
+    cluster.gantry(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Defines the OS `tiny` on all these nodes.
+fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
+    for node in 1..=n_nodes {
+        let dir = cluster.node(node).state_dir.join("os/tiny");
+        std::fs::create_dir_all(&dir).expect("made");
+        std::fs::write(dir.join("ganeti_api_version"), "10\n").expect("written");
+        let rename = "echo from $OLD_INSTANCE_NAME to $INSTANCE_NAME";
+        for (name, text) in
+            [("create", ""), ("rename", rename), ("export", export), ("import", import)]
+        {
+            std::fs::write(dir.join(name), format!("#!/bin/sh -e\n{text}\n")).expect("written");
+            std::fs::set_permissions(dir.join(name), std::fs::Permissions::from_mode(0o755))
+                .expect("set");
+        }
+    }
+}
+
+fn disk_of(cluster: &Cluster, instance: &str) -> PathBuf {
+    let mut all = cluster.disk_files().into_iter();
+    all.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
+}
+
+fn content(cluster: &Cluster, instance: &str) -> Vec<u8> {
+    std::fs::read(disk_of(cluster, instance)).expect("reads")
+}
+
+/// Adds `web1.t`, and returns the content of its disk.
+fn add(cluster: &Cluster, options: &str) -> Vec<u8> {
+    run(cluster, &format!("{ADD} {options}")).success();
+    let disk =
+        std::fs::File::options().write(true).open(disk_of(cluster, "web1.t")).expect("opens");
+    let data: Vec<u8> =
+        (0..1_500_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    disk.write_all_at(&data, 1 << 20).expect("written");
+    content(cluster, "web1.t")
+}
+
+fn listed(cluster: &Cluster) -> String {
+    run(cluster, "backup list --no-headers --separator=:").success().to_owned()
+}
+
+fn exports(cluster: &Cluster, node: usize) -> PathBuf {
+    cluster.node(node).state_dir.join("export")
+}
+
+// covers: S72 S75 S76 S77 C1 C3 C4 C5 O60 O61 O104 X57 X203
+#[test]
+fn a_disk_and_its_parameters_travel_between_nodes() {
+    let cluster = Cluster::of(2);
+    let data = add(&cluster, "--no-install -B vcpus=3 --tags a,b");
+    run(&cluster, "backup export -n node1.t web1.t").success();
+    run(&cluster, "backup export -n node2.t --transport-compression gzip web1.t").success();
+    assert_eq!(listed(&cluster), "node2.t:web1.t\n");
+    let import = "backup import -t file --src-dir web1.t";
+    assert!(run(&cluster, &format!("{import} web2.t")).failure(1).contains("already in use"));
+    for (name, node) in [("web2.t", 1), ("web3.t", 2)] {
+        let options = format!("--net 0:mac=generate -B memory=256 -n node{node}.t {name}");
+        run(&cluster, &format!("{import} {options}")).success();
+        assert!(content(&cluster, name) == data, "{name}");
+    }
+    let shown = "instance list --no-headers --separator=: -o status,be/vcpus,be/maxmem,tags web2.t";
+    assert_eq!(run(&cluster, shown).success(), "running:3:256:a,b\n");
+    run(&cluster, "backup remove web1.t").success();
+    assert_eq!(listed(&cluster), "");
+}
+
+#[test]
+fn nodes_that_share_their_directory_keep_the_new_export() {
+    let cluster = Cluster::of(2);
+    add(&cluster, "--no-install --no-nics");
+    run(&cluster, "backup export -n node1.t web1.t").success();
+    std::os::unix::fs::symlink(exports(&cluster, 1), exports(&cluster, 2)).expect("linked");
+    run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();
+    assert_eq!(listed(&cluster), "node1.t:web1.t\nnode2.t:web1.t\n");
+}
+
+// covers: X76
+#[test]
+fn the_scripts_of_the_os_write_and_read_the_dump() {
+    let cluster = Cluster::of(2);
+    let export = r#"echo 1 >&$EXP_SIZE_FD; echo "disk $EXPORT_INDEX"; cat "$EXPORT_DEVICE""#;
+    let import = r#"read line; [ "$line" = "disk $IMPORT_INDEX" ]; cat 1<>"$IMPORT_DEVICE""#;
+    define(&cluster, 2, export, import);
+    let data = add(&cluster, "-o tiny --no-nics");
+    run(&cluster, "backup export -n node2.t --remove-instance -f web1.t").success();
+    let said = run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
+    assert!(said.success().contains("from web1.t to web2.t"));
+    assert!(content(&cluster, "web2.t") == data && cluster.disk_files().len() == 1);
+}
+
+#[test]
+fn private_parameters_are_exported_only_on_request() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "", r#"printf %s "$OSP_KEY" 1<>"$IMPORT_DEVICE""#);
+    run(&cluster, "os modify -O key=usual tiny").success();
+    add(&cluster, "-o tiny --no-nics --os-parameters-private key=sesame");
+    let config = || std::fs::read_to_string(exports(&cluster, 1).join("web1.t/config.ini"));
+    assert!(run(&cluster, "backup export -n node1.t web1.t").success().contains("lacks"));
+    assert!(!config().expect("reads").contains("sesame"));
+    run(&cluster, "backup export -n node1.t --include-private web1.t").success();
+    run(&cluster, "backup import -t file --src-dir web1.t web2.t").success();
+    assert!(content(&cluster, "web2.t").starts_with(b"sesame"));
+    assert!(cluster.jobs().iter().all(|job| !cluster.job(job.0).to_string().contains("sesame")));
+}
+
+#[test]
+fn a_running_guest_without_snapshots_needs_long_sleep_and_runs_afterwards() {
+    let cluster = Cluster::of_one();
+    add(&cluster, "--no-install --no-nics");
+    run(&cluster, "instance startup web1.t").success();
+    for options in ["web1.t", "--noshutdown web1.t"] {
+        let refused = run(&cluster, &format!("backup export -n node1.t {options}"));
+        assert!(refused.failure(1).contains("--long-sleep"));
+    }
+    run(&cluster, "backup export -n node1.t --long-sleep web1.t").success();
+    assert_eq!(run(&cluster, "instance list --no-headers -o status").success().trim(), "running");
+}
+
+#[test]
+fn a_failed_import_leaves_no_instance() {
+    let cluster = Cluster::of(2);
+    define(&cluster, 2, r#"cat "$EXPORT_DEVICE""#, "");
+    add(&cluster, "-o tiny --no-nics");
+    run(&cluster, "instance grow-disk --ignore-ipolicy web1.t 0 4M").success();
+    run(&cluster, "backup export -n node2.t web1.t").success();
+    let import = || run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t");
+    assert!(import().failure(1).contains("did not read the whole dump"));
+    let files = std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
+    let mut dumps = files.map(|it| it.path()).filter(|it| it.extension().is_none());
+    let dump = dumps.next().expect("one");
+    let small =
+        run(&cluster, "backup import -t file -s 4M --ignore-ipolicy --src-dir web1.t web2.t");
+    assert!(small.failure(1).contains("its dump needs"));
+    std::fs::write(&dump, "cut").expect("written");
+    assert!(import().failure(1).contains("is damaged"));
+    std::fs::remove_file(dump).expect("removed");
+    assert!(import().failure(1).contains("has no dump"));
+    assert_eq!((cluster.instances().len(), cluster.disk_files().len()), (1, 1));
+}
+
+/// Does something while a second export is half written. Its script waits for the file `go`.
+fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
+    let mut cluster = Cluster::of(2);
+    define(&cluster, 2, "echo first", "");
+    add(&cluster, "-o tiny --no-nics");
+    let export = ["backup", "export", "-n", "node2.t", "--remove-instance", "-f", "web1.t"];
+    cluster.gantry(&[&export[..4], &export[6..]].concat()).success();
+    let script =
+        r#"cat "$EXPORT_DEVICE"; : >half; until [ -e go ]; do sleep 0.05; done; exit $(cat go)"#;
+    define(&cluster, 2, script, "");
+    let (client, os) = (cluster.spawn(1, &export), cluster.node(1).state_dir.join("os/tiny"));
+    eventually("the script runs", || os.join("half").exists().then_some(()));
+    interrupt(&mut cluster);
+    let why = client.finish().failure(1).to_owned();
+    assert_eq!((listed(&cluster).as_str(), cluster.instances().len()), ("node2.t:web1.t\n", 1));
+    let mut files =
+        std::fs::read_dir(exports(&cluster, 2).join("web1.t")).expect("lists").flatten();
+    assert!(files.any(|file| std::fs::read(file.path()).is_ok_and(|it| it == b"first\n")));
+    assert!(!exports(&cluster, 2).join(".new/web1.t").exists());
+    why
+}
+
+fn end_script(cluster: &Cluster, code: &str) {
+    let go = cluster.node(1).state_dir.join("os/tiny/go");
+    gantry_host::durable::write(&go, code.as_bytes()).expect("written");
+}
+
+#[test]
+fn an_export_whose_script_fails_leaves_the_previous_one() {
+    assert!(interrupted_by(|cluster| end_script(cluster, "3")).contains("script export"));
+}
+
+#[test]
+fn an_export_that_is_canceled_leaves_the_previous_one() {
+    let why = interrupted_by(|cluster| {
+        let job = cluster.jobs().last().expect("one").0;
+        run(cluster, &format!("job cancel {job}")).success();
+    });
+    assert!(why.contains("canceled"), "{why}");
+}
+
+#[test]
+fn an_export_whose_source_dies_leaves_the_previous_one() {
+    interrupted_by(|cluster| {
+        cluster.kill(1);
+        cluster.start(1);
+    });
+}
+
+#[test]
+fn an_export_whose_target_dies_leaves_the_previous_one() {
+    interrupted_by(|cluster| {
+        cluster.kill(2);
+        cluster.start(2);
+        end_script(cluster, "0");
+    });
+}

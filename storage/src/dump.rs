@@ -1,0 +1,266 @@
+//! The dump of a disk as frames, between a device, a script and the file of an export (X205).
+//! Unlike a part of a disk, a dump has no known length and may pass through a pipe.
+//!
+//! A frame has the length of a piece and its length in the stream, as two big-endian `u32`, and
+//! then its data: none for zeros, deflated ones if the second length is the smaller one. The last
+//! frame has the length 0 and a checksum.
+//!
+//! All calls block their thread.
+
+use std::fs::File;
+use std::io::{self, Read, Take, Write};
+
+use bytes::Bytes;
+use crc32fast::Hasher;
+use gantry_host::{BulkWriter, progress};
+use miniz_oxide::deflate::compress_to_vec;
+use miniz_oxide::inflate::decompress_to_vec_with_limit;
+
+/// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
+const PIECE_BYTES: usize = 1 << 20;
+const HEADER_BYTES: usize = 8;
+
+/// Higher lets the last flush take so long that it counts as a stall.
+const UNFLUSHED_BYTES_MAX: usize = 64 << 20;
+
+static ZEROS: [u8; 4096] = [0; 4096];
+
+fn header(length: usize, second: u32) -> Vec<u8> {
+    [length as u32, second].map(u32::to_be_bytes).concat()
+}
+
+/// `data` is empty for zeros.
+fn add(sum: &mut Hasher, length: usize, data: &[u8]) {
+    sum.update(&header(length, data.len() as u32));
+    sum.update(data);
+}
+
+fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+/// Turns a file, a device or a pipe into frames.
+pub struct DumpReader {
+    source: Take<File>,
+    /// `None` after the last frame.
+    sum: Option<Hasher>,
+    compression: u8,
+}
+
+impl DumpReader {
+    /// Reads to the end, but at most `bytes_max`. `compression` is a level of deflate, or 0.
+    #[must_use]
+    pub fn new(source: File, bytes_max: u64, compression: u8) -> Self {
+        Self { source: source.take(bytes_max), sum: Some(Hasher::new()), compression }
+    }
+
+    /// The next frame; `None` after the last.
+    pub fn frame(&mut self) -> io::Result<Option<Bytes>> {
+        let Some(mut sum) = self.sum.take() else { return Ok(None) };
+        let mut frame = Vec::with_capacity(HEADER_BYTES + PIECE_BYTES);
+        frame.resize(HEADER_BYTES, 0);
+        let length = self.source.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut frame)?;
+        progress::made();
+        if length == 0 {
+            return Ok(Some(header(0, sum.finalize()).into()));
+        }
+        if frame[HEADER_BYTES..].chunks(ZEROS.len()).all(|it| it == &ZEROS[..it.len()]) {
+            frame = vec![0; HEADER_BYTES];
+        }
+        let data = &frame[HEADER_BYTES..];
+        add(&mut sum, length, data);
+        self.sum = Some(sum);
+        let packed = (self.compression > 0).then(|| compress_to_vec(data, self.compression));
+        if let Some(packed) = packed.filter(|packed| packed.len() < data.len()) {
+            frame.truncate(HEADER_BYTES);
+            frame.extend_from_slice(&packed);
+        }
+        let head = header(length, (frame.len() - HEADER_BYTES) as u32);
+        frame[..HEADER_BYTES].copy_from_slice(&head);
+        Ok(Some(frame.into()))
+    }
+}
+
+/// What a dump is written to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DumpTarget {
+    /// A new file, which gets holes for zeros.
+    File,
+    /// A disk.
+    Disk {
+        /// Its size.
+        bytes: u64,
+        /// Whether it reads as zeros already.
+        is_blank: bool,
+    },
+    /// A pipe.
+    Pipe,
+}
+
+/// Turns frames into the dump again.
+pub struct DumpWriter {
+    file: File,
+    target: DumpTarget,
+    /// What has come of the next frame.
+    pending: Vec<u8>,
+    n_bytes: u64,
+    n_unflushed: usize,
+    /// `None` after the last frame.
+    sum: Option<Hasher>,
+}
+
+impl DumpWriter {
+    /// `file` must be open for writing.
+    #[must_use]
+    pub fn new(file: File, target: DumpTarget) -> Self {
+        let (pending, sum) = (Vec::new(), Some(Hasher::new()));
+        Self { file, target, pending, n_bytes: 0, n_unflushed: 0, sum }
+    }
+
+    /// Takes the next bytes of the stream, wherever they end.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.extend_from_slice(bytes);
+        let mut n_used = 0;
+        while let Some(n_bytes) = self.take_frame(&pending[n_used..])? {
+            n_used += n_bytes;
+        }
+        pending.drain(..n_used);
+        self.pending = pending;
+        Ok(())
+    }
+
+    /// Returns how long the first frame is; `None` if it is not complete.
+    fn take_frame(&mut self, bytes: &[u8]) -> io::Result<Option<usize>> {
+        let [length, second, ..] = bytes.as_chunks::<4>().0 else { return Ok(None) };
+        let [length, sent] = [*length, *second].map(|it| u32::from_be_bytes(it) as usize);
+        let sum = self.sum.as_mut().ok_or_else(|| damaged("data follow the end of the dump"))?;
+        if length == 0 && sum.clone().finalize() as usize == sent {
+            self.sum = None;
+            return Ok(Some(HEADER_BYTES));
+        } else if length == 0 || length > PIECE_BYTES || sent > length {
+            return Err(damaged("the dump was damaged on its way"));
+        }
+        let Some(mut data) = bytes[HEADER_BYTES..].get(..sent) else { return Ok(None) };
+        let inflated;
+        if (1..length).contains(&sent) {
+            inflated = decompress_to_vec_with_limit(data, length).ok();
+            let whole = inflated.as_deref().filter(|it| it.len() == length);
+            data = whole.ok_or_else(|| damaged("the dump was damaged on its way"))?;
+        }
+        add(sum, length, data);
+        self.store(length, data)?;
+        progress::made();
+        Ok(Some(HEADER_BYTES + sent))
+    }
+
+    fn store(&mut self, length: usize, data: &[u8]) -> io::Result<()> {
+        let part = self.n_bytes..self.n_bytes + length as u64;
+        self.n_bytes = part.end;
+        match (self.target, data.is_empty()) {
+            (DumpTarget::Pipe, true) => self.file.write_all(&vec![0; length]),
+            (DumpTarget::Pipe, false) => self.file.write_all(data),
+            (DumpTarget::Disk { bytes, .. }, _) if part.end > bytes => {
+                Err(damaged("the dump is larger than the disk"))
+            }
+            (DumpTarget::Disk { is_blank: false, .. }, true) => {
+                BulkWriter::new(&self.file).zero(part)
+            }
+            (_, true) => Ok(()),
+            (_, false) => {
+                self.n_unflushed += length;
+                if self.n_unflushed > UNFLUSHED_BYTES_MAX {
+                    self.n_unflushed = 0;
+                    self.file.sync_data()?;
+                }
+                BulkWriter::new(&self.file).write(part.start, data)
+            }
+        }
+    }
+
+    /// Flushes the dump, and returns its length.
+    pub fn finish(self) -> io::Result<u64> {
+        if self.sum.is_some() || !self.pending.is_empty() {
+            return Err(damaged("the other node did not send the whole dump"));
+        }
+        if self.target == DumpTarget::File {
+            self.file.set_len(self.n_bytes)?;
+        }
+        if self.target != DumpTarget::Pipe {
+            self.file.sync_all()?;
+        }
+        Ok(self.n_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Seek;
+
+    use super::*;
+
+    fn file_with(content: &[u8]) -> File {
+        let mut file = tempfile::tempfile().expect("made");
+        file.write_all(content).and_then(|()| file.rewind()).expect("written");
+        file
+    }
+
+    /// Data, a piece of zeros, data, and zeros that do not fill a piece.
+    fn content() -> Vec<u8> {
+        [1, 0, 2].map(|byte| vec![byte; PIECE_BYTES]).concat().into_iter().chain([0; 5]).collect()
+    }
+
+    fn stream(compression: u8) -> Vec<u8> {
+        let mut reader = DumpReader::new(file_with(&content()), u64::MAX, compression);
+        std::iter::from_fn(|| reader.frame().expect("reads")).collect::<Vec<_>>().concat()
+    }
+
+    fn written(stream: &[u8], old: &[u8], target: DumpTarget) -> io::Result<Vec<u8>> {
+        let (mut file, mut all) = (file_with(old), Vec::new());
+        let mut writer = DumpWriter::new(file.try_clone()?, target);
+        stream.chunks(4_099).try_for_each(|bytes| writer.write(bytes))?;
+        writer.finish()?;
+        file.rewind().and_then(|()| file.read_to_end(&mut all)).map(|_| all)
+    }
+
+    // covers: X205
+    #[test]
+    fn every_target_gets_the_same_bytes() {
+        let used = vec![9; content().len()];
+        let disk = DumpTarget::Disk { bytes: used.len() as u64, is_blank: false };
+        for (old, target) in [(&[][..], DumpTarget::File), (&[], DumpTarget::Pipe), (&used, disk)] {
+            for compression in [0, 1] {
+                let got = written(&stream(compression), old, target).expect("written");
+                assert!(got == content(), "{target:?}, level {compression}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_stream_that_is_cut_changed_or_too_long_is_refused() {
+        let whole = stream(0);
+        let mut changed = whole.clone();
+        changed[100] ^= 1;
+        for bad in [&whole[..whole.len() - HEADER_BYTES], &changed, &[&whole[..], &[0]].concat()] {
+            assert!(written(bad, &[], DumpTarget::File).is_err());
+        }
+        assert!(written(&whole, &[], DumpTarget::Disk { bytes: 1 << 20, is_blank: true }).is_err());
+    }
+}
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn any_bytes_stay_inside_the_disk() {
+        let file = std::panic::AssertUnwindSafe(tempfile::tempfile().expect("made"));
+        bolero::check!().for_each(|bytes: &[u8]| {
+            // Without small lengths, no frame would get past its header.
+            let bytes: Vec<u8> = bytes.iter().map(|it| it.saturating_sub(160)).collect();
+            let target = DumpTarget::Disk { bytes: 64, is_blank: true };
+            let _either = DumpWriter::new(file.try_clone().expect("cloned"), target).write(&bytes);
+            assert!(file.metadata().expect("there").len() <= 64);
+        });
+    }
+}
