@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The one constant of liveness: a peer from which nothing came for so long is silent. The
+/// The constant of liveness: a peer from which nothing came for so long is silent. The
 /// keep-alive interval derives from it. Lower than a second and a loaded machine (load 15 on two
 /// cores was measured) is called silent while it works; higher and asks to a dead host hang longer.
 /// A dead *process* whose host lives is noticed much sooner, when it is started again.
@@ -176,6 +176,11 @@ pub(crate) const BULK_CHUNK_BYTES: usize = 64 * 1024;
 /// How long nothing may move in a bulk transfer. A disk that syncs for long stops it for a while;
 /// lower would cut such copies, higher holds the places of dead ones.
 pub(crate) const BULK_IDLE: Duration = Duration::from_secs(30);
+
+/// How long nothing may be received on the connection of a transfer. Messages are sent again over
+/// a new connection, but a transfer is lost with its own. Lower ends a copy of hours when a switch
+/// or a busy node pauses; higher keeps a job, and perhaps a paused guest, waiting for a dead node.
+pub(crate) const BULK_SILENCE: Duration = Duration::from_secs(20);
 
 /// Time for a peer to take or refuse a transfer, per address.
 pub(crate) const BULK_OPEN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{GRACE, Pair, Rig, assert_within, within};
 use crate::bulk::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkStream};
 use crate::contract::{Link, Peer};
-use crate::limits::BULK_OPEN_MAX;
+use crate::limits::{BULK_OPEN_MAX, BULK_SILENCE};
 
 const MIB: usize = 1024 * 1024;
 
@@ -185,7 +185,7 @@ async fn death(pair: &Pair<'_>) {
     pair.rig.crash(pair.b_number).await;
     let read = read_all(&mut ours).await;
     assert!(is_cut(&read), "{read:?}");
-    assert_within(pair.rig, start, pair.rig.silence() + GRACE);
+    assert_within(pair.rig, start, BULK_SILENCE + GRACE);
     let mut theirs = theirs;
     let read = read_all(&mut theirs).await;
     assert!(is_cut(&read), "at the dead end too: {read:?}");

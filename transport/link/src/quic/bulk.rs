@@ -23,6 +23,7 @@ use super::close_code::CloseCode;
 use super::handshake::{Refusal, certified_name, identify, remote_addr};
 use super::hub::Hub;
 use super::lane::read_frame;
+use super::socket::Purpose;
 use super::tls::server_name;
 use super::transfers::Line;
 use crate::bulk::{
@@ -151,7 +152,7 @@ async fn open_at(
 ) -> Result<BulkStream, Failure> {
     let refuse = |reason: &str| Failure::Unreachable(reason.to_owned());
     let endpoint = hub.endpoint().ok_or_else(|| refuse("the link is closed"))?;
-    let (config, tls) = hub.client_config();
+    let (config, tls) = hub.client_config(Purpose::Transfer);
     let connecting = endpoint.connect_with(config, addr, &server_name(Some(node)))?;
     let connection = connecting.await?;
     if certified_name(&connection).is_none_or(|(name, _)| name.node() != node) {

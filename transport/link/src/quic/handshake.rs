@@ -16,6 +16,7 @@ use super::lane::{LaneEnd, read_frame};
 use super::renewal::REVOKED;
 use super::rivalry::Verdict;
 use super::session::Session;
+use super::socket::Purpose;
 use super::tls::{Tls, server_name};
 use super::transfers::Line;
 use crate::contract::{Peer, ShownCertificate};
@@ -129,7 +130,7 @@ async fn dial_patiently(
     expected: Option<NodeId>,
 ) -> Result<Arc<Session>, DialError> {
     let endpoint = hub.endpoint().ok_or(DialError::Closed)?;
-    let (config, tls) = hub.client_config();
+    let (config, tls) = hub.client_config(Purpose::Messages);
     let connection = endpoint
         .connect_with(config, addr, &server_name(expected))
         .map_err(|source| DialError::Address { addr, source })?

@@ -21,6 +21,7 @@ use super::inbound_asks::InboundAsks;
 use super::lane::{accept_lanes, keep_lane};
 use super::places::{Claim, Place, Places, claims_at};
 use super::session::Session;
+use super::socket::{Purpose, transport_config};
 use super::tasks::Tasks;
 use super::tls::Tls;
 use super::transfers::Transfers;
@@ -51,7 +52,6 @@ pub(super) struct Hub {
     pub(super) tasks: Arc<Tasks>,
     endpoint: Mutex<Option<Endpoint>>,
     tls: Mutex<Arc<Tls>>,
-    transport: Arc<quinn::TransportConfig>,
     cells: RwLock<BTreeMap<NodeId, Arc<PeerCell>>>,
     closed: AtomicBool,
     last_session: AtomicU64,
@@ -80,7 +80,6 @@ pub(super) struct HubParts {
     pub(super) tasks: Arc<Tasks>,
     pub(super) endpoint: Endpoint,
     pub(super) tls: Tls,
-    pub(super) transport: Arc<quinn::TransportConfig>,
     pub(super) limits: PeerLimits,
 }
 
@@ -103,7 +102,6 @@ impl Hub {
             tasks: parts.tasks,
             endpoint: Mutex::new(Some(parts.endpoint)),
             tls: Mutex::new(Arc::new(parts.tls)),
-            transport: parts.transport,
             cells: RwLock::new(BTreeMap::new()),
             closed: AtomicBool::new(false),
             last_session: AtomicU64::new(0),
@@ -136,10 +134,10 @@ impl Hub {
     }
 
     /// How to dial now, and what that is done with.
-    pub(super) fn client_config(&self) -> (quinn::ClientConfig, Arc<Tls>) {
+    pub(super) fn client_config(&self, purpose: Purpose) -> (quinn::ClientConfig, Arc<Tls>) {
         let tls = self.tls();
         let mut config = quinn::ClientConfig::new(tls.client.clone());
-        config.transport_config(self.transport.clone());
+        config.transport_config(transport_config(purpose));
         (config, tls)
     }
 
@@ -151,7 +149,7 @@ impl Hub {
     /// Handshakes from now on use these.
     pub(super) fn replace_tls(&self, tls: Arc<Tls>) {
         if let (Some(endpoint), Some(server)) = (self.endpoint(), &tls.server) {
-            endpoint.set_server_config(Some(server_config(server.clone(), &self.transport)));
+            endpoint.set_server_config(Some(server_config(server.clone())));
         }
         *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = tls;
     }
@@ -297,10 +295,9 @@ impl Hub {
 
 pub(super) fn server_config(
     tls: Arc<quinn::crypto::rustls::QuicServerConfig>,
-    transport: &Arc<quinn::TransportConfig>,
 ) -> quinn::ServerConfig {
     let mut config = quinn::ServerConfig::with_crypto(tls);
-    config.transport_config(transport.clone());
+    config.transport_config(transport_config(Purpose::Transfer));
     config
 }
 

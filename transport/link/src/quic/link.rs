@@ -19,7 +19,7 @@ use super::handshake::DialError;
 use super::hub::{Hub, HubParts, dial_any, server_config, sweep};
 use super::renewal::chain_of;
 use super::session::Session;
-use super::socket::{bind, endpoint_config, transport_config};
+use super::socket::{bind, endpoint_config};
 use super::tasks::{LinkRuntime, Tasks};
 use super::tls::{Tls, TlsError};
 use crate::answer::Answer;
@@ -327,8 +327,7 @@ fn make_hub(
     handle: Handle,
 ) -> Result<Arc<Hub>, StartError> {
     let tasks = Tasks::new(handle);
-    let transport = transport_config();
-    let server = tls.server.clone().map(|server| server_config(server, &transport));
+    let server = tls.server.clone().map(server_config);
     let listens = server.is_some();
     let endpoint = quinn::Endpoint::new(
         endpoint_config(&config.keys),
@@ -348,7 +347,6 @@ fn make_hub(
         tasks,
         endpoint: endpoint.clone(),
         tls,
-        transport,
         limits: config.limits,
     }));
     if listens {

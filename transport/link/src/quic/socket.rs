@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quinn::{EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
@@ -10,8 +11,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::identity::EndpointKeys;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, INITIAL_RTT, KEEP_ALIVE, PEER_SILENCE, SOCKET_BUFFER_BYTES,
-    STREAM_WINDOW_BYTES, STREAMS_PER_PEER_MAX, UDP_PAYLOAD_BYTES_MAX,
+    BULK_SILENCE, CONNECTION_WINDOW_BYTES, INITIAL_RTT, KEEP_ALIVE, PEER_SILENCE,
+    SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES, STREAMS_PER_PEER_MAX, UDP_PAYLOAD_BYTES_MAX,
 };
 
 /// Binds a UDP socket with large buffers.
@@ -48,14 +49,33 @@ pub(super) fn endpoint_config(keys: &EndpointKeys) -> EndpointConfig {
     config
 }
 
-/// Settings of every connection, whoever dialed.
-pub(super) fn transport_config() -> Arc<TransportConfig> {
+/// What a connection is for. Both ends use the shorter of their two idle timeouts, so whoever dials
+/// decides, and whoever accepts offers that of a transfer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    Messages,
+    Transfer,
+}
+
+impl Purpose {
+    fn silence(self) -> Duration {
+        // For the lab: an emulated Xen stops its dom0 for seconds at a time.
+        if std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() {
+            return Duration::from_secs(30);
+        }
+        match self {
+            Self::Messages => PEER_SILENCE,
+            Self::Transfer => BULK_SILENCE,
+        }
+    }
+}
+
+/// Settings of a connection.
+pub(super) fn transport_config(purpose: Purpose) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(UDP_PAYLOAD_BYTES_MAX);
-    // For the lab: an emulated Xen stops its dom0 for seconds at a time.
-    let factor = if std::env::var_os("GANTRY_TEST_SLOW_MACHINE").is_some() { 15 } else { 1 };
-    let idle = IdleTimeout::try_from(PEER_SILENCE * factor).expect("seconds fit into a VarInt");
+    let idle = IdleTimeout::try_from(purpose.silence()).expect("seconds fit into a VarInt");
     config
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(KEEP_ALIVE))

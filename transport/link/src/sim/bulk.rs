@@ -3,7 +3,7 @@
 //!
 //! A transfer is a pair of bounded queues. Bandwidth is the sender's [`crate::BulkRate`]; a chunk
 //! arrives one latency after it was sent. A transfer between nodes that are cut off from each other
-//! stands still, and is lost when that has lasted [`SimConfig::silence`](super::SimConfig).
+//! stands still, and is lost when that has lasted [`BULK_SILENCE`].
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::{Shared, SimNetwork};
 use crate::bulk::{
     BulkError, BulkOpen, BulkRefusal, BulkSink, BulkSource, BulkStream, check_header,
 };
-use crate::limits::{BULK_OPEN_MAX, SIM_BULK_CHUNKS_MAX};
+use crate::limits::{BULK_OPEN_MAX, BULK_SILENCE, SIM_BULK_CHUNKS_MAX};
 
 /// One end of a transfer, as the network knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,6 @@ pub(super) enum Line {
     /// Cut off from each other, which may heal, or the other is dead.
     Still {
         again: Duration,
-        silence: Duration,
     },
     /// The process at this end is gone.
     Dead {
@@ -71,7 +70,7 @@ impl Ends {
         loop {
             match self.line() {
                 Line::Clear { latency } => return Ok(latency),
-                Line::Still { again, silence } if since.elapsed() < silence => sleep(again).await,
+                Line::Still { again } if since.elapsed() < BULK_SILENCE => sleep(again).await,
                 Line::Still { .. } => return Err(cut("nothing came from it for too long")),
                 Line::Dead { reason } => return Err(cut(reason)),
             }
@@ -172,11 +171,10 @@ impl World {
         if !lives(here) {
             return Line::Dead { reason: "this process has ended" };
         }
-        let config = self.config();
-        let (again, silence) = (config.latency_max.max(Duration::from_millis(10)), config.silence);
+        let again = self.config().latency_max.max(Duration::from_millis(10));
         // The dead and the unreachable look alike: nothing comes from them.
         match !lives(there) || self.is_cut(Between::new(here.node, there.node)) {
-            true => Line::Still { again, silence },
+            true => Line::Still { again },
             false => Line::Clear { latency: self.latency() },
         }
     }

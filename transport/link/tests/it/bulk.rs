@@ -4,15 +4,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gantry_link::conformance::{Recorder, Taken, take_transfers};
+use gantry_link::conformance::{Recorder, Taken, await_event, envelope, take_transfers};
 use gantry_link::sim::{SimConfig, SimLink, SimNetwork};
-use gantry_link::{BulkError, BulkOpen, BulkRefusal, BulkStream, Link};
+use gantry_link::{BulkError, BulkOpen, BulkRefusal, BulkStream, Link, PeerEvent};
 use gantry_wire::{Access, BootId, NodeId, Role};
+use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use crate::rig::raw::{self, Greeting, RawFrame};
-use crate::rig::{PATIENCE, QuicRig, new_boot};
+use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, loopback, new_boot};
 
 const BULK_DONE_CODE: u64 = 11;
 
@@ -113,4 +114,43 @@ async fn refused_and_closed(endpoint: &quinn::Endpoint, addr: SocketAddr) {
     assert_eq!(refusal, Some(BulkRefusal::UnknownKind { kind: "picture".to_owned() }));
     let (code, _) = timeout(PATIENCE, raw::closed_with(&connection)).await.expect("closed");
     assert_eq!(code, BULK_DONE_CODE);
+}
+
+/// Does the work while packets pass between two addresses.
+async fn connected<T>(
+    (cable, [a, b]): (&UdpSocket, [SocketAddr; 2]),
+    work: impl Future<Output = T>,
+) -> T {
+    let relay = async {
+        let mut packet = vec![0; 64 * 1024];
+        loop {
+            let (n_bytes, from) = cable.recv_from(&mut packet).await.expect("receives");
+            let to = if from == a { b } else { a };
+            cable.send_to(&packet[..n_bytes], to).await.expect("sends");
+        }
+    };
+    tokio::select! { done = timeout(PATIENCE, work) => done.expect("in time"), () = relay => unreachable!() }
+}
+
+#[tokio::test]
+async fn a_transfer_outlasts_a_pause_in_which_its_peer_counts_as_silent() {
+    let (rig, peer) = (QuicRig::new(), QuicRig::node_id(1));
+    let [a, b] = [0, 1].map(|n| rig.start_node(n, Recorder::new()));
+    let socket = UdpSocket::bind(loopback(0)).await.expect("binds");
+    let cable = (&socket, [a.local_addr(), b.local_addr()]);
+    a.know(peer, vec![socket.local_addr().expect("bound")]);
+    let mut taken = take_transfers(&*b, "volume", Access::Peer);
+    let open = async {
+        a.ask(peer, envelope("/echo", "x", ASK_DEADLINE_MS)).await.expect("connects");
+        a.open_bulk(peer, BulkOpen { kind: "volume".into(), header: Bytes::new() }).await
+    };
+    let mut ours = connected(cable, open).await.expect("it is taken");
+    let (.., mut theirs) = taken.recv().await.expect("it came");
+
+    await_event(&mut a.events(), "silence", |event| matches!(event, PeerEvent::Down { .. })).await;
+    a.ask(peer, envelope("/echo", "x", 2000)).await.expect_err("the pause goes on");
+
+    ours.writer.write(Bytes::from_static(b"later")).await.expect("it takes it");
+    let read = connected(cable, theirs.reader.read()).await;
+    assert_eq!(read, Ok(Some(Bytes::from_static(b"later"))));
 }
