@@ -129,7 +129,11 @@ async fn connected<T>(
             cable.send_to(&packet[..n_bytes], to).await.expect("sends");
         }
     };
-    tokio::select! { done = timeout(PATIENCE, work) => done.expect("in time"), () = relay => unreachable!() }
+    tokio::select! {
+        biased;
+        done = timeout(PATIENCE, work) => done.expect("in time"),
+        () = relay => unreachable!(),
+    }
 }
 
 #[tokio::test]
