@@ -112,7 +112,7 @@ impl NodeResources {
 }
 
 /// The level of this machine's processors in the x86-64 psABI, from 1 to 4; 0 for other processors.
-/// Level 2 includes AES here and level 3 XSAVEOPT, as they do for guests.
+/// Level 2 includes AES and PCLMULQDQ here and level 3 XSAVEOPT, as they do for guests.
 #[must_use]
 pub fn cpu_level() -> u8 {
     level_in(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
@@ -121,7 +121,7 @@ pub fn cpu_level() -> u8 {
 fn level_in(cpuinfo: &str) -> u8 {
     const LEVELS: [&str; 4] = [
         "lm",
-        "aes cx16 lahf_lm pni popcnt sse4_1 sse4_2 ssse3",
+        "aes cx16 lahf_lm pclmulqdq pni popcnt sse4_1 sse4_2 ssse3",
         "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt",
         "avx512bw avx512cd avx512dq avx512f avx512vl",
     ];
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_level_needs_all_its_flags_and_those_of_the_levels_below() {
-        let v2 = "flags\t: lm aes cx16 lahf_lm pni popcnt sse4_1 sse4_2 ssse3";
+        let v2 = "flags\t: lm aes cx16 lahf_lm pclmulqdq pni popcnt sse4_1 sse4_2 ssse3";
         let v3 = format!("{v2} abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt");
         assert_eq!([v2, &v3, &v3.replace(" avx ", " ")].map(level_in), [2, 3, 2]);
         assert_eq!([&v3.replace("aes", "vaes"), "Features\t: fp asimd"].map(level_in), [1, 0]);

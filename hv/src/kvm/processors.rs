@@ -17,10 +17,10 @@ use crate::capabilities::Enlarge;
 use crate::error::HvError;
 
 /// The levels of the x86-64 psABI, each with what it adds to the one before. They suit AMD and
-/// Intel alike. AES and XSAVEOPT are not part of them, but every server of such a level has them,
-/// and an emulated Linux does not boot with XSAVE alone.
+/// Intel alike. AES, PCLMULQDQ and XSAVEOPT are not part of them, but every server of such a level
+/// has them. Linux assumes PCLMULQDQ if it finds AES, and does not boot emulated with XSAVE alone.
 const LEVELS: [(&str, &str); 3] = [
-    ("x86-64-v2", "+aes,+cx16,+lahf-lm,+pni,+popcnt,+sse4.1,+sse4.2,+ssse3"),
+    ("x86-64-v2", "+aes,+cx16,+lahf-lm,+pclmulqdq,+pni,+popcnt,+sse4.1,+sse4.2,+ssse3"),
     ("x86-64-v3", "+abm,+avx,+avx2,+bmi1,+bmi2,+f16c,+fma,+movbe,+xsave,+xsaveopt"),
     ("x86-64-v4", "+avx512bw,+avx512cd,+avx512dq,+avx512f,+avx512vl"),
 ];
