@@ -185,6 +185,44 @@ fn memory(rig: &Rig, n_guests: usize) -> anyhow::Result<Figure> {
     Ok(Figure::alone(what, "KiB", each).budget(Budget::Max(20.0)))
 }
 
+/// As much as Debian's cloud image has: 1 GiB of data on a disk of 3.
+fn write_cloud_image(path: &Path) -> anyhow::Result<()> {
+    let (file, data) = (File::create(path)?, vec![0xa5; 1 << 20]);
+    file.set_len(3 << 30)?;
+    file.write_all_at(IMAGE, 0)?;
+    (0..1024).try_for_each(|number| file.write_all_at(&data, (1 + 2 * number) << 20))?;
+    Ok(file.sync_all()?)
+}
+
+/// How long does it take to create a guest from an image that its node has? The command returns
+/// when the guest executes. The budget is for a file system that can clone, such as XFS.
+pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    block_on(async {
+        let rig = Rig(Voters::start(1).await?);
+        let [image, copy] = ["cloud.raw", "copy.raw"].map(|name| rig.0.dir().join(name));
+        write_cloud_image(&image)?;
+        std::fs::write(rig.0.state(0).join("image-paths"), rig.0.dir().display().to_string())?;
+        rig.run(&format!("image add {}", image.display()))?;
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for _ in 0..options.passes(9) {
+            let begun = Instant::now();
+            rig.run("instance add -t file -o image:cloud --no-nics -H kvm:kvm_flag=disabled web")?;
+            ours.push(begun.elapsed().as_secs_f64() * 1e3);
+            rig.run("instance remove -f --shutdown-timeout 0 web")?;
+
+            let begun = Instant::now();
+            let copied = command(Path::new("/bin/cp")).args([&image, &copy]).status()?;
+            ensure!(copied.success(), "cp has failed");
+            File::open(&copy)?.sync_all()?;
+            theirs.push(begun.elapsed().as_secs_f64() * 1e3);
+            std::fs::remove_file(&copy)?;
+        }
+        let figure =
+            Figure::of_passes("guest from an image", "ms", &ours, ("cp and sync", &theirs));
+        Ok(vec![figure.budget(Budget::Max(1000.0))])
+    })
+}
+
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     if !Path::new(QEMU).exists() {
         return Ok(vec![Figure::alone(

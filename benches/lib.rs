@@ -56,6 +56,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "large", run: large::run },
     Question { name: "disk_copy", run: disk_copy::run },
     Question { name: "guests", run: guests::run },
+    Question { name: "from_image", run: guests::from_image },
     Question { name: "earlier", run: earlier::run },
     Question { name: "ganeti", run: ganeti::run },
     Question { name: "placement", run: placement::run },

@@ -67,6 +67,7 @@ impl Bench for FakeBench {
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,
+            cloud_init: None,
         };
         (spec, vec![Device::Record])
     }

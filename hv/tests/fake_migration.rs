@@ -37,6 +37,7 @@ fn spec(epoch: u64) -> GuestSpec {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     }
 }
 

@@ -33,6 +33,7 @@ fn guest(epoch: u64) -> GuestSpec {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     }
 }
 

@@ -75,6 +75,7 @@ impl Bench for Lab {
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,
+            cloud_init: None,
         };
         (spec, vec![Device::Path(path)])
     }

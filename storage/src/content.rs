@@ -66,6 +66,35 @@ impl Content {
         Ok(format)
     }
 
+    /// Copies a raw file to the start of a disk and flushes it. Its format is not guessed: a guest
+    /// may have written its first bytes.
+    ///
+    /// # Errors
+    /// When one of them is not there, or the file is larger than the disk: then nothing was
+    /// written. Also when reading or writing fails.
+    pub async fn write_raw(
+        &self,
+        storage: &dyn Storage,
+        disk: &Volume,
+        image: PathBuf,
+    ) -> Result<(), StorageError> {
+        if let Some(records) = storage.capabilities().records {
+            return records.write_image(disk, &image).await.map(drop);
+        }
+        let disk_bytes = disk.size.bytes();
+        let write = move |device: &Path| {
+            let source = File::open(&image).map_err(failed("open", &image))?;
+            let image_bytes = source.metadata().map_err(failed("read", &image))?.len();
+            if image_bytes > disk_bytes {
+                return Err(StorageError::ImageTooLarge { path: image, image_bytes, disk_bytes });
+            }
+            let file = open(device)?;
+            let copied = BulkWriter::new(&file).copy(&source, image_bytes);
+            copied.and_then(|()| file.sync_all()).map_err(failed("write an image to", device))
+        };
+        self.on_device(storage, disk, "write an image", write).await
+    }
+
     /// Overwrites a part of a disk with zeros and flushes it.
     ///
     /// # Errors

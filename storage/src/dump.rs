@@ -20,7 +20,7 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 const PIECE_BYTES: usize = 1 << 20;
 const HEADER_BYTES: usize = 8;
 
-/// Higher lets the last flush take so long that it counts as a stall.
+/// With a higher limit, the last flush could take long enough to count as a stall.
 const UNFLUSHED_BYTES_MAX: usize = 64 << 20;
 
 static ZEROS: [u8; 4096] = [0; 4096];

@@ -55,7 +55,7 @@ pub use file::FileStorage;
 pub use gluster::GlusterStorage;
 pub use groups::VolumeGroups;
 pub use grow::Grow;
-pub use image::{ImageFile, ImageFormat, ImageProblem};
+pub use image::{ImageFile, ImageFormat, ImageProblem, check_checksum, listed_checksum, sha256_of};
 pub use kept::KeptSnapshots;
 pub use lvm::{LvmStorage, ThinStorage, create_group, machine_disks};
 pub use mirror::Mirror;

@@ -22,13 +22,21 @@ const PIECE_BYTES: u64 = 128 << 20;
 pub struct BulkWriter<'a> {
     file: &'a File,
     unflushed_bytes: AtomicU64,
+    is_new: bool,
 }
 
 impl<'a> BulkWriter<'a> {
     /// `file` must be open for writing.
     #[must_use]
     pub fn new(file: &'a File) -> Self {
-        Self { file, unflushed_bytes: AtomicU64::new(0) }
+        Self { file, unflushed_bytes: AtomicU64::new(0), is_new: false }
+    }
+
+    /// For a new file, each part of which is written once: zeros become holes. Writing fails
+    /// before the file system is full; see [`sparse::check_reserve`].
+    #[must_use]
+    pub fn sparse(file: &'a File) -> Self {
+        Self { is_new: true, ..Self::new(file) }
     }
 
     /// The file that is written to.
@@ -43,6 +51,9 @@ impl<'a> BulkWriter<'a> {
 
     /// Makes a part read as zeros, without writing them if the storage can do that.
     pub fn zero(&self, part: Range<u64>) -> io::Result<()> {
+        if self.is_new {
+            return self.piece(0, || self.file.set_len(part.end.max(self.file.metadata()?.len())));
+        }
         pieces(part)
             .try_for_each(|it| self.piece(it.end - it.start, || sparse::zero(self.file, it)))
     }
@@ -85,6 +96,9 @@ impl<'a> BulkWriter<'a> {
     fn piece(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         if progress::is_given_up() {
             return Err(io::Error::other(Stalled));
+        }
+        if self.is_new {
+            sparse::check_reserve(self.file)?;
         }
         write()?;
         if self.unflushed_bytes.fetch_add(length, Ordering::Relaxed) + length >= PIECE_BYTES {

@@ -95,6 +95,24 @@ pub fn reserve(file: &File, part: Range<u64>) -> io::Result<()> {
     }
 }
 
+/// What images leave free of a file system, unless a twentieth of it is less. The cluster's log
+/// may be on it too. Lower is used up between two checks.
+const RESERVE_BYTES: u64 = 1 << 30;
+
+/// Fails if the file system of this file or directory is nearly full.
+///
+/// # Errors
+/// `StorageFull`, or what the system says.
+pub fn check_reserve(file: &File) -> io::Result<()> {
+    let space = nix::sys::statvfs::fstatvfs(file)?;
+    let reserve = RESERVE_BYTES.min(space.blocks().saturating_mul(space.fragment_size()) / 20);
+    if space.blocks_available().saturating_mul(space.fragment_size()) >= reserve {
+        return Ok(());
+    }
+    let text = format!("the file system has less than {} MiB left", reserve >> 20);
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
 /// Gives `target` the content of `source` by sharing its blocks, as XFS and Btrfs can. Returns
 /// false, and changes nothing, if the file system cannot do that or the files are on two.
 ///

@@ -119,6 +119,11 @@ impl CallOutcome {
         if let Some(CallAnswer::Ran(ran)) = &mut self.answer {
             cut(&mut ran.output, ANSWER_BYTES_MAX);
         }
+        if let Some(CallAnswer::Image(crate::node_calls::ImageAnswer::Stored(it))) =
+            &mut self.answer
+        {
+            cut(&mut it.sha256, DETAIL_BYTES_MAX);
+        }
         room.texts(&mut self.warnings);
         room.texts(&mut self.notes);
         if let Some(CallAnswer::Oob(OobAnswer::Health(items))) = &mut self.answer {

@@ -74,6 +74,8 @@ pub enum ConfigDelta {
     FilterSet(Box<JobFilter>),
     /// A job filter is removed. Refused if it does not exist.
     FilterRemove { filter: FilterUuid },
+    /// The images change.
+    Image(crate::images::ImageChange),
     /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
     /// gets their numbers in the key `jobs`.
     JobsSubmit(Vec<NewJob>),

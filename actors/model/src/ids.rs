@@ -59,6 +59,8 @@ uuid_ids! {
     DiskUuid
     /// A snapshot of the disks of an instance.
     SnapshotUuid
+    /// An image.
+    ImageUuid
     /// A network interface.
     NicUuid
     /// Holder of certificates: a node, by the same value, or an operator.

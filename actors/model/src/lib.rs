@@ -9,6 +9,7 @@
 pub const FOR_TESTS: bool = cfg!(any(feature = "next-version", feature = "sabotage"));
 
 pub mod answers;
+pub mod cloud_init;
 pub mod deltas;
 pub mod disks;
 pub mod errors;
@@ -16,6 +17,7 @@ pub mod exports;
 pub mod facts;
 pub mod hooks;
 pub mod ids;
+pub mod images;
 pub mod job_filters;
 pub mod jobs;
 pub mod levels;

@@ -134,6 +134,8 @@ names! {
     GroupName = "group name"
     /// Name of a network.
     NetworkName = "network name"
+    /// Name of an image.
+    ImageName = "image name"
 }
 
 #[cfg(test)]

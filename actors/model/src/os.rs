@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::images::{IMAGE_OS, image_of};
+
 /// The versions of Ganeti's OS interface that Gantry speaks, lowest first.
 pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
 
@@ -111,18 +113,23 @@ pub struct OsSettings {
     pub parameters: BTreeMap<String, BTreeMap<String, String>>,
 }
 
+/// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
+fn whole(os: &str) -> &str {
+    image_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
+}
+
 impl OsSettings {
     /// The parameters of an instance: its own, over those of the variant, over those of the OS.
     #[must_use]
     pub fn filled(&self, os: &str, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-        let levels = [self.parameters.get(split_variant(os).0), self.parameters.get(os), Some(own)];
+        let levels = [self.parameters.get(whole(os)), self.parameters.get(os), Some(own)];
         levels.into_iter().flatten().flat_map(Clone::clone).collect()
     }
 
     /// Whether `os`, or all of its variants, are blacklisted.
     #[must_use]
     pub fn forbids(&self, os: &str) -> bool {
-        self.blacklisted.iter().any(|it| it == os || it == split_variant(os).0)
+        self.blacklisted.iter().any(|it| it == os || it == whole(os))
     }
 }
 

@@ -49,3 +49,6 @@ pub const DEFAULT_STATE_DIR: &str = "/var/lib/gantry";
 
 /// Where the machine's own daemon keeps exports (S73).
 pub const EXPORT_DIR: &str = "/srv/ganeti/export";
+
+/// Where it keeps its copies of the cluster's images: near the disks, so that they can be cloned.
+pub const IMAGE_DIR: &str = "/srv/ganeti/image-store";

@@ -78,6 +78,14 @@ impl Act {
         Self::Config(vec![delta])
     }
 
+    /// Whether it waits for the download of an image. A canceled job ends after such a call.
+    #[must_use]
+    pub fn awaits_download(&self) -> bool {
+        let Self::Call { call, .. } = self else { return false };
+        matches!(call.as_ref(), NodeCall::NodeImage(it)
+            if matches!(it.action, crate::node_calls::ImageAction::Download { .. }))
+    }
+
     /// The node and the guest, if it gives that time to shut down, sends it to another node,
     /// copies or dumps its disks, or installs it. Such a call can be cut short.
     #[must_use]
@@ -95,6 +103,7 @@ impl Act {
                 Some((*node, it.instance))
             }
             NodeCall::InstanceDump(it) => Some((*node, it.disk.instance)),
+            NodeCall::NodeImage(it) => Some((*node, it.copies_for()?)),
             NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
                 Some((*node, it.instance))
             }

@@ -22,6 +22,7 @@ mod env;
 mod exports;
 mod facts;
 pub mod feed;
+mod images;
 pub mod journal;
 mod master_ip;
 mod os_definitions;

@@ -17,7 +17,9 @@ use tokio::sync::watch;
 
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::arrivals::{Coming, GuestMemory, receive};
-use crate::calls::{DiskPart, DumpFile, receive_disk, send_part, serve_dump};
+use crate::calls::{
+    DiskPart, DumpFile, ImageCopy, receive_disk, send_part, serve_dump, serve_image,
+};
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
@@ -141,6 +143,7 @@ impl NodeSide {
         )?;
         self.offer_disks()?;
         self.serve_dumps()?;
+        self.serve_images()?;
         self.receive_disks()?;
         self.receive_pages()?;
         if let Some(link) = self.system.link() {
@@ -196,6 +199,20 @@ impl NodeSide {
                 let Some(actor) = env.node_actor.get().cloned() else { return };
                 let serve = serve_dump(env, peer.node.into(), dump, stream);
                 // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn serve_images(&self) -> Result<(), BulkError> {
+        let take = Arc::downgrade(&self.env);
+        self.system.bulk().accept::<ImageCopy>(
+            |_, _| Ok(()),
+            move |_, image, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = serve_image(env, image, stream);
+                // The other node sees its stream end, and asks the next one.
                 let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
             },
         )

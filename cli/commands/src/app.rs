@@ -13,6 +13,7 @@ use crate::debug::DebugCommand;
 use crate::error::CommandError;
 use crate::filter::FilterCommand;
 use crate::group::GroupCommand;
+use crate::image::ImageCommand;
 use crate::instance::InstanceCommand;
 use crate::io::Io;
 use crate::job::JobCommand;
@@ -88,6 +89,9 @@ pub(crate) enum GantryCommand {
     /// Export and import instances
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Manage cloud images and templates
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage OS definitions
     #[command(subcommand)]
     Os(OsCommand),
@@ -135,6 +139,7 @@ impl GantryCommand {
             Self::Network(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
             Self::Backup(command) => command.run(ctx).await,
+            Self::Image(command) => command.run(ctx).await,
             Self::Os(command) => command.run(ctx).await,
             Self::Storage(command) => command.run(ctx).await,
             Self::Instance(command) => command.run(ctx).await,
@@ -180,6 +185,7 @@ impl GantryCommand {
             Self::Network(_) => "network",
             Self::Filter(_) => "filter",
             Self::Backup(_) => "backup",
+            Self::Image(_) => "image",
             Self::Os(_) => "os",
             Self::Storage(_) => "storage",
             Self::Instance(_) => "instance",
@@ -278,6 +284,9 @@ pub fn command_of(program: Program) -> Command {
         Program::Filter => (FilterCommand::augment_subcommands(base), "Manage job filters"),
         Program::Backup => {
             (BackupCommand::augment_subcommands(base), "Export and import instances")
+        }
+        Program::Image => {
+            (ImageCommand::augment_subcommands(base), "Manage cloud images and templates")
         }
         Program::Os => (OsCommand::augment_subcommands(base), "Manage OS definitions"),
         Program::Storage => {
@@ -407,6 +416,7 @@ fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand,
         Program::Network => GantryCommand::Network(NetworkCommand::from_arg_matches(matches)?),
         Program::Filter => GantryCommand::Filter(FilterCommand::from_arg_matches(matches)?),
         Program::Backup => GantryCommand::Backup(BackupCommand::from_arg_matches(matches)?),
+        Program::Image => GantryCommand::Image(ImageCommand::from_arg_matches(matches)?),
         Program::Os => GantryCommand::Os(OsCommand::from_arg_matches(matches)?),
         Program::Storage => GantryCommand::Storage(StorageCommand::from_arg_matches(matches)?),
         Program::Instance => GantryCommand::Instance(InstanceCommand::from_arg_matches(matches)?),

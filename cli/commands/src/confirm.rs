@@ -40,6 +40,24 @@ pub(crate) async fn ask(
     }
 }
 
+/// Shows a numbered list and asks for one of its entries; `None` if the user chooses none.
+pub(crate) async fn select(
+    ctx: &mut Context<'_>,
+    question: &str,
+    entries: &[String],
+) -> Result<Option<String>, CommandError> {
+    let list: String = entries.iter().enumerate().map(|(n, it)| format!("{n}: {it}\n")).collect();
+    for _ in 0..QUESTIONS_MAX {
+        ctx.prompt(&format!("{list}{question}"))?;
+        let typed = answer(ctx).await.filter(|it| !matches!(it.as_str(), "" | "x"));
+        let Some(typed) = typed else { break };
+        if let Some(chosen) = typed.parse().ok().and_then(|n: usize| entries.get(n)) {
+            return Ok(Some(chosen.clone()));
+        }
+    }
+    Ok(None)
+}
+
 /// Asks to type a name, for what cannot be taken back: a habit of typing `y` must not be enough.
 ///
 /// # Errors

@@ -23,6 +23,7 @@ mod exit_code;
 mod filter;
 mod full_names;
 mod group;
+mod image;
 mod installation;
 mod instance;
 mod io;

@@ -23,6 +23,8 @@ pub enum Program {
     Filter,
     /// `gnt-backup`.
     Backup,
+    /// `gnt-image`, which Ganeti does not have.
+    Image,
     /// `gnt-os`.
     Os,
     /// `gnt-storage`.
@@ -55,7 +57,7 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -63,6 +65,7 @@ impl Program {
         Self::Network,
         Self::Filter,
         Self::Backup,
+        Self::Image,
         Self::Os,
         Self::Storage,
         Self::Instance,
@@ -90,6 +93,7 @@ impl Program {
             Self::Network => "gnt-network",
             Self::Filter => "gnt-filter",
             Self::Backup => "gnt-backup",
+            Self::Image => "gnt-image",
             Self::Os => "gnt-os",
             Self::Storage => "gnt-storage",
             Self::Instance => "gnt-instance",

@@ -58,12 +58,24 @@ pub(crate) fn show_usual_rows<T>(
     rows: &[T],
     args: &ListArgs,
 ) -> Result<(), CommandError> {
+    show_usual_rows_in(ctx, columns, usual, rows, args, UnitsArgs::default())
+}
+
+/// The same with sizes in these units.
+pub(crate) fn show_usual_rows_in<T>(
+    ctx: &mut Context<'_>,
+    columns: &[Column<T>],
+    usual: &[&str],
+    rows: &[T],
+    args: &ListArgs,
+    units: UnitsArgs,
+) -> Result<(), CommandError> {
     let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
     let fields = match args.fields(usual) {
         fields if fields.is_empty() => all.iter().map(|&name| name.to_owned()).collect(),
         fields => fields,
     };
-    show(ctx, &table(columns, rows, &fields), args, UnitsArgs::default())
+    show(ctx, &table(columns, rows, &fields), args, units)
 }
 
 fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {

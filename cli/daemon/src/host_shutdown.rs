@@ -107,6 +107,7 @@ mod tests {
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,
+            cloud_init: None,
         }
     }
 

@@ -180,6 +180,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .arg("-device")
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
     }
+    command = super::seed::with_seed(command, plan);
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 

@@ -55,6 +55,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     }
 }
 
@@ -375,4 +376,48 @@ fn eight_interfaces_fit_beside_twelve_disks() {
     }
     spec.disks.push(disk(12));
     assert!(check_error(&spec).starts_with("number of interfaces"));
+}
+
+/// A file of the seed, as cloud-init would read it.
+fn in_seed(spec: &GuestSpec, name: &str) -> String {
+    let bytes =
+        crate::kvm::seed::seed(spec, spec.cloud_init.as_ref().expect("given")).expect("fits");
+    let volume = fatfs::FileSystem::new(std::io::Cursor::new(bytes), fatfs::FsOptions::new());
+    let volume = volume.expect("a file system");
+    std::io::read_to_string(volume.root_dir().open_file(name).expect("there")).expect("text")
+}
+
+#[test]
+fn only_the_first_gateway_and_only_the_first_interface_lead_out() {
+    let mut spec = GuestSpec { cloud_init: Some(Box::default()), ..spec(1, KvmParams::default()) };
+    let network = gantry_model::ids::NetworkUuid(Uuid::nil());
+    let variables = [("NETWORK_SUBNET", "192.0.2.0/24"), ("NETWORK_GATEWAY", "192.0.2.1")];
+    spec.networks.insert(network, variables.map(|(key, it)| (key.into(), it.into())).into());
+    let placed = |ip: &str| Nic { network: Some(network), ip: ip.parse().ok(), ..nic("aa") };
+    spec.nics = vec![nic("aa"), placed("192.0.2.7"), placed("192.0.2.8"), nic("aa")];
+    let read: serde_json::Value =
+        serde_json::from_str(&in_seed(&spec, "network-config")).expect("JSON");
+    let subnets = [0, 1, 2, 3].map(|index| read["config"][index]["subnets"][0].to_string());
+    assert_eq!(
+        subnets,
+        [
+            r#"{"type":"dhcp"}"#,
+            r#"{"address":"192.0.2.7/24","gateway":"192.0.2.1","type":"static"}"#,
+            r#"{"address":"192.0.2.8/24","type":"static"}"#,
+            r#"{"type":"manual"}"#,
+        ]
+    );
+}
+
+#[test]
+fn the_longest_parameters_fit_into_the_seed() {
+    use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
+    let longest = "\u{1}".repeat(CLOUD_INIT_BYTES_MAX);
+    let given = CloudInit {
+        ssh_keys: vec![longest.clone()],
+        user_data: longest.clone(),
+        ..CloudInit::default()
+    };
+    let spec = GuestSpec { cloud_init: Some(given.into()), ..spec(1, KvmParams::default()) };
+    assert!(in_seed(&spec, "user-data") == longest);
 }

@@ -27,6 +27,7 @@ fn record(n: u128) -> GuestRecord {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     };
     GuestRecord {
         spec,

@@ -35,6 +35,7 @@ mod resize;
 mod run_as;
 mod run_dir;
 mod scope;
+mod seed;
 mod shell_words;
 mod start;
 mod stop;

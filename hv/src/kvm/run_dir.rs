@@ -270,6 +270,11 @@ impl RunDir {
         Ok(())
     }
 
+    /// The CD for cloud-init.
+    pub(super) fn seed(&self) -> PathBuf {
+        self.path.join("seed")
+    }
+
     /// Begins a start: what an earlier one left goes, the record is on disk when this returns.
     pub(super) fn begin(&self, record: &GuestRecord) -> Result<(), HvError> {
         if let Some(parent) = self.path.parent() {
@@ -286,6 +291,12 @@ impl RunDir {
         if record.isolation.is_jailed {
             std::fs::create_dir(self.jail()).map_err(io_error("create", &self.jail()))?;
             super::files::open_to_all(&self.jail())?;
+        }
+        if let Some(given) = &record.spec.cloud_init {
+            // Not flushed: only the guest that starts now reads it.
+            let seed = super::seed::seed(&record.spec, given);
+            let written = seed.and_then(|bytes| std::fs::write(self.seed(), bytes));
+            written.map_err(io_error("write", &self.seed()))?;
         }
         self.write(&self.spec(), record)?;
         let ended = self.ended_path();
@@ -420,7 +431,7 @@ impl RunDir {
     fn remove_volatile(&self) -> Result<(), HvError> {
         let sockets = [self.qmp(), self.serial(), self.guest_agent(), self.incoming()];
         let files = [self.process(), self.reset_path(), self.pid(), self.log(), self.exports()];
-        for path in files.into_iter().chain(sockets) {
+        for path in files.into_iter().chain(sockets).chain([self.seed()]) {
             remove_file(&path)?;
         }
         remove_all(&self.tpm())?;

@@ -98,6 +98,7 @@ impl Bench for KvmBench {
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,
+            cloud_init: None,
         };
         (spec, vec![Device::Path(path)])
     }

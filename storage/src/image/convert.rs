@@ -45,7 +45,25 @@ impl Target<'_> {
     }
 }
 
+/// Largest raw file. With more, a small image could keep a node computing the checksum of its holes
+/// for hours.
+const RAW_BYTES_MAX: u64 = 1 << 40;
+
 impl ImageFile {
+    /// Writes what the image contains to a new raw file of whole MiB, with holes, and flushes it.
+    /// `path` is for messages. Blocks its thread.
+    ///
+    /// # Errors
+    /// When the image is damaged, or the file cannot be written.
+    pub fn to_raw(&self, file: &std::fs::File, path: &Path) -> Result<(), StorageError> {
+        let raw = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
+        self.check_fits(RAW_BYTES_MAX)?;
+        file.set_len(self.disk_size().bytes()).map_err(raw.failed())?;
+        self.copy_to(&raw)?;
+        let whole = file.metadata().map(|it| it.len().next_multiple_of(MiB(1).bytes()));
+        whole.and_then(|it| file.set_len(it)).and_then(|()| file.sync_all()).map_err(raw.failed())
+    }
+
     /// Copies the image to the start of a disk that is large enough, and flushes it. What follows
     /// the image stays as it is.
     pub(crate) fn copy_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {

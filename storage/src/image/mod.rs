@@ -5,12 +5,14 @@
 //! ([`gantry_host::Confined`]): `qemu-img` reads the image and writes the disk through two sockets,
 //! on which this process serves both with the NBD protocol ([`nbd`]).
 
+mod checksum;
 mod convert;
 mod file;
 mod format;
 mod nbd;
 mod size;
 
+pub use checksum::{check_checksum, listed_checksum, sha256_of};
 pub(crate) use convert::Target;
 pub use file::ImageFile;
 pub use format::{ImageFormat, ImageProblem};

@@ -4,6 +4,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
+use gantry_model::node_calls::{CallAnswer, CallOutcome, ImageAnswer};
 use gantry_model::steps::{Act, Direction, Step, StepId, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
@@ -53,6 +54,11 @@ impl JobMachine {
     /// Why the opcode cannot go on after a step that has ended like this, if it cannot.
     pub(super) fn obstacle(&self, step: &Step, result: &StepResult) -> Option<Fault> {
         match result {
+            // The next step would only go on waiting for the download.
+            StepResult::Done(CallOutcome {
+                answer: Some(CallAnswer::Image(ImageAnswer::Downloading)),
+                ..
+            }) if self.cancel => Some(cancel_fault(self.id)),
             StepResult::Done(_) => None,
             StepResult::Failed(fault) if fault.code == FaultCode::Canceled => {
                 let mut canceled = cancel_fault(self.id);

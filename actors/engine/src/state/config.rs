@@ -70,6 +70,7 @@ impl ClusterState {
             ConfigDelta::FilterSet(filter) => self.set_filter(filter),
             ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
                 .ok_or_else(|| not_known("Filter", &filter.to_string())),
+            ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
                 self.change_cluster(Some(*expected), at, |present| replace(present, cluster))
@@ -131,6 +132,7 @@ impl ClusterState {
         self.node_names.remove(&name);
         self.nodes.remove(&uuid);
         self.forget_tokens(|token| token.node == uuid);
+        self.forget_copies(uuid);
         self.not_pending(uuid);
         self.revoke(uuid.into());
         Ok(())
@@ -424,8 +426,8 @@ impl ClusterState {
 
 /// Keeps what is not a setting.
 fn replace(present: &mut Cluster, new: &Cluster) {
-    let Cluster { uuid, ctime, serial, tags, ca_certificate, .. } = present.clone();
-    *present = Cluster { uuid, ctime, serial, tags, ca_certificate, ..new.clone() };
+    let Cluster { uuid, ctime, serial, tags, ca_certificate, images, .. } = present.clone();
+    *present = Cluster { uuid, ctime, serial, tags, ca_certificate, images, ..new.clone() };
 }
 
 fn switch(cluster: &mut Cluster, change: &ClusterChange, at: Timestamp) {

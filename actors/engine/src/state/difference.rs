@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gantry_model::objects::{Instance, Network, Node, NodeGroup};
+use gantry_model::images::Image;
+use gantry_model::objects::{Cluster, Instance, Network, Node, NodeGroup};
 use gantry_model::params::REDACTED;
 use gantry_model::plan::PlannedChange;
 use imbl::OrdMap;
@@ -37,8 +38,7 @@ impl ClusterState {
                 after: later.destroyed.into(),
             });
         }
-        let cluster = |_: &_| "the cluster".to_owned();
-        compare(self.cluster.as_ref(), later.cluster.as_ref(), cluster, &mut changes)?;
+        compare_clusters(self.cluster.as_ref(), later.cluster.as_ref(), &mut changes)?;
         compare_all(&self.groups, &later.groups, group, &mut changes)?;
         compare_all(&self.networks, &later.networks, network, &mut changes)?;
         compare_all(&self.nodes, &later.nodes, node, &mut changes)?;
@@ -59,7 +59,7 @@ impl ClusterState {
             all.push(PlannedChange { object: cluster(), field: "master".into(), before, after });
         }
         if let Some(old) = &change.cluster {
-            compare(Some(old), self.cluster.as_ref(), |_| cluster(), &mut all)?;
+            compare_clusters(Some(old), self.cluster.as_ref(), &mut all)?;
         }
         compare_replaced(&change.groups, &self.groups, group, &mut all)?;
         compare_replaced(&change.networks, &self.networks, network, &mut all)?;
@@ -176,6 +176,24 @@ fn compare_replaced<K: Ord, T: Serialize>(
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     before.iter().try_for_each(|(key, old)| compare(old.as_ref(), after.get(key), &name, changes))
+}
+
+/// Each image is shown as an object of its own.
+fn compare_clusters(
+    before: Option<&Arc<Cluster>>,
+    after: Option<&Arc<Cluster>>,
+    changes: &mut Vec<PlannedChange>,
+) -> Result<(), serde_json::Error> {
+    let mut own = Vec::new();
+    compare(before, after, |_| "the cluster".to_owned(), &mut own)?;
+    changes.extend(own.into_iter().filter(|change| change.field != "images"));
+    let [old, new] = [before, after].map(|cluster| {
+        let images = cluster.iter().flat_map(|it| &it.images);
+        images
+            .map(|it| (it.uuid, Arc::new(it.clone())))
+            .collect::<OrdMap<gantry_model::ids::ImageUuid, _>>()
+    });
+    compare_all(&old, &new, |image: &Image| format!("image {}", image.name), changes)
 }
 
 fn compare<T: Serialize>(

@@ -19,6 +19,7 @@ mod find;
 mod groups;
 mod history;
 mod holders;
+mod images;
 mod journal;
 pub mod level;
 mod networks;

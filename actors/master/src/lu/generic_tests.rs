@@ -8,7 +8,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::node_calls::{CallOutcome, CallTarget, NodeCall, NodeExport};
+use gantry_model::node_calls::{CallOutcome, CallTarget, ImageAction, NodeCall, NodeExport};
 use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::OpCode;
 use gantry_model::report::GuestState;
@@ -252,6 +252,12 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 // The guest ran before the export, and keeps running if that fails.
                 NodeCall::InstanceStart(_) if matches!(sample.op, OpCode::BackupExport(_)) => false,
                 NodeCall::InstanceCapture(call) => call.take,
+                NodeCall::NodeImage(call) => matches!(
+                    call.action,
+                    ImageAction::Download { .. }
+                        | ImageAction::Store { .. }
+                        | ImageAction::Capture { .. }
+                ),
                 NodeCall::NodeExport(call) => {
                     matches!(call, NodeExport::Begin { .. } | NodeExport::Offer { .. })
                 }
@@ -513,6 +519,8 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
                 !op.disks.is_empty() || !op.nics.is_empty() || copies
             }
             OpCode::InstanceCreate(_)
+            | OpCode::ImageAdd(_)
+            | OpCode::ImageCapture(_)
             | OpCode::InstanceReboot(_)
             | OpCode::InstanceMove(_)
             | OpCode::InstanceTakeSnapshot(_)

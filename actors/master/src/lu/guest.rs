@@ -180,6 +180,7 @@ fn spec_at(
         places: Default::default(),
         dimms: Vec::new(),
         balloon: None,
+        cloud_init: super::image::cloud_init(cluster, instance)?,
         cpu_level: super::processors::common_cpu_level(state, node),
         epoch,
         network_port: instance.network_port,

@@ -19,6 +19,7 @@ mod generic_tests;
 mod group;
 mod guest;
 mod hooks;
+mod image;
 mod instance;
 mod links;
 mod mirror;

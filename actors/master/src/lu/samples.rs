@@ -2,6 +2,7 @@
 
 pub(super) mod disks;
 pub(super) mod exports;
+pub(super) mod images;
 pub(super) mod model;
 
 use std::collections::BTreeMap;
@@ -444,6 +445,7 @@ pub(super) fn all() -> Vec<Sample> {
             model::all(),
             disks::all(),
             exports::all(),
+            images::all(),
         ]
         .into_iter()
         .flatten()

@@ -9,6 +9,7 @@ mod copies;
 mod disk;
 mod exports;
 mod hooks;
+mod images;
 mod instance;
 mod node;
 mod oob;
@@ -23,6 +24,7 @@ pub use disk::{
 };
 pub use exports::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 pub use hooks::NodeRunHooks;
+pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
     Hotplug, InstanceAccept, InstanceHotplug, InstanceMigrate, InstanceReboot, InstanceResizeDisk,
     InstanceResume, InstanceStart, InstanceStop, MigrationLimits, MigrationStage, Sending,
@@ -224,6 +226,8 @@ node_calls! {
     InstanceDump = "instance.dump", Long, |call| Instance(call.disk.instance);
     /// Changes the exports that the node keeps.
     NodeExport = "node.export", Long, |_| Node;
+    /// Makes, uses or removes the node's copy of an image.
+    NodeImage = "node.image", Long, |call| call.target() => Image(ImageAnswer);
     /// Waits.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.
@@ -329,6 +333,8 @@ pub enum CallAnswer {
     /// A copy or a sync is still under way, this far, in hundredths of a percent. The same
     /// call, as another step, waits for the rest.
     Unfinished(u64),
+    /// What became of a new image.
+    Image(ImageAnswer),
     /// What the out-of-band helper has said.
     Oob(OobAnswer),
     /// Scripts that do not allow what is to be done.

@@ -1,6 +1,6 @@
 //! Calls as views get them: without secrets.
 
-use super::{Hotplug, InstanceRunOsScript, NodeCall, NodeExport};
+use super::{Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
 use crate::objects::{DiskLocation, Volume};
 use crate::params::SecretParams;
 
@@ -64,6 +64,10 @@ impl NodeCall {
                 Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
                 Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),
                 Hotplug::Vcpus(_) | Hotplug::Memory(_) | Hotplug::Balloon(_) => Vec::new(),
+            },
+            Self::NodeImage(call) => match &mut call.action {
+                ImageAction::Capture { disk } | ImageAction::Write { disk } => vec![disk],
+                _ => Vec::new(),
             },
             Self::InstanceReboot(_)
             | Self::InstanceMigrate(_)

@@ -56,6 +56,9 @@ pub struct Cluster {
     pub settings: ClusterSettings,
     /// What instances may be like.
     pub policy: InstancePolicy,
+    /// Sorted by name. Changing them does not count as a change of its own fields.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<crate::images::Image>,
 }
 
 impl Cluster {
@@ -84,6 +87,7 @@ impl Cluster {
             nicparams: NicParams::default(),
             settings: ClusterSettings::default(),
             policy: InstancePolicy::without_bounds(DiskTemplate::ALL.to_vec()),
+            images: Vec::new(),
         }
     }
 }

@@ -190,4 +190,7 @@ pub struct GuestSpec {
     pub balloon: Option<MiB>,
     /// Its processors, unless its parameters name a model: see [`Node::cpu_level`](super::Node).
     pub cpu_level: u8,
+    /// If there is any, it gets a CD with cloud-init's seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud_init: Option<Box<crate::cloud_init::CloudInit>>,
 }

@@ -73,6 +73,7 @@ fields! {
     NodeName: "the name of a node", such as "node2";
     GroupName: "the name of a node group", such as "default";
     ClusterName: "the name of a cluster", such as "cluster.example";
+    crate::names::ImageName: "the name of an image", such as "debian-13";
     NetworkName: "the name of a network", such as "net1";
     Address: "an IP address", such as "192.0.2.1";
     AddressRange: "an IP address, or a range FIRST-LAST", such as "192.0.2.1";

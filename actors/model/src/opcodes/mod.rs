@@ -12,6 +12,7 @@ mod disks;
 mod field;
 mod ganeti_json;
 mod group;
+mod image;
 mod instance;
 mod network;
 mod node;
@@ -37,6 +38,7 @@ pub use ganeti_json::OpJsonError;
 pub use group::{
     GroupAdd, GroupAssignNodes, GroupEvacuate, GroupRemove, GroupRename, GroupSetParams,
 };
+pub use image::{ImageAdd, ImageCapture, ImageRemove};
 pub use instance::{
     InstanceChangeGroup, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
     InstanceMultiAlloc, InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename,
@@ -286,6 +288,12 @@ opcodes! {
     BackupRemove = "OP_BACKUP_REMOVE", "backup/remove";
     /// Lists the exports.
     BackupQuery = "OP_BACKUP_QUERY", "backup/list";
+    /// Adds an image.
+    ImageAdd = "OP_IMAGE_ADD", "image/add";
+    /// Makes an image of an instance.
+    ImageCapture = "OP_IMAGE_CAPTURE", "image/capture";
+    /// Removes an image.
+    ImageRemove = "OP_IMAGE_REMOVE", "image/remove";
     /// Lists the OS definitions.
     OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose";
     /// Lists the external storage providers.

@@ -224,6 +224,7 @@ impl CallActor for InstanceActor {
                 | NodeCall::InstanceSnapshot(_)
                 | NodeCall::InstanceRunOsScript(_)
                 | NodeCall::InstanceDump(_)
+                | NodeCall::NodeImage(_)
         ) {
             self.env.stops.begin(self.instance);
         }

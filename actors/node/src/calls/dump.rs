@@ -7,32 +7,31 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{Left, Patience};
-use gantry_link::{BulkOpen, BulkStream};
+use gantry_link::BulkStream;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
 };
-use gantry_runtime::BulkKind;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
 use super::disk::{again, await_closed, fault, name_of, refuse_in_use, storage_of};
 use super::exports::{DumpFile, open};
 use super::instance::detach_all;
-use super::transfer::{Failure, device_of, next_batch, on_thread};
+use super::transfer::{Failure, connect, device_of, next_batch, on_thread};
 use super::{CallHandler, os_script};
 use crate::env::NodeEnv;
 
 /// Longer than any dump. One that stalls is given up by the call's timeout.
-const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+pub(super) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// How long the other node may take to say why it has stopped reading.
 const VERDICT_TIME: Duration = Duration::from_secs(10);
@@ -43,21 +42,21 @@ const VERDICT_BYTES_MAX: usize = 4096;
 /// Ends the verdict.
 const END: u8 = 0;
 
-enum Source<'a> {
+pub(super) enum Source<'a> {
     Here(DumpReader),
     Stream(&'a mut BulkStream, Option<Bytes>),
 }
 
-enum Sink<'a> {
+pub(super) enum Sink<'a> {
     Here(DumpWriter),
     Stream(&'a mut BulkStream),
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("it was canceled")]
-struct Canceled;
+pub(super) struct Canceled;
 
-async fn carry(
+pub(super) async fn carry(
     env: &NodeEnv,
     mut source: Source<'_>,
     mut sink: Sink<'_>,
@@ -103,14 +102,14 @@ async fn carry(
     }
 }
 
-async fn say(stream: &mut BulkStream, why: Option<&Failure>) -> Result<(), Failure> {
+pub(super) async fn say(stream: &mut BulkStream, why: Option<&Failure>) -> Result<(), Failure> {
     let why = why.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
     let text = why.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
     Ok(stream.writer.write(text.collect()).await?)
 }
 
 /// Returns what has come behind the verdict, or the failure that it names.
-async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
+pub(super) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
     let mut why = Vec::new();
     while why.len() <= VERDICT_BYTES_MAX {
         let Some(bytes) = stream.reader.read().await? else { break };
@@ -122,7 +121,7 @@ async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure
             None => {}
         }
     }
-    Err("the node of the export did not answer".into())
+    Err("the other node did not answer".into())
 }
 
 /// The part of the node that keeps the export.
@@ -159,18 +158,6 @@ fn file_of(call: &InstanceDump, is_written: bool) -> DumpFile {
     DumpFile { instance, file, is_written, compression: call.compression }
 }
 
-async fn connect(
-    env: &NodeEnv,
-    call: &InstanceDump,
-    dump: &DumpFile,
-) -> Result<BulkStream, Failure> {
-    let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
-    // A node that does not hold the log knows only the master.
-    link.know(call.keeper.into(), tokio::net::lookup_host(&call.keeper_address).await?.collect());
-    let open = BulkOpen { kind: DumpFile::KIND.into(), header: gantry_wire::encode(dump)?.into() };
-    Ok(link.open_bulk(call.keeper.into(), open).await?)
-}
-
 async fn export(
     env: &NodeEnv,
     call: &InstanceDump,
@@ -182,7 +169,7 @@ async fn export(
         let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
         return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, patience).await;
     }
-    let mut stream = connect(env, call, &dump).await?;
+    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
     let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
     match carry(env, source, Sink::Stream(&mut stream), patience).await {
         Ok(()) => hear(&mut stream).await?.map(drop),
@@ -201,12 +188,12 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
         let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
         return carry(env, source, Sink::Here(to), patience).await;
     }
-    let mut stream = connect(env, call, &dump).await?;
+    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
     let first = hear(&mut stream).await??;
     carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), patience).await
 }
 
-fn failed(error: &Failure, attempted: &str) -> Fault {
+pub(super) fn failed(error: &Failure, attempted: &str) -> Fault {
     let code =
         if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
     Fault::new(code, ErrorChain(&**error).to_string()).within(attempted)

@@ -8,12 +8,14 @@
 
 mod capture;
 mod disk;
+mod download;
 mod dump;
 mod exports;
 mod flow;
 mod grow;
 mod hooks;
 mod hotplug;
+mod images;
 mod instance;
 mod live_copy;
 mod machine;
@@ -29,10 +31,12 @@ mod storage;
 mod transfer;
 
 pub(crate) use disk::fault as disk_fault;
+pub(crate) use download::Downloads;
 pub(crate) use dump::serve as serve_dump;
 pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
 pub(crate) use grow::room as disk_room;
 pub(crate) use hooks::{hooks_there, run_as_master};
+pub(crate) use images::{ImageCopy, serve as serve_image};
 pub(crate) use instance::{fault as guest_fault, find_guest};
 pub(crate) use live_copy::receive_disk;
 pub(crate) use machine::boot_id;

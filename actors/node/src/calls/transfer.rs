@@ -145,16 +145,24 @@ pub(super) async fn next_batch(
     Ok(false)
 }
 
+/// Opens a transfer to a node whose daemon listens at `host:port`.
+pub(super) async fn connect<Kind: BulkKind>(
+    env: &NodeEnv,
+    (node, address): (NodeUuid, &str),
+    header: &Kind::Header,
+) -> Result<BulkStream, Failure> {
+    let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
+    // A node that does not hold the log knows only the master.
+    link.know(node.into(), tokio::net::lookup_host(address).await?.collect());
+    let open = BulkOpen { kind: Kind::KIND.into(), header: gantry_wire::encode(header)?.into() };
+    Ok(link.open_bulk(node.into(), open).await?)
+}
+
 async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, Failure> {
     let end = call.offset.0.checked_add(call.size.0).filter(|end| *end <= call.disk.size.0);
     let bytes = call.offset.bytes()..end.ok_or("the part is not inside the disk")? << 20;
-    let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
-    // A node that does not hold the log knows only the master.
-    link.know(call.source.into(), tokio::net::lookup_host(&call.source_address).await?.collect());
     let part = DiskPart { disk: call.from, bytes: bytes.clone(), compression: call.compression };
-    let header = gantry_wire::encode(&part)?;
-    let open = BulkOpen { kind: DiskPart::KIND.into(), header: header.into() };
-    let mut stream = link.open_bulk(call.source.into(), open).await?;
+    let mut stream = connect::<DiskPart>(env, (call.source, &call.source_address), &part).await?;
     let is_blank = call.is_blank;
     let mut writer = on_thread(env, move || PartWriter::open(&device, bytes, is_blank)).await?;
     let mut has_ended = false;

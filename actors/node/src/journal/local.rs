@@ -338,6 +338,7 @@ mod tests {
             dimms: Vec::new(),
             balloon: None,
             cpu_level: 0,
+            cloud_init: None,
         };
         let start = LastStart {
             spec,

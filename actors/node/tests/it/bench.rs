@@ -494,6 +494,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     }
 }
 

@@ -97,8 +97,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         }
         NodeCall::InstanceMigrate(_) | NodeCall::InstanceResume(_) => {
             node.done(&message(0, start(1))).await;
-            let other = FakeHypervisor::new(&bench.world, "node2");
-            other.accept(&spec(2), &[]).await.expect("accepted");
+            FakeHypervisor::new(&bench.world, "node2").accept(&spec(2), &[]).await.expect("taken");
             if matches!(call, NodeCall::InstanceResume(_)) {
                 node.done(&CallNode { step: other_step(), ..message(0, migrate()) }).await;
                 assert_eq!(executing(bench).await, [("node1", false), ("node2", false)]);
@@ -110,6 +109,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::InstanceStart(_)
         | NodeCall::NodeDelay(_)
         | NodeCall::NodeExport(_)
+        | NodeCall::NodeImage(_)
         | NodeCall::NodeLeave(_)
         | NodeCall::NodeTrust(_)
         | NodeCall::NodeRenewCertificate(_)
@@ -151,6 +151,11 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         NodeCall::InstanceHotplug(_) => {
             let guests = bench.world.running().await.expect("readable");
             assert_eq!(guests[0].disk_sizes, [disk(bench).size]);
+        }
+        NodeCall::NodeImage(call) => {
+            let files = std::fs::read_dir(bench.dir.path().join("image-store")).expect("there");
+            let names: Vec<_> = files.map(|it| it.expect("listed").file_name()).collect();
+            assert_eq!(names, [format!("{}.raw", call.image).as_str()]);
         }
         NodeCall::NodeExport(_) => assert!(bench.dir.path().join("export/.new").is_dir()),
         NodeCall::InstanceRunOsScript(_)
@@ -349,6 +354,7 @@ crash_tests! {
     instance_capture = "instance.capture";
     instance_dump = "instance.dump";
     node_export = "node.export";
+    node_image = "node.image";
     node_delay = "node.delay";
     node_leave = "node.leave";
     node_trust = "node.trust";

@@ -84,19 +84,11 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
             stage: CopyStage::Abandon,
         }
         .into(),
-        gantry_model::node_calls::InstanceRunOsScript {
-            instance: WEB1,
-            os: "missing".into(),
-            script: gantry_model::os::OsScript::Create,
-            disks: Vec::new(),
-            env: Default::default(),
-            private: Default::default(),
-            secret: Default::default(),
-        }
-        .into(),
+        missing_script().into(),
         capture().into(),
         dump(bench).into(),
         begin_export().into(),
+        store_image(bench).into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),
@@ -133,4 +125,28 @@ fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
 
 fn begin_export() -> gantry_model::node_calls::NodeExport {
     gantry_model::node_calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
+}
+
+fn store_image(bench: &Bench) -> gantry_model::node_calls::NodeImage {
+    let source = gantry_model::images::ImageSource {
+        image: bench.image().display().to_string(),
+        checksum: None,
+        checksums: None,
+        signature: None,
+        keyring: None,
+    };
+    let action = gantry_model::node_calls::ImageAction::Store { source };
+    gantry_model::node_calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
+}
+
+fn missing_script() -> gantry_model::node_calls::InstanceRunOsScript {
+    gantry_model::node_calls::InstanceRunOsScript {
+        instance: WEB1,
+        os: "missing".into(),
+        script: gantry_model::os::OsScript::Create,
+        disks: Vec::new(),
+        env: Default::default(),
+        private: Default::default(),
+        secret: Default::default(),
+    }
 }

@@ -50,6 +50,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::images::image_of;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{CreateMode, InstanceCreate};
@@ -13,6 +14,7 @@ use super::hidden_parameters::HiddenParameters;
 use super::like::{self, Definition};
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::image::CloudInitArgs;
 use crate::jobs::run_one;
 use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
 use crate::output::time::format_log_time;
@@ -38,7 +40,11 @@ pub(crate) struct Args {
     /// interfaces, but not its data, addresses or private parameters.
     #[arg(long, value_name = "INSTANCE")]
     like: Option<InstanceName>,
-    /// Operating system to install, as in `gantry os list`
+    /// Operating system to install, as in `gantry os list`, or image:NAME
+    ///
+    /// With an image of `gantry image list`, the first disk has 10 GiB unless you give -s or
+    /// --disk, and cloud-init gets the instance's name and addresses. Its OS parameters are user,
+    /// ssh-keys, dns, user-data, and cloud-init=no.
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
     /// Accept a variant that the OS does not list
@@ -53,6 +59,8 @@ pub(crate) struct Args {
     /// Do not install an operating system
     #[arg(long)]
     no_install: bool,
+    #[command(flatten)]
+    cloud_init: CloudInitArgs,
     #[command(flatten)]
     new: NewInstanceArgs,
 }
@@ -253,10 +261,11 @@ impl Args {
         other.osparams.retain(|(key, _)| key != "os-image" || takes_image);
         let osparams = &mut new.os_parameters.get_or_insert_default().0;
         like::fill(osparams, other.osparams);
-        // Like the other one, it has nothing to install.
-        self.no_install |=
-            self.image.is_none() && osparams.iter().all(|(key, _)| key != "os-image");
         self.os_type = self.os_type.take().or(Some(other.os).filter(|os| !os.is_empty()));
+        // Like the other one, it has nothing to install.
+        self.no_install |= self.image.is_none()
+            && self.os_type.as_deref().and_then(image_of).is_none()
+            && osparams.iter().all(|(key, _)| key != "os-image");
         if new.tags.is_empty() {
             new.tags = other.tags;
         }
@@ -267,10 +276,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if let Some(other) = args.like.clone() {
         args.copy(like::of(ctx, &other).await?);
     }
-    if args.image.is_some() && args.new.disks.is_empty() {
+    let is_stored = args.os_type.as_deref().and_then(image_of).is_some() && !args.no_install;
+    if (args.image.is_some() || is_stored) && args.new.disks.is_empty() {
         args.new.os_size.get_or_insert(IMAGE_DISK_SIZE);
     }
     let mut op = args.new.opcode(ctx, CreateMode::Create).await?;
+    args.cloud_init.add_to(&mut op.osparams)?;
     if args.image.and_then(|path| op.osparams.insert("os-image".into(), path)).is_some() {
         return Err(CommandError::argument("--image and -O os-image cannot be used together"));
     }

@@ -1,15 +1,16 @@
 //! `gantry instance reinstall` (C69)
 
+use gantry_model::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
 use super::add::os_parameters;
 use super::chosen::ChosenArgs;
 use super::hidden_parameters::HiddenParameters;
 use super::many::{confirm_all, submit_all};
-use crate::confirm::confirm;
+use crate::confirm::{confirm, select};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::JobArgs;
+use crate::options::{JobArgs, Priority, PriorityArgs};
 use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Reinstall instances
@@ -26,16 +27,14 @@ pub(crate) struct Args {
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
-    /// New operating system
+    /// New operating system, or image:NAME
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
     /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
-    /// Choose the OS from a list
-    ///
-    /// Not implemented yet: choose from `gantry os list`, and use -o.
-    #[arg(long)]
+    /// Choose the OS or image from a list
+    #[arg(long, conflicts_with = "os_type")]
     select_os: bool,
     /// OS parameters; os-image=PATH names the image
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
@@ -43,17 +42,35 @@ pub(crate) struct Args {
     #[command(flatten)]
     hidden: HiddenParameters,
     #[command(flatten)]
+    cloud_init: crate::image::CloudInitArgs,
+    #[command(flatten)]
     job: JobArgs,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if args.select_os {
-        let text = "--select-os is not implemented yet";
-        return Err(CommandError::argument(text).hint("choose from `gantry os list`, and use -o"));
+async fn select_os(ctx: &mut Context<'_>) -> Result<String, CommandError> {
+    if !ctx.io.stdin_is_terminal {
+        let hint = "choose from `gantry os list`, and use -o";
+        return Err(CommandError::argument("--select-os needs a terminal").hint(hint));
     }
-    let osparams = os_parameters(args.os_parameters.as_ref())?;
+    let mut names = crate::os::names(ctx, PriorityArgs { priority: Priority::Normal }).await?;
+    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let images = cluster.images.iter().map(|image| format!("{IMAGE_OS}{}", image.name));
+    names.extend(images.filter(|os| !cluster.settings.os.forbids(os)));
+    if names.is_empty() {
+        return Err(CommandError::argument("the cluster has no OS definition and no image"));
+    }
+    let chosen = select(ctx, "Enter OS template number (or x to abort): ", &names).await?;
+    chosen.ok_or_else(|| CommandError::new(CommandErrorKind::Declined, Failure::Declined))
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), CommandError> {
+    let mut osparams = os_parameters(args.os_parameters.as_ref())?;
+    args.cloud_init.add_to(&mut osparams)?;
     let (osparams_private, osparams_secret) = args.hidden.read(ctx).await?;
     let chosen = args.instances.choose(ctx).await?;
+    if args.select_os {
+        args.os_type = Some(select_os(ctx).await?);
+    }
     let os_text = match &args.os_type {
         Some(os) => format!("change the OS to '{os}'"),
         None => "keep the same OS".to_owned(),

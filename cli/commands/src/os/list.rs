@@ -20,13 +20,22 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+/// What `-o` accepts of them.
+pub(crate) async fn names(
+    ctx: &mut Context<'_>,
+    priority: PriorityArgs,
+) -> Result<Vec<String>, CommandError> {
     let mut names = Vec::new();
-    for os in ask(ctx, &["name", "variants"], args.priority).await? {
+    for os in ask(ctx, &["name", "variants"], priority).await? {
         let (name, variants) = (leaf(&os["name"]), words(&os["variants"]));
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         names.extend(variants.is_empty().then_some(name));
     }
+    Ok(names)
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let names = names(ctx, args.priority).await?;
     if ctx.json() {
         ctx.set_document(names.into());
         return Ok(());

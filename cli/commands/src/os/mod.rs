@@ -5,6 +5,8 @@ mod info;
 mod list;
 mod modify;
 
+pub(crate) use list::names;
+
 use gantry_model::opcodes::OsDiagnose;
 use serde_json::Value;
 

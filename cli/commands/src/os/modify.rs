@@ -1,5 +1,7 @@
 //! `gantry os modify` (C130)
 
+use std::collections::BTreeMap;
+
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::os::ListChange;
 
@@ -18,12 +20,14 @@ use crate::plain_params::text_of;
 /// Example: gantry os modify -O filesystem=ext4 debootstrap
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The OS, or one of its variants as OS+VARIANT
+    /// The OS, or one of its variants as OS+VARIANT; image:NAME, or image: for all images
     #[arg(value_name = "OS")]
     os: String,
     /// Defaults of its parameters; the value `default` removes one
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
+    #[command(flatten)]
+    cloud_init: crate::image::CloudInitArgs,
     /// Leave it out of `gantry os list`
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     hidden: Option<Choice>,
@@ -43,12 +47,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         KeyValue::Removed => Ok((name.clone(), PARAMETER_DEFAULT.to_owned())),
         value => text_of(name, value).map(|text| (name.clone(), text)),
     };
-    let parameters = args.os_parameters.as_ref().map(|it| it.0.iter().map(parameter).collect());
+    let given = args.os_parameters.iter().flat_map(|it| &it.0);
+    let mut parameters: BTreeMap<_, _> = given.map(parameter).collect::<Result<_, _>>()?;
+    args.cloud_init.add_to(&mut parameters)?;
     let op = ClusterSetParams {
         hidden_os: args.hidden.map(change),
         blacklisted_os: args.blacklisted.map(change),
-        osparams: Option::<Result<_, _>>::transpose(parameters)?
-            .map(|all| [(args.os.clone(), all)].into()),
+        osparams: (args.os_parameters.is_some() || !parameters.is_empty())
+            .then(|| [(args.os.clone(), parameters)].into()),
         ..ClusterSetParams::default()
     };
     if op == ClusterSetParams::default() {

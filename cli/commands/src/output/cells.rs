@@ -101,7 +101,7 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
 }
 
 /// Lists that are written with commas alone.
-const JOINED: [&str; 17] = [
+const JOINED: [&str; 18] = [
     "node_list",
     "inst_list",
     "pools",
@@ -116,6 +116,7 @@ const JOINED: [&str; 17] = [
     "snodes",
     "snodes.group",
     "snodes.group.uuid",
+    "nodes",
     "pinst_list",
     "sinst_list",
     "summary",

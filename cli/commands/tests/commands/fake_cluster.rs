@@ -187,15 +187,7 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
                 ..change(JobStatus::Waiting, &[], 1)
             };
             let queued = change(JobStatus::Queued, &[], 1);
-            vec![
-                queued.clone(),
-                queued.clone(),
-                queued,
-                waiting.clone(),
-                waiting.clone(),
-                waiting,
-                success(),
-            ]
+            [vec![queued; 3], vec![waiting; 3], vec![success()]].concat()
         }
         OpCode::TestDelay(op) if op.duration.0.0 == 9_000_000 => {
             // One that never ends.
@@ -208,6 +200,9 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
             vec![answers(json!([["drained", "True"], ["vm_capable", "False"]]))]
         }
         OpCode::OobCommand(op) => vec![answers(machines(op))],
+        OpCode::OsDiagnose(op) if op.output_fields == ["name", "variants"] => {
+            vec![answers(serde_json::json!([["debian", ["12", "13"]]]))]
+        }
         _ => vec![success()],
     };
     changes.into()

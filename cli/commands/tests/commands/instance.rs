@@ -299,6 +299,31 @@ async fn reinstall() {
     asked.check("instance-reinstall-asked", &["gnt-instance reinstall -o debian web1"]).await;
 }
 
+// covers: C69
+#[tokio::test(start_paused = true)]
+async fn the_os_of_a_reinstall_is_selected_by_its_number() {
+    for (typed, os) in [("7\n1\n", Some("debian+13")), ("x\n", None)] {
+        let session = Session::typing(typed);
+        let ran = session.run("gnt-instance reinstall -f --select-os web1").await;
+        assert_eq!(ran.code.0, u8::from(os.is_none()), "{}", ran.stderr);
+        let chosen = session.cluster.submitted().into_iter().find_map(|it| match it.op {
+            OpCode::InstanceReinstall(op) => Some(op.os_type),
+            _ => None,
+        });
+        assert_eq!(chosen, os.map(|os| Some(os.to_owned())));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_private_key_does_not_get_into_a_job() {
+    let (session, file) = (Session::new(), tempfile::NamedTempFile::new().expect("made"));
+    std::fs::write(&file, "the first line of a private key\nb3BlbnNzaA\n").expect("written");
+    let line = format!("gnt-instance add -o image:a --ssh-key {} web3", file.path().display());
+    let said = session.run(&line).await.stderr;
+    assert!(said.contains("must be public keys") && !said.contains("b3Bl"), "{said}");
+    assert_eq!(session.cluster.submitted(), []);
+}
+
 /// Arguments are seen by all users of a machine.
 #[tokio::test(start_paused = true)]
 async fn hidden_parameters_come_from_a_file_or_from_standard_input() {

@@ -8,7 +8,7 @@ use crate::rig::{Cluster, Finished, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake -n node1.t web1.t";
 
-fn run(cluster: &Cluster, line: &str) -> Finished {
+pub(crate) fn run(cluster: &Cluster, line: &str) -> Finished {
     cluster.gantry(&line.split(' ').collect::<Vec<_>>())
 }
 
@@ -29,12 +29,12 @@ fn define(cluster: &Cluster, n_nodes: usize, export: &str, import: &str) {
     }
 }
 
-fn disk_of(cluster: &Cluster, instance: &str) -> PathBuf {
+pub(crate) fn disk_of(cluster: &Cluster, instance: &str) -> PathBuf {
     let mut all = cluster.disk_files().into_iter();
     all.find(|path| path.to_string_lossy().contains(instance)).expect("a disk")
 }
 
-fn content(cluster: &Cluster, instance: &str) -> Vec<u8> {
+pub(crate) fn content(cluster: &Cluster, instance: &str) -> Vec<u8> {
     std::fs::read(disk_of(cluster, instance)).expect("reads")
 }
 

@@ -19,6 +19,7 @@ mod grow_disk;
 mod guest_death;
 mod guest_start;
 mod guide;
+mod images;
 mod joining;
 mod leader_death;
 mod live_disks;

@@ -192,3 +192,18 @@ fn a_start_without_the_master_has_the_disks_that_were_plugged() {
     let words = std::fs::read(format!("/proc/{}/cmdline", cluster.one_qemu(2).pid)).expect("read");
     assert_eq!(String::from_utf8_lossy(&words).matches("virtio-blk-pci").count(), 2);
 }
+
+#[test]
+fn a_cloud_guest_takes_its_seed_along_also_after_its_parameters_have_changed() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    cluster.gantry(&["image", "add", &cluster.image()]).success();
+    let add =
+        "instance add -n node1.t --no-nics -t sharedfile -s 4M -B memory=32 -o image:tiny web1.t";
+    cluster.gantry(&add.split(' ').collect::<Vec<_>>()).success();
+    cluster.gantry(&["instance", "modify", "-O", "user=admin", NAME]).success();
+    migrate(&cluster, "node2.t").success();
+    assert_runs_on(&cluster, 2, 1);
+}

@@ -6,6 +6,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::images::image_of;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
@@ -50,7 +51,8 @@ pub(super) fn of_instance(
     config.set(EXPORT, "source", instance.primary);
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
-    config.set(EXPORT, if op.raw || instance.os.is_empty() { LABEL } else { OS }, &instance.os);
+    let is_raw = op.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
+    config.set(EXPORT, if is_raw { LABEL } else { OS }, &instance.os);
     let beparams = instance.beparams.over(&cluster.beparams);
     config.set(INSTANCE, "name", &instance.name);
     config.set(INSTANCE, "disk_template", instance.disk_template.rules().in_ganeti);
@@ -159,7 +161,8 @@ pub(in crate::lu) fn fill(
     let (mut op, mut warnings) = (given.clone(), Vec::new());
     let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
     let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
-    op.os_type = Some(os.clone()).filter(|os| !is_raw && !os.is_empty());
+    op.os_type =
+        Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_of(os).is_some());
     // The variant was accepted when the instance was installed.
     op.force_variant = true;
     if op.tags.is_empty() {

@@ -19,7 +19,6 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::DiskWriteImage;
 use gantry_model::objects::{
     AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
 };
@@ -40,6 +39,7 @@ use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(super) use self::wipe::{parts, wipe_disks, wipe_parts};
 use self::words::beginning;
+use super::imaging::Imaging;
 use super::name_check::NameCheck;
 use super::nics::{address_locks, keeping, network_locks};
 use super::policy::check_policy;
@@ -47,7 +47,7 @@ use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
-use crate::lu::{guest, links};
+use crate::lu::{guest, image, links};
 
 /// Most disks of one instance.
 const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
@@ -69,7 +69,7 @@ pub struct Plan {
     /// The guest of its first run.
     spec: GuestSpec,
     /// Image for disk 0.
-    image: Option<String>,
+    image: Option<Imaging>,
     /// What installs its OS afterwards.
     scripts: Option<Scripts>,
     /// What fills its disks instead.
@@ -212,6 +212,8 @@ impl LogicalUnit for InstanceCreate {
             steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
         }
         if let (Some(image), Some(disk)) = (&plan.image, instance.disks.first()) {
+            let keep = |step: Step| step.keeps(kept_locks(instance, true));
+            steps.extend(image.preparations().into_iter().map(keep));
             let write = vec![write_image(instance, &plan.node, disk, image)];
             steps.extend(
                 Replicas::among(vec![instance.volume(disk, plan.node.uuid)], plan.node.uuid)
@@ -353,7 +355,6 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
-    let image = content::check_image(op, node, facts)?;
     let network_port = network_port(state, &hvparams.over(&cluster.hvparams), facts)?;
     let mut instance = Instance {
         nics,
@@ -361,6 +362,8 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         secondary,
         ..new_instance(op, defaults, node, hvparams, facts)
     };
+    let image = || Imaging::of((state, facts), (&instance, node), &op.osparams_secret);
+    let image = if content::installs(op) { image()? } else { None };
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
     crate::lu::exclusive::check(state, instance.nodes(), &instance.disks)?;
     links::wire(state, facts, &mut instance)?;
@@ -369,7 +372,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     if !op.ignore_ipolicy {
         check_policy(defaults, &instance)?;
     }
-    os::check_allowed(state, &instance.os)?;
+    os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
     let (secret, may_start) = (&op.osparams_secret, !op.no_install);
     let scripts =
         || Scripts::to_install((state, facts), (&instance, node), secret, op.force_variant);
@@ -542,9 +545,9 @@ fn kept_locks(instance: &Instance, node_res: bool) -> Vec<(LockName, LockMode)> 
     kept
 }
 
-fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &str) -> Step {
-    let call = DiskWriteImage { disk: instance.volume(disk, node.uuid), image: image.to_owned() };
-    Step::new(format!("copy an image onto disk {}", disk.index), Act::call(node.uuid, call))
+fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -> Step {
+    image
+        .write(node.uuid, instance.volume(disk, node.uuid))
         .keeps(kept_locks(instance, true))
         .says(format!("* imaging instance disks...\n{}", guest::imaging(instance, node, disk)))
 }

@@ -9,6 +9,7 @@ mod deactivate_disks;
 mod failover;
 mod grow_disk;
 mod growth;
+mod imaging;
 mod live_copy;
 #[cfg(test)]
 mod memory_tests;

@@ -11,18 +11,19 @@ use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::DiskWriteImage;
+use gantry_model::images::image_of;
 use gantry_model::objects::{AdminState, Disk, Instance, Node};
 use gantry_model::opcodes::InstanceReinstall;
 use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
-use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
+use super::imaging::Imaging;
 use super::osparams::{OS_IMAGE, OsParams};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need, wrong_input};
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -32,7 +33,7 @@ pub struct Plan {
     /// Its first disk.
     disk: Disk,
     /// What is copied onto it.
-    image: Option<String>,
+    image: Option<Imaging>,
     /// What installs the OS afterwards.
     scripts: Option<Scripts>,
     /// The OS and its parameters afterwards, if they differ.
@@ -95,16 +96,6 @@ impl LogicalUnit for InstanceReinstall {
         guest::not_elsewhere(state, facts, instance, None)?;
         super::growth::check_finished(instance)?;
         let osparams = osparams(self, instance);
-        let image = osparams.get(OS_IMAGE).cloned();
-        match &image {
-            Some(image) => check_image(image, disk, node, facts)?,
-            None if runs_scripts(self, instance) => {}
-            None => {
-                return Err(wrong_input(format!(
-                    "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
-                )));
-            }
-        }
         self.os_type.iter().try_for_each(|os| os::check_allowed(state, os))?;
         let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
         let private = instance.osparams_private.with(&self.osparams_private);
@@ -114,9 +105,20 @@ impl LogicalUnit for InstanceReinstall {
             || osparams != instance.osparams
             || private != instance.osparams_private;
         let (instance, disk) = (instance.as_ref().clone(), disk.clone());
+        let new = Instance {
+            os: os.clone(),
+            osparams: osparams.clone(),
+            osparams_private: private.clone(),
+            ..instance.clone()
+        };
+        crate::lu::image::check_parameters(guest::cluster(state)?, &new)?;
+        let image = Imaging::of((state, facts), (&new, node), &self.osparams_secret)?;
+        if image.is_none() && !runs_scripts(self, &instance) {
+            return Err(wrong_input(format!(
+                "nothing to install on instance {name}: give -o OS or -O {OS_IMAGE}=PATH"
+            )));
+        }
         let scripts = || {
-            let (os, osparams, osparams_private) = (os.clone(), osparams.clone(), private.clone());
-            let new = Instance { os, osparams, osparams_private, ..instance.clone() };
             // A variant that was forced once stays accepted.
             let force = self.force_variant || self.os_type.is_none();
             Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, force)
@@ -138,10 +140,10 @@ impl LogicalUnit for InstanceReinstall {
     /// The disk first: the configuration then says what is on it. Nothing brings back what was.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
-        if let Some(image) = plan.image.clone() {
+        if let Some(image) = &plan.image {
             let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
-            let write = Act::call(plan.node.uuid, DiskWriteImage { disk: disk.clone(), image });
-            let write = Step::new("copy an image onto disk 0", write);
+            steps.extend(image.preparations());
+            let write = image.write(plan.node.uuid, disk.clone());
             let write = write.settles().says(beginning(self, plan));
             steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(vec![write]));
         }
@@ -166,15 +168,6 @@ fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
     os::has_scripts(os, instance.disk_template, instance.disks.len())
 }
 
-fn check_image(image: &str, disk: &Disk, node: &Node, facts: &Facts) -> Result<(), Fault> {
-    let size = need(facts, node, &Question::image(image))?;
-    if *size > disk.size {
-        let text = format!("image {image} needs a disk of {size}; disk 0 has {}", disk.size);
-        return Err(wrong_input(text));
-    }
-    Ok(())
-}
-
 /// What Ganeti says first, in its words: which image, if that was said now, and that it is copied.
 fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
     let given = op.osparams.get(OS_IMAGE).map(|image| format!("Using OS image '{image}'"));
@@ -182,9 +175,12 @@ fn beginning(op: &InstanceReinstall, plan: &Plan) -> String {
     given.into_iter().chain([imaging]).collect::<Vec<_>>().join("\n")
 }
 
-/// Its OS parameters, with those that change.
+/// Its OS parameters, with those that change. One of the cluster's images replaces a file.
 fn osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, String> {
     let mut osparams = instance.osparams.clone();
+    if op.os_type.as_deref().and_then(image_of).is_some() {
+        osparams.remove(OS_IMAGE);
+    }
     osparams.extend(op.osparams.clone());
     osparams
 }

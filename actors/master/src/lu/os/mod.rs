@@ -10,6 +10,7 @@ use gantry_model::disks::DiskKind;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
+use gantry_model::images::image_of;
 use gantry_model::node_calls::InstanceRunOsScript;
 use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
 use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable};
@@ -21,9 +22,12 @@ use super::instance::OS_IMAGE;
 use super::mirror::Replicas;
 use super::{guest, need, wrong_input};
 
-/// Whether there are scripts to run: the OS has a name, and the disks can hold it.
+/// Whether there are scripts to run: the OS is a definition, and the disks can hold it.
 pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> bool {
-    !os.is_empty() && n_disks > 0 && template.rules().kind != DiskKind::Record
+    !os.is_empty()
+        && image_of(os).is_none()
+        && n_disks > 0
+        && template.rules().kind != DiskKind::Record
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {

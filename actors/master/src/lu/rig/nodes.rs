@@ -6,7 +6,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{DiskActivate, DiskChangeReplica, NodeExport};
+use gantry_model::node_calls::{DiskActivate, DiskChangeReplica, ImageAction, NodeExport};
 use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
 use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
@@ -152,6 +152,14 @@ impl Nodes {
             NodeCall::NodeExport(NodeExport::Remove { name, .. }) => {
                 self.exports.remove(&(node, name.to_string()));
             }
+            NodeCall::NodeImage(call) => match &call.action {
+                ImageAction::Write { disk } => {
+                    self.writable(node, disk)?;
+                    self.images.insert(disk.uuid);
+                }
+                ImageAction::Capture { disk } => self.writable(node, disk)?,
+                _ => {}
+            },
             NodeCall::NodeExport(_) | NodeCall::InstanceCapture(_) | NodeCall::InstanceDump(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);

@@ -37,11 +37,12 @@ pub(in crate::lu) fn stages(op: &OpCode, state: &ClusterState) -> Result<Vec<Loc
 }
 
 pub(in crate::lu) fn done(step: Step) -> StepRecord {
-    let oob = match &step.act {
-        Act::Call { call, .. } => helper_says(call),
+    let answer = match &step.act {
+        Act::Call { call, .. } => {
+            helper_says(call).map(CallAnswer::Oob).or(crate::lu::samples::images::answer(call))
+        }
         Act::Config(_) | Act::Wait { .. } | Act::AwaitHolder { .. } | Act::AwaitMasterIp => None,
     };
-    let answer = oob.map(CallAnswer::Oob);
     let outcome = CallOutcome { answer, ..CallOutcome::default() };
     StepRecord { step, result: Some(StepResult::Done(outcome)), undone: None }
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::cloud_init::CloudInit;
 use gantry_model::disks::check_group_name;
 use gantry_model::errors::Fault;
+use gantry_model::images::image_of;
 use gantry_model::objects::Cluster;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::os::{ListChange, OsSettings, split_variant};
@@ -68,6 +70,9 @@ fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
         name if name.is_empty() || name.starts_with('.') || name.contains('/') => {
             Err(wrong_input(format!("{field}: {os:?} is not the name of an OS")))
         }
+        _ if image_of(os).is_some_and(|name| name.contains(char::is_uppercase)) => {
+            Err(wrong_input(format!("{field}: the names of images are in lower case, not {os:?}")))
+        }
         _ => Ok(()),
     };
     let lists = [
@@ -92,6 +97,11 @@ fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
         parameters.retain(|_, value| value != PARAMETER_DEFAULT);
     }
     own.parameters.retain(|_, parameters| !parameters.is_empty());
+    let changed = op.osparams.iter().flatten().map(|(os, _)| os);
+    for os in changed.filter(|os| image_of(os).is_some()) {
+        let read = CloudInit::from_parameters(&own.filled(os, &Default::default()));
+        read.map_err(|error| wrong_input(error.to_string()))?;
+    }
     Ok(())
 }
 

@@ -109,6 +109,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         dimms: Vec::new(),
         balloon: None,
         cpu_level: 0,
+        cloud_init: None,
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

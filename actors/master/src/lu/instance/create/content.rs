@@ -1,14 +1,14 @@
 //! What is put on the disks of a new instance: an image, an OS, both, or nothing.
 
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
-use gantry_model::objects::Node;
+use gantry_model::facts::{FactQuery, Question};
+use gantry_model::images::image_of;
 use gantry_model::opcodes::InstanceCreate;
 
 use super::disks;
 use super::import::is_import;
 use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
-use crate::lu::{need, os, wrong_input};
+use crate::lu::{os, wrong_input};
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(wrong_input(text));
@@ -27,8 +27,14 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         ));
     }
     params.check().and_then(|()| params.check_owner(os))?;
+    if image_of(os).is_some() && installs(op) && op.disks.is_empty() {
+        return refuse(format!("{os} needs a disk to copy it to"));
+    }
     match image {
         None => Ok(()),
+        Some(_) if image_of(os).is_some() => {
+            refuse(format!("{OS_IMAGE} and {os} cannot be used together"))
+        }
         Some(path) if !path.starts_with('/') => {
             refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"))
         }
@@ -46,6 +52,11 @@ fn image(op: &InstanceCreate) -> Option<&String> {
     op.osparams.get(OS_IMAGE).filter(|_| !is_import(op))
 }
 
+/// Otherwise its OS is only a label.
+pub(super) fn installs(op: &InstanceCreate) -> bool {
+    !op.no_install && !disks::adopts(op) && !is_import(op)
+}
+
 pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
     let os = op.os_type.as_deref().unwrap_or_default();
     !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
@@ -55,19 +66,4 @@ pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
     let image = image(op).map(|path| Question::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
-}
-
-pub(super) fn check_image(
-    op: &InstanceCreate,
-    node: &Node,
-    facts: &Facts,
-) -> Result<Option<String>, Fault> {
-    let Some(path) = image(op) else { return Ok(None) };
-    let disk_size = op.disks.first().map(|disk| disk.size).unwrap_or_default();
-    let size = need(facts, node, &Question::image(path))?;
-    if *size > disk_size {
-        let text = format!("image {path} needs a disk of {size}; disk 0 has {disk_size}");
-        return Err(wrong_input(text));
-    }
-    Ok(Some(path.clone()))
 }

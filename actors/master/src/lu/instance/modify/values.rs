@@ -56,6 +56,10 @@ pub(super) fn change(
     let [old, new] = [&plan.old, &plan.new].map(|it| it.hvparams.over(&cluster.hvparams));
     plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
     change_os(op, plan)?;
+    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::images::image_of) {
+        crate::lu::image::find(cluster, name)?;
+    }
+    crate::lu::image::check_parameters(cluster, &plan.new)?;
     change_offline(op, plan)
 }
 

@@ -1,0 +1,64 @@
+//! The cluster's images, and which nodes have a copy.
+
+use std::sync::Arc;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::images::{IMAGES_MAX, Image, ImageChange};
+use gantry_model::names::ImageName;
+
+use super::ClusterState;
+
+impl ClusterState {
+    /// All images, sorted by name.
+    #[must_use]
+    pub fn images(&self) -> &[Image] {
+        self.cluster.as_ref().map_or(&[], |cluster| &cluster.images)
+    }
+
+    /// Whether an image of this name can be added.
+    ///
+    /// # Errors
+    /// When the name is taken, or there are too many.
+    pub fn check_new_image(&self, name: &ImageName) -> Result<(), Fault> {
+        if self.images().iter().any(|image| image.name == *name) {
+            let text = format!("image {name} already exists; choose another name, or remove it");
+            return Err(Fault::new(FaultCode::AlreadyExists, text));
+        } else if self.images().len() >= IMAGES_MAX {
+            let text = format!("the cluster has {IMAGES_MAX} images; remove one first");
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_images(&mut self, change: &ImageChange) -> Result<(), Fault> {
+        let gone = |what: &str| {
+            Fault::new(FaultCode::WrongState, format!("the {what} was removed meanwhile"))
+        };
+        let place =
+            |uuid| self.images().iter().position(|it| it.uuid == uuid).ok_or_else(|| gone("image"));
+        let mut images = self.images().to_vec();
+        match change {
+            ImageChange::Add(image) => {
+                self.check_new_image(&image.name)?;
+                images.insert(images.partition_point(|it| it.name < image.name), (**image).clone());
+            }
+            ImageChange::Copied { image, node } => {
+                images[place(*image)?].nodes.insert(*node);
+            }
+            ImageChange::Remove(image) => drop(images.remove(place(*image)?)),
+        }
+        if images.iter().flat_map(|it| &it.nodes).any(|node| !self.nodes.contains_key(node)) {
+            return Err(gone("node"));
+        }
+        Arc::make_mut(self.cluster.as_mut().ok_or_else(|| gone("cluster"))?).images = images;
+        Ok(())
+    }
+
+    /// An image stays listed without copies, so that its loss can be seen.
+    pub(super) fn forget_copies(&mut self, node: NodeUuid) {
+        for image in self.cluster.iter_mut().flat_map(|it| &mut Arc::make_mut(it).images) {
+            image.nodes.remove(&node);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! OP_IMAGE_ADD, which Ganeti does not have.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::images::{ImageSource, is_checksum, is_download, without_query};
+use gantry_model::names::NodeName;
+use gantry_model::node_calls::{ImageAction, ImageAnswer, NodeImage};
+use gantry_model::objects::Node;
+use gantry_model::opcodes::ImageAdd;
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::units::{MiB, Millis};
+
+use super::NewImage;
+use crate::lu::node::asked::usable;
+use crate::lu::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
+
+/// Longest URL or path. The configuration keeps that of the image.
+const PLACE_BYTES_MAX: usize = 2048;
+
+fn check_place(field: &str, place: &str) -> Result<(), Fault> {
+    let has_user = || place.split('/').nth(2).is_some_and(|host| host.contains('@'));
+    let accepted = match is_download(place) {
+        _ if place.len() > PLACE_BYTES_MAX => "at most 2048 bytes long",
+        _ if place.contains(char::is_control) => "free of control characters",
+        true if field == "keyring" => "a file on the node: a downloaded one would prove nothing",
+        true if has_user() => "a URL without a password, because jobs and lists show it",
+        false if !place.starts_with('/') => "an http or https URL, or an absolute path",
+        _ => return Ok(()),
+    };
+    Err(wrong_input(format!("{field} must be {accepted}")))
+}
+
+fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
+    let master = state.master.and_then(|uuid| state.nodes.get(&uuid)).map(|node| &node.name);
+    let name = op.node_name.as_ref().or(master).ok_or_else(|| wrong_state("there is no master"))?;
+    usable(state, name).map(AsRef::as_ref)
+}
+
+/// Whether a file is an image. One that has to be verified is not looked into before that.
+fn question(op: &ImageAdd) -> Option<Question<MiB>> {
+    let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
+    (!has_proof && !is_download(&op.source)).then(|| Question::image(&op.source))
+}
+
+impl LogicalUnit for ImageAdd {
+    type Plan = (NewImage, NodeName);
+
+    fn arguments(&self) -> Result<(), Fault> {
+        check_place("source", &self.source)?;
+        let proofs = [
+            ("checksums", &self.checksums),
+            ("signature", &self.signature),
+            ("keyring", &self.keyring),
+        ];
+        for (field, place) in proofs {
+            place.iter().try_for_each(|place| check_place(field, place))?;
+        }
+        let has_proof = self.checksum.is_some() || proofs.iter().any(|(_, it)| it.is_some());
+        Err(wrong_input(if self.checksum.as_deref().is_some_and(|it| !is_checksum(it)) {
+            "checksum must be a SHA-256 or SHA-512: 64 or 128 hexadecimal digits"
+        } else if self.signature.is_some() != self.keyring.is_some() {
+            "signature and keyring must be given together"
+        } else if has_proof && self.no_verify {
+            "no_verify cannot be used with a checksum or a signature"
+        } else if is_download(&self.source) && !has_proof && !self.no_verify {
+            "a download needs --checksum, --checksums or --signature; --no-verify accepts it anyway"
+        } else {
+            return Ok(());
+        }))
+    }
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let node = node_of(self, state)?.uuid;
+        Ok(question(self).map(|it| (node, it.into())).into_iter().collect())
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        state.check_new_image(&self.image_name)?;
+        let node = node_of(self, state)?;
+        question(self).map(|it| need(facts, node, &it)).transpose()?;
+        Ok((
+            NewImage::on(node.uuid, &self.image_name, without_query(&self.source), facts),
+            node.name.clone(),
+        ))
+    }
+
+    fn steps(&self, (new, node): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let Self { source: image, checksum, checksums, signature, keyring, .. } = self.clone();
+        let downloads =
+            checksums.iter().chain(&signature).chain([&image]).any(|it| is_download(it));
+        let source = ImageSource { image, checksum, checksums, signature, keyring };
+        let reports =
+            done.iter().filter(|it| it.answer::<NodeImage>() == Some(&ImageAnswer::Downloading));
+        let download = |nth| {
+            // A canceled job ends at its next report.
+            let report_after = Millis(match nth {
+                0..12 => 5_000,
+                12..240 => 15_000,
+                _ => 300_000,
+            });
+            let action = ImageAction::Download { source: source.clone(), report_after };
+            let step = new.step("download the image", action);
+            match nth {
+                0 => step.says(format!("Downloading to node {node}")),
+                _ => step.undone_by(None),
+            }
+        };
+        let mut steps: Vec<_> =
+            (0..reports.count() + usize::from(downloads)).map(download).collect();
+        let store = new.step("store the image", ImageAction::Store { source });
+        steps.push(store.says(format!("Storing {} on node {node}", new.source)));
+        steps.push(new.add(done));
+        steps
+    }
+}

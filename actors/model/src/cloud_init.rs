@@ -1,0 +1,137 @@
+//! What the OS parameters of an image mean. The hypervisor makes cloud-init's seed of them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// The parameter with public keys, one per line.
+pub const SSH_KEYS: &str = "ssh-keys";
+
+/// The parameter that cloud-init gets as its user data.
+pub const USER_DATA: &str = "user-data";
+
+/// Most bytes of a parameter: the usual limit of clouds. Every start of the guest carries them.
+pub const CLOUD_INIT_BYTES_MAX: usize = 64 * 1024;
+
+/// The C library uses no more.
+const NAME_SERVERS_MAX: usize = 3;
+
+const KNOWN: &str = "cloud-init, dns, ssh-keys, user and user-data";
+
+/// What cloud-init is told besides the name and the interfaces of its guest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct CloudInit {
+    /// The account that gets the keys; `None` is the image's own.
+    pub user: Option<String>,
+    /// Lines of `authorized_keys`.
+    pub ssh_keys: Vec<String>,
+    /// Name servers, for interfaces with a static address.
+    pub dns: Vec<IpAddr>,
+    /// Passed on as it is; may be empty.
+    pub user_data: String,
+}
+
+/// A parameter that cloud-init could not use. Values are not repeated: one may be a private key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CloudInitError {
+    /// There is no parameter of this name.
+    #[error("images have no OS parameter {0}; they have {KNOWN}")]
+    Unknown(String),
+    /// Its name, and what is accepted.
+    #[error("OS parameter {0} must be {1}")]
+    BadValue(String, &'static str),
+}
+
+fn is_user(name: &str) -> bool {
+    let is_first = |c: char| c.is_ascii_lowercase() || c == '_';
+    let is_other = |c: char| is_first(c) || c.is_ascii_digit() || c == '-';
+    name.len() <= 32 && name.starts_with(is_first) && name.chars().all(is_other)
+}
+
+/// Options may come before the type. Every public key begins with the length of its type's name.
+fn is_public_key(line: &str) -> bool {
+    let is_type = |word: &str| ["ssh-", "ecdsa-", "sk-"].iter().any(|it| word.starts_with(it));
+    let mut pairs = line.split_whitespace().zip(line.split_whitespace().skip(1));
+    pairs.any(|(kind, key)| is_type(kind) && key.starts_with("AAAA"))
+}
+
+impl CloudInit {
+    /// Reads the parameters; `None` if they turn cloud-init off. Each is checked alone, so that a
+    /// new default cannot keep an instance from starting.
+    ///
+    /// # Errors
+    /// Names the first one that is unknown or wrong.
+    pub fn from_parameters(all: &BTreeMap<String, String>) -> Result<Option<Self>, CloudInitError> {
+        let (mut read, mut is_on) = (Self::default(), true);
+        for (name, value) in all {
+            let bad = |accepted| CloudInitError::BadValue(name.clone(), accepted);
+            match name.as_str() {
+                _ if value.len() > CLOUD_INIT_BYTES_MAX => return Err(bad("at most 64 KiB long")),
+                "cloud-init" if matches!(value.as_str(), "yes" | "no") => is_on = value == "yes",
+                "cloud-init" => return Err(bad("yes or no")),
+                "user" if is_user(value) => read.user = Some(value.clone()),
+                "user" => return Err(bad("the name of an account, such as admin")),
+                "dns" => {
+                    let all =
+                        value.split_whitespace().map(str::parse).collect::<Result<Vec<_>, _>>();
+                    let all = all.ok().filter(|all| all.len() <= NAME_SERVERS_MAX);
+                    read.dns =
+                        all.ok_or_else(|| bad("up to three IP addresses, separated by spaces"))?;
+                }
+                SSH_KEYS => {
+                    let lines = value.lines().map(str::trim);
+                    let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+                    read.ssh_keys = keys.map(str::to_owned).collect();
+                    if !read.ssh_keys.iter().all(|key| is_public_key(key)) {
+                        return Err(bad("public keys as in authorized_keys, one per line"));
+                    }
+                }
+                // cloud-init ignores data whose first line does not say what they are.
+                USER_DATA
+                    if value.is_empty()
+                        || ["#", "Content-Type:"].iter().any(|it| value.starts_with(it)) =>
+                {
+                    read.user_data.clone_from(value);
+                }
+                USER_DATA => return Err(bad("a text that begins with #cloud-config or #!")),
+                _ => return Err(CloudInitError::Unknown(name.clone())),
+            }
+        }
+        Ok(is_on.then_some(read))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(name: &str, value: &str) -> Result<Option<CloudInit>, CloudInitError> {
+        CloudInit::from_parameters(&[(name.to_owned(), value.to_owned())].into())
+    }
+
+    #[test]
+    fn keys_are_read_as_in_authorized_keys() {
+        let keys = ["ssh-ed25519 AAAAC3 me", "from=\"a,b\" ecdsa-sha2-nistp256 AAAAE2"];
+        let found = read(SSH_KEYS, &format!("# ours\n{}\r\n\n{}\n", keys[0], keys[1]));
+        assert_eq!(found.expect("valid").expect("on").ssh_keys, keys);
+    }
+
+    #[test]
+    fn what_cloud_init_would_ignore_is_refused_by_name() {
+        let long = "#".repeat(CLOUD_INIT_BYTES_MAX + 1);
+        for (name, value) in [
+            (USER_DATA, long.as_str()),
+            (SSH_KEYS, "/root/.ssh/id_ed25519.pub"),
+            (USER_DATA, "packages: [nginx]"),
+            ("user", "a b"),
+            ("user", ""),
+            ("dns", "ns.example"),
+            ("cloud-init", "false"),
+            ("users", "admin"),
+        ] {
+            assert!(read(name, value).expect_err(value).to_string().contains(name), "{value}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! A node's copies of the cluster's images: how they are made, passed on and used.
+//!
+//! Every node may read every copy, because it may have to install an instance from it.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::{ImagePaths, durable};
+use gantry_link::BulkStream;
+use gantry_model::errors::Fault;
+use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
+use gantry_model::images::{ImageContent, ImageSource, without_query};
+use gantry_model::node_calls::{
+    Answered, CallOutcome, ImageAction, ImageAnswer, NodeImage, Recovery,
+};
+use gantry_model::objects::Volume;
+use gantry_runtime::BulkKind;
+use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
+use gantry_wire::{Access, ErrorChain};
+
+use super::disk::{again, await_closed, refuse_in_use, storage_of};
+use super::dump::{Canceled, DUMP_TIME, Sink, Source, carry, failed, hear, say};
+use super::instance::detach_all;
+use super::transfer::{Failure, connect, device_of, on_thread};
+use super::{CallHandler, download};
+use crate::env::NodeEnv;
+use crate::images::ImageFiles;
+
+/// The file that becomes the first copy of an image.
+const NEW: &str = "new";
+
+/// How often free space is checked. Higher lets a fast network use up the reserve in between.
+const SPACE_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
+
+/// A copy on its way to another node, in the form of a dump.
+pub(crate) struct ImageCopy;
+
+impl BulkKind for ImageCopy {
+    const KIND: &'static str = "image";
+    const ACCESS: Access = Access::Peer;
+    type Header = ImageUuid;
+}
+
+/// The part of the node that has the copy.
+pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkStream) {
+    let (path, stream) = (ImageFiles::of(&env.state_dir, image).copy(), &mut stream);
+    let served = async {
+        let opened = on_thread(&env, move || File::open(path)).await;
+        say(stream, opened.as_ref().err()).await?;
+        let Ok(file) = opened else { return Ok(stream.writer.finish().await?) };
+        let source = Source::Here(DumpReader::new(file, u64::MAX, 0));
+        carry(&env, source, Sink::Stream(stream), DUMP_TIME.into()).await
+    };
+    if let Err(error) = served.await {
+        tracing::info!(%image, error = %ErrorChain(&*error), "sending an image was interrupted");
+    }
+}
+
+/// Runs `make`, which writes the file [`NEW`], unless an earlier attempt has succeeded.
+async fn first_copy(
+    env: &NodeEnv,
+    files: ImageFiles,
+    make: impl Future<Output = Result<CallOutcome, Failure>>,
+) -> Result<CallOutcome, Failure> {
+    let copy = files.copy();
+    let found = on_thread(env, move || ImageFiles::content(&copy)).await?;
+    let outcome = if found.is_none() { make.await? } else { CallOutcome::default() };
+    let keep = move || {
+        let content = found.map_or_else(|| files.keep(NEW, None), Ok)?;
+        files.remove(false).map(|()| content)
+    };
+    let answer = NodeImage::outcome(ImageAnswer::Stored(on_thread(env, keep).await?)).answer;
+    Ok(CallOutcome { answer, ..outcome })
+}
+
+async fn store(
+    env: &NodeEnv,
+    files: ImageFiles,
+    source: &ImageSource,
+) -> Result<CallOutcome, Failure> {
+    let (path, notes) = download::verify(env, &files, source).await?;
+    let (new, made) = (files.path(NEW), on_thread(env, move || files.create(NEW)).await?);
+    // The file is in our own directory by now, under a name that means nothing to the user.
+    let (own, given) = (path.display().to_string(), without_query(&source.image));
+    let convert = move || ImageFile::open(&path, &ImagePaths::anywhere())?.to_raw(&made, &new);
+    let converted = env.content.work("convert an image", convert).await;
+    converted.map_err(|error| ErrorChain(&error).to_string().replace(&own, given))?;
+    Ok(CallOutcome::with_notes(notes))
+}
+
+async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<CallOutcome, Failure> {
+    let storage = env.storage.get(disk.template())?;
+    let device = device_of(&*storage, disk).await?;
+    let copied = async {
+        let (from, to) =
+            on_thread(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
+        let source = Source::Here(DumpReader::new(from, disk.size.bytes(), 0));
+        let sink = Sink::Here(DumpWriter::new(to, DumpTarget::File));
+        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME)).await
+    };
+    let copied = copied.await;
+    // If it stays open, detaching says so.
+    let _open = await_closed(&*storage, disk).await;
+    let warnings = detach_all(env, std::slice::from_ref(disk)).await;
+    copied.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
+}
+
+async fn fetch(
+    env: &NodeEnv,
+    (image, content): (ImageUuid, &ImageContent),
+    from: &[(NodeUuid, String)],
+    instance: InstanceUuid,
+) -> Result<CallOutcome, Failure> {
+    let (files, part) = (ImageFiles::of(&env.state_dir, image), instance.to_string());
+    let (copy, bytes) = (files.copy(), content.size.bytes());
+    if on_thread(env, move || Ok(copy.metadata().is_ok_and(|it| it.len() == bytes))).await? {
+        return Ok(CallOutcome::default());
+    }
+    let mut warnings = Vec::new();
+    for (node, address) in from {
+        let fetched = async {
+            let mut stream = connect::<ImageCopy>(env, (*node, address), &image).await?;
+            let first = hear(&mut stream).await??;
+            let (place, name) = (files.clone(), part.clone());
+            let file = on_thread(env, move || {
+                place.create(&name).and_then(|file| file.set_len(bytes).map(|()| file))
+            });
+            let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
+            let source = Source::Stream(&mut stream, Some(first));
+            carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME)).await?;
+            let (place, name, content) = (files.clone(), part.clone(), content.clone());
+            on_thread(env, move || place.keep(&name, Some(&content))).await
+        };
+        let Err(error) = fetched.await else {
+            return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+        };
+        if error.is::<Canceled>() {
+            return Err(error);
+        }
+        warnings.push(format!("No image from {address}: {}", ErrorChain(&*error)));
+    }
+    warnings.extend(
+        from.is_empty()
+            .then(|| "this node has lost its copy, and no online node has another".into()),
+    );
+    Err(warnings.join("; ").into())
+}
+
+/// Ends when the file system is nearly full. curl and other nodes do not know its size.
+async fn watch_space(env: &NodeEnv, image: ImageUuid) -> Result<(), Failure> {
+    loop {
+        tokio::time::sleep(SPACE_PAUSE).await;
+        let files = ImageFiles::of(&env.state_dir, image);
+        on_thread(env, move || files.check_reserve()).await?;
+    }
+}
+
+async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure> {
+    let (image, files) = (call.image, ImageFiles::of(&env.state_dir, call.image));
+    match &call.action {
+        ImageAction::Download { source, report_after } => {
+            Ok(match download::wait(env, image, source, (*report_after).into()).await? {
+                Some(line) => CallOutcome {
+                    notes: vec![line],
+                    ..NodeImage::outcome(ImageAnswer::Downloading)
+                },
+                None => CallOutcome::default(),
+            })
+        }
+        ImageAction::Store { source } => {
+            first_copy(env, files.clone(), store(env, files, source)).await
+        }
+        ImageAction::Capture { disk } => {
+            first_copy(env, files.clone(), capture(env, files, disk)).await
+        }
+        ImageAction::Fetch { content, from, instance } => {
+            fetch(env, (image, content), from, *instance).await
+        }
+        ImageAction::Write { disk } => {
+            let storage = env.storage.get(disk.template())?;
+            env.content.write_raw(&*storage, disk, files.copy()).await?;
+            Ok(CallOutcome::default())
+        }
+        ImageAction::Remove => {
+            env.downloads.end(image);
+            on_thread(env, move || files.remove(true).map(|()| CallOutcome::default())).await
+        }
+    }
+}
+
+impl CallHandler for NodeImage {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (attempted, disk) = match &self.action {
+                ImageAction::Download { .. } => ("download the image", None),
+                ImageAction::Store { .. } => ("verify and store the image", None),
+                ImageAction::Capture { disk } => ("make an image of disk 0", Some(disk)),
+                ImageAction::Fetch { .. } => ("get the image from another node", None),
+                ImageAction::Write { disk } => ("write the image to disk 0", Some(disk)),
+                ImageAction::Remove => ("remove the image", None),
+            };
+            let takes_space =
+                !matches!(self.action, ImageAction::Write { .. } | ImageAction::Remove);
+            if let Some(disk) = disk {
+                storage_of(env, disk, attempted)?;
+                refuse_in_use(env, disk, attempted).await?;
+            }
+            let done = tokio::select! {
+                biased;
+                done = perform(env, self) => done,
+                Err(full) = watch_space(env, self.image), if takes_space => Err(full),
+            };
+            // A part of a copy must not keep the file system full.
+            if let (Err(_), ImageAction::Fetch { instance, .. }) = (&done, &self.action) {
+                let part = ImageFiles::of(&env.state_dir, self.image).path(&instance.to_string());
+                let removed = on_thread(env, move || durable::remove(&part)).await;
+                removed.map_err(|error| failed(&error, attempted))?;
+            }
+            done.map_err(|error| failed(&error, attempted))
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

@@ -1,0 +1,92 @@
+//! The directory with a node's copies of the cluster's images.
+//!
+//! A copy is `UUID.raw`, and gets that name only when it is complete. All other files of an image
+//! begin with its UUID too. All calls block their thread.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use gantry_host::durable;
+use gantry_model::ids::ImageUuid;
+use gantry_model::images::ImageContent;
+use gantry_model::search_paths::{DEFAULT_STATE_DIR, IMAGE_DIR};
+use gantry_model::units::MiB;
+use gantry_storage::sha256_of;
+
+/// The files of one image.
+#[derive(Clone)]
+pub(crate) struct ImageFiles {
+    dir: PathBuf,
+    image: ImageUuid,
+}
+
+impl ImageFiles {
+    pub(crate) fn of(state_dir: &Path, image: ImageUuid) -> Self {
+        let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
+        Self { dir: if is_own { state_dir.join("image-store") } else { IMAGE_DIR.into() }, image }
+    }
+
+    pub(crate) fn path(&self, part: &str) -> PathBuf {
+        self.dir.join(format!("{}.{part}", self.image))
+    }
+
+    pub(crate) fn copy(&self) -> PathBuf {
+        self.path("raw")
+    }
+
+    /// A new file each time, because an earlier attempt may still write to its own.
+    pub(crate) fn create(&self, part: &str) -> io::Result<File> {
+        self.dir.parent().map_or(Ok(()), durable::create_dir)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        durable::sync_parent(&self.dir)?;
+        durable::remove(&self.path(part))?;
+        File::options().read(true).write(true).create_new(true).mode(0o600).open(self.path(part))
+    }
+
+    /// Fails if the directory's file system is nearly full.
+    pub(crate) fn check_reserve(&self) -> io::Result<()> {
+        File::open(&self.dir).map_or(Ok(()), |dir| gantry_host::sparse::check_reserve(&dir))
+    }
+
+    /// What a file contains; `None` if there is no such file.
+    pub(crate) fn content(path: &Path) -> io::Result<Option<ImageContent>> {
+        let file = match File::open(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let size = MiB(file.metadata()?.len().div_ceil(MiB(1).bytes()));
+        Ok(Some(ImageContent { size, sha256: sha256_of(&file)? }))
+    }
+
+    /// Makes a flushed file the copy, unless it differs from what is expected.
+    pub(crate) fn keep(
+        &self,
+        part: &str,
+        expected: Option<&ImageContent>,
+    ) -> io::Result<ImageContent> {
+        let found = Self::content(&self.path(part))?;
+        let found = found.ok_or_else(|| io::Error::other("the image was removed meanwhile"))?;
+        if expected.is_some_and(|expected| *expected != found) {
+            return Err(io::Error::other("its copy is damaged: the checksum differs"));
+        }
+        durable::rename(&self.path(part), &self.copy()).map(|()| found)
+    }
+
+    /// Removes all of them, or all but the copy.
+    pub(crate) fn remove(&self, with_copy: bool) -> io::Result<()> {
+        let entries = match std::fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let is_ours = entry.file_name().to_string_lossy().starts_with(&self.image.to_string());
+            if is_ours && (with_copy || entry.path() != self.copy()) {
+                durable::remove(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}

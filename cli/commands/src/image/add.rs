@@ -1,0 +1,80 @@
+//! `gantry image add`
+
+use gantry_model::images::file_name;
+use gantry_model::names::{ImageName, NodeName};
+use gantry_model::opcodes::ImageAdd;
+use gantry_model::query::Resource;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Verify an image and store it in the cluster
+///
+/// One node stores it; the others get a copy when they first need it. Install it with `gantry
+/// instance add -o image:NAME`. It can be raw (also compressed by gzip, xz or zstd), qcow2, vdi,
+/// vhdx or vmdk. All files are paths on that node.
+///
+/// Example: gantry image add --checksums https://example.org/SHA512SUMS
+/// https://example.org/debian-13.qcow2
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The image
+    #[arg(value_name = "URL|FILE")]
+    source: String,
+    /// Its name; the default is that of the file, without the extension
+    #[arg(long, value_name = "NAME")]
+    name: Option<ImageName>,
+    /// Node that stores it; the default is the master
+    #[arg(short, long, value_name = "NODE")]
+    node: Option<NodeName>,
+    /// Its SHA-256 or SHA-512
+    #[arg(long, value_name = "HEX")]
+    checksum: Option<String>,
+    /// List that has its checksum, such as SHA256SUMS
+    #[arg(long, value_name = "URL|FILE")]
+    checksums: Option<String>,
+    /// Detached OpenPGP signature of that list, or else of the image
+    #[arg(long, value_name = "URL|FILE")]
+    signature: Option<String>,
+    /// Keys that may have made the signature, as `gpg --export` writes them
+    #[arg(long, value_name = "FILE")]
+    keyring: Option<String>,
+    /// Accept a download without a checksum or a signature
+    #[arg(long, conflicts_with_all = ["checksum", "checksums", "signature"])]
+    no_verify: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn default_name(source: &str) -> Result<ImageName, CommandError> {
+    let mut name = file_name(source);
+    for ending in [".gz", ".xz", ".zst", ".img", ".raw", ".qcow2", ".vdi", ".vhdx", ".vmdk"] {
+        name = name.strip_suffix(ending).unwrap_or(name);
+    }
+    ImageName::new(name).map_err(|it| CommandError::argument(it.to_string()).hint("give --name"))
+}
+
+/// Relative paths only mean something on this machine, which usually is the master.
+fn absolute(place: String) -> String {
+    let path = std::path::absolute(&place).ok().filter(|_| !place.contains("://"));
+    path.map_or(place, |path| path.display().to_string())
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    ctx.typed(Resource::Node, &Vec::from_iter(args.node.as_ref().map(ToString::to_string)));
+    let bare = |sum: String| sum.trim_start_matches("sha256:").trim_start_matches("sha512:").into();
+    let op = ImageAdd {
+        image_name: args.name.map_or_else(|| default_name(&args.source), Ok)?,
+        source: absolute(args.source),
+        node_name: args.node,
+        checksum: args.checksum.map(bare),
+        checksums: args.checksums.map(absolute),
+        signature: args.signature.map(absolute),
+        keyring: args.keyring.map(absolute),
+        no_verify: args.no_verify,
+    };
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

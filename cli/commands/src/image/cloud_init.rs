@@ -1,0 +1,49 @@
+//! Options that read the OS parameters of an image from files.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit, SSH_KEYS, USER_DATA};
+
+use crate::error::CommandError;
+
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct CloudInitArgs {
+    /// For image:NAME, a file with public keys that may log in; can be repeated
+    #[arg(long, value_name = "FILE")]
+    ssh_key: Vec<PathBuf>,
+    /// For image:NAME, a file with cloud-init's user data, which all readers of the cluster can see
+    #[arg(long, value_name = "FILE")]
+    user_data: Option<PathBuf>,
+}
+
+/// Checked here too, so that a private key never gets into a job.
+fn read(name: &str, path: &Path) -> Result<String, CommandError> {
+    let refuse = |why: String| CommandError::argument(format!("{}: {why}", path.display()));
+    let mut text = String::new();
+    let file = std::fs::File::open(path).map(|file| file.take(CLOUD_INIT_BYTES_MAX as u64 + 1));
+    file.and_then(|mut file| file.read_to_string(&mut text))
+        .map_err(|it| refuse(it.to_string()))?;
+    if name == SSH_KEYS && text.trim().is_empty() {
+        return Err(refuse("it has no key".to_owned()));
+    }
+    let checked = CloudInit::from_parameters(&[(name.to_owned(), text.clone())].into());
+    checked.map(|_| text).map_err(|error| refuse(error.to_string()))
+}
+
+impl CloudInitArgs {
+    /// They replace what the parameters have under their names.
+    pub(crate) fn add_to(
+        &self,
+        parameters: &mut BTreeMap<String, String>,
+    ) -> Result<(), CommandError> {
+        let keys = self.ssh_key.iter().map(|path| Ok(read(SSH_KEYS, path)?.trim().to_owned()));
+        let keys = keys.collect::<Result<Vec<_>, CommandError>>()?;
+        parameters.extend((!keys.is_empty()).then(|| (SSH_KEYS.to_owned(), keys.join("\n"))));
+        if let Some(path) = &self.user_data {
+            parameters.insert(USER_DATA.to_owned(), read(USER_DATA, path)?);
+        }
+        Ok(())
+    }
+}

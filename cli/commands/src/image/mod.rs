@@ -1,0 +1,32 @@
+//! `gantry image`, `gnt-image`.
+
+mod add;
+mod capture;
+mod cloud_init;
+mod list;
+mod remove;
+
+pub(crate) use cloud_init::CloudInitArgs;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// Commands on images.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum ImageCommand {
+    Add(add::Args),
+    Capture(capture::Args),
+    List(list::Args),
+    Remove(remove::Args),
+}
+
+impl ImageCommand {
+    pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Add(args) => add::run(ctx, args).await,
+            Self::Capture(args) => capture::run(ctx, args).await,
+            Self::List(args) => list::run(ctx, args).await,
+            Self::Remove(args) => remove::run(ctx, args).await,
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The cluster's images between real daemons. `tests/lab/cloud` boots one, and has the signatures.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
+
+use crate::backup::{content, disk_of, run};
+use crate::rig::{Cluster, eventually};
+
+const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
+
+/// The SHA-256 of [`image`].
+const CHECKSUM: &str = "1f7f0667ec77efa26668da84b53cee3df8b64dd70902d95d395680b28131a3d4";
+
+/// A boot sector, and zeros.
+fn image() -> Vec<u8> {
+    let mut bytes = vec![0; 3 << 20];
+    bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
+    bytes
+}
+
+struct Server(TcpListener);
+
+impl Server {
+    fn new() -> Self {
+        Self(TcpListener::bind("127.0.0.1:0").expect("binds"))
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}/tiny.raw", self.0.local_addr().expect("bound"))
+    }
+
+    /// Answers one request with the first bytes of the image.
+    fn send(&self, n_bytes: usize) -> TcpStream {
+        let (mut client, image) = (self.0.accept().expect("a request").0, image());
+        BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+        write!(client, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", image.len()).expect("sent");
+        client.write_all(&image[..n_bytes]).expect("sent");
+        client
+    }
+}
+
+/// Submits the download, and returns its job.
+fn download(cluster: &Cluster, server: &Server, checksum: &str) -> String {
+    let line = format!("image add --submit --print-jobid --checksum {checksum} {}", server.url());
+    run(cluster, &line).success().lines().next().expect("an id").to_owned()
+}
+
+fn with_image(n_nodes: usize) -> Cluster {
+    let (cluster, server) = (Cluster::of(n_nodes), Server::new());
+    let job = download(&cluster, &server, CHECKSUM);
+    server.send(image().len());
+    run(&cluster, &format!("job watch {job}")).success();
+    cluster
+}
+
+fn stored(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+    let all = std::fs::read_dir(cluster.node(node).state_dir.join("image-store"));
+    all.into_iter().flatten().map(|it| it.expect("listed").path()).collect()
+}
+
+fn listed(cluster: &Cluster) -> String {
+    run(cluster, "image list --no-headers --separator=: -o name,size,nodes").success().to_owned()
+}
+
+fn write_at(path: &PathBuf, bytes: &[u8], offset: u64) {
+    let file = std::fs::File::options().write(true).open(path).expect("opens");
+    file.write_all_at(bytes, offset).expect("written");
+}
+
+#[test]
+fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
+    let cluster = with_image(2);
+    assert_eq!((listed(&cluster).as_str(), stored(&cluster, 2).len()), ("tiny:3:node1.t\n", 0));
+    run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
+    assert!(content(&cluster, "web1.t").starts_with(&image()));
+    assert_eq!(listed(&cluster), "tiny:3:node1.t,node2.t\n");
+    assert!(stored(&cluster, 2)[0].metadata().expect("there").blocks() * 512 < 2 << 20, "holes");
+    run(&cluster, "image remove -f tiny").success();
+    assert_eq!([stored(&cluster, 1), stored(&cluster, 2)].concat(), [] as [PathBuf; 0]);
+    run(&cluster, "instance startup web1.t").success();
+}
+
+#[test]
+fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
+    let (cluster, server, wrong) = (Cluster::of(1), Server::new(), "0".repeat(64));
+    for (checksum, n_bytes, why) in
+        [(&*wrong, image().len(), CHECKSUM), (CHECKSUM, 1000, "curl: (18)")]
+    {
+        let job = download(&cluster, &server, checksum);
+        server.send(n_bytes);
+        assert!(run(&cluster, &format!("job watch {job}")).failure(1).contains(why), "{why}");
+        assert_eq!((listed(&cluster), stored(&cluster, 1)), (String::new(), Vec::new()));
+    }
+}
+
+#[test]
+fn a_slow_download_reports_its_progress_and_can_be_canceled() {
+    let (cluster, server) = (Cluster::of(1), Server::new());
+    let job = download(&cluster, &server, CHECKSUM);
+    let client = server.send(3 << 19);
+    let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
+    eventually("a report", || info().contains("Downloaded 1 of 3 MiB").then_some(()));
+    // Its answer depends on whether a report comes in between.
+    let _answer = run(&cluster, &format!("job cancel {job}"));
+    run(&cluster, &format!("job watch {job}")).failure(1);
+    assert_eq!(cluster.jobs().last().expect("one").1, "canceled");
+    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
+    assert_eq!(stored(&cluster, 1), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn a_download_begins_again_after_the_death_of_its_daemon() {
+    let (mut cluster, server) = (Cluster::of(1), Server::new());
+    let job = download(&cluster, &server, CHECKSUM);
+    let _orphan = server.send(1 << 20);
+    cluster.kill(1);
+    cluster.start(1);
+    server.send(image().len());
+    run(&cluster, &format!("job watch {job}")).success();
+    assert_eq!((listed(&cluster).as_str(), stored(&cluster, 1).len()), ("tiny:3:node1.t\n", 1));
+}
+
+#[test]
+fn a_damaged_copy_does_not_spread() {
+    let cluster = with_image(3);
+    run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
+    let on_third = format!("{ADD} -o image:tiny -n node3.t web2.t");
+    [1, 2].iter().for_each(|node| write_at(&stored(&cluster, *node)[0], b"x", 0));
+    assert!(run(&cluster, &on_third).failure(1).contains("the checksum differs"));
+    assert_eq!(stored(&cluster, 3), [] as [PathBuf; 0]);
+    write_at(&stored(&cluster, 2)[0], &[0], 0);
+    run(&cluster, &on_third).success();
+    assert!(content(&cluster, "web2.t").starts_with(&image()));
+}
+
+#[test]
+fn a_template_is_copied_as_it_is_whatever_its_first_bytes_say() {
+    let cluster = Cluster::of(1);
+    run(&cluster, &format!("{ADD} --no-install -n node1.t web1.t")).success();
+    write_at(&disk_of(&cluster, "web1.t"), b"QFI\xfb", 0);
+    run(&cluster, "image capture web1.t base").success();
+    run(&cluster, &format!("{ADD} -o image:base -n node1.t web2.t")).success();
+    assert!(content(&cluster, "web2.t") == content(&cluster, "web1.t"));
+}
+
+#[test]
+fn a_cloud_guest_is_exported_and_imported_without_its_image() {
+    let cluster = with_image(1);
+    run(&cluster, &format!("{ADD} -o image:tiny -O user=admin -n node1.t web1.t")).success();
+    run(&cluster, "image remove -f tiny").success();
+    run(&cluster, "backup export -n node1.t web1.t").success();
+    run(&cluster, "backup import -t file -n node1.t --src-dir web1.t web2.t").success();
+    let shown = run(&cluster, "instance list --no-headers -o os,osparams web2.t");
+    assert!(["image:tiny", "admin"].iter().all(|it| shown.success().contains(it)));
+    assert!(content(&cluster, "web2.t").starts_with(&image()));
+}

@@ -1,0 +1,94 @@
+//! Checksums of images, and the lists in which distributions publish them.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use gantry_host::progress;
+use gantry_model::images::is_checksum;
+use sha2::{Digest, Sha256, Sha512};
+
+/// Lower takes more calls; higher no longer fits into the processor's cache.
+const PIECE_BYTES: usize = 256 * 1024;
+
+fn digest<D: Digest>(file: &File) -> io::Result<String> {
+    let (mut sum, mut piece, mut done) = (D::new(), vec![0; PIECE_BYTES], 0);
+    loop {
+        let n_bytes = file.read_at(&mut piece, done)?;
+        if n_bytes == 0 {
+            return Ok(sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect());
+        }
+        sum.update(&piece[..n_bytes]);
+        done += n_bytes as u64;
+        progress::made();
+    }
+}
+
+/// The SHA-256 of a file, in lowercase hexadecimal. Blocks its thread.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn sha256_of(file: &File) -> io::Result<String> {
+    digest::<Sha256>(file)
+}
+
+/// Fails unless a file has this SHA-256 or SHA-512. Blocks its thread.
+///
+/// # Errors
+/// Also when it cannot be read.
+pub fn check_checksum(file: &File, expected: &str) -> io::Result<()> {
+    let found = if expected.len() == 64 { sha256_of(file)? } else { digest::<Sha512>(file)? };
+    match found.eq_ignore_ascii_case(expected) {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("its checksum is {found} instead of {expected}"))),
+    }
+}
+
+/// The checksum of a file in a list as `sha256sum` and `sha512sum` write it, also with `--tag`.
+#[must_use]
+pub fn listed_checksum<'a>(list: &'a str, name: &str) -> Option<&'a str> {
+    let entry = |line: &'a str| {
+        let (first, rest) = line.trim_end().split_once(' ')?;
+        match first {
+            "SHA256" | "SHA512" => rest.strip_prefix('(')?.rsplit_once(") = "),
+            _ => Some((rest.strip_prefix([' ', '*']).unwrap_or(rest), first)),
+        }
+    };
+    let is_it = |file: &str| file.strip_prefix("./").unwrap_or(file) == name;
+    list.lines()
+        .filter_map(entry)
+        .find(|(file, sum)| is_it(file) && is_checksum(sum))
+        .map(|it| it.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_of_debian_ubuntu_and_fedora_are_read() {
+        let (long, short, other) = ("a".repeat(128), "b".repeat(64), "c".repeat(64));
+        for (line, sum) in [
+            (format!("{long}  a.img"), &long),
+            (format!("{short} *a.img\r"), &short),
+            (format!("# a.img: 5 bytes\nSHA256 (a.img) = {short}"), &short),
+        ] {
+            let list = format!("{other}  a.img.xz\n{other}  old/a.img\n{line}\n");
+            assert_eq!(listed_checksum(&list, "a.img"), Some(sum.as_str()), "{line}");
+        }
+        assert_eq!(listed_checksum(&format!("{}  a.img", "d".repeat(32)), "a.img"), None, "MD5");
+    }
+}
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    #[test]
+    fn any_list_gives_a_checksum_or_nothing() {
+        bolero::check!().with_type::<String>().for_each(|text| {
+            let list = format!("SHA256 {text}\n{text}");
+            assert!(listed_checksum(&list, "a").is_none_or(is_checksum));
+        });
+    }
+}
