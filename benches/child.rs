@@ -3,7 +3,7 @@
 //! Owns their start, their end, and what the kernel counts of them.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, bail};
@@ -83,17 +83,12 @@ impl Drop for Served {
     }
 }
 
-/// What all live threads of a process have used of the processors: exact, unlike the ticks of
-/// `/proc/<pid>/stat`.
+/// What all threads of a process have used of the processors, also those that have ended: exact,
+/// unlike the ticks of `/proc/<pid>/stat`.
 pub(crate) fn cpu_us(pid: u32) -> anyhow::Result<f64> {
-    let tasks = PathBuf::from(format!("/proc/{pid}/task"));
-    let mut ns = 0_u64;
-    for task in std::fs::read_dir(&tasks).with_context(|| format!("{}", tasks.display()))? {
-        // A thread may end between the listing and the look.
-        let Ok(text) = std::fs::read_to_string(task?.path().join("schedstat")) else { continue };
-        ns += text.split_whitespace().next().unwrap_or("0").parse::<u64>()?;
-    }
-    Ok(ns as f64 / 1e3)
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into()?));
+    let used = clock.and_then(|clock| clock.now()).with_context(|| format!("process {pid}"))?;
+    Ok(std::time::Duration::from(used).as_secs_f64() * 1e6)
 }
 
 /// Resident memory of a process.

@@ -23,14 +23,14 @@ use crate::harness::{Budget, Figure, Options};
 use crate::voters_rig::Voters;
 
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
-const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
+pub(crate) const IMAGE: &[u8] = include_bytes!("../hv/guest/tiny.img");
 const N_GUESTS: usize = 200;
 
 /// Nothing here takes as long unless it has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Ends its guests, which would outlive the daemons.
-struct Rig(Voters);
+pub(crate) struct Rig(pub(crate) Voters);
 
 impl Drop for Rig {
     fn drop(&mut self) {
@@ -39,12 +39,12 @@ impl Drop for Rig {
 }
 
 impl Rig {
-    fn run(&self, line: &str) -> anyhow::Result<String> {
+    pub(crate) fn run(&self, line: &str) -> anyhow::Result<String> {
         self.0.gantry(0, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// Returns the path of its disk, if it has one.
-    fn add(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
+    pub(crate) fn add(&self, name: &str, disk: &str) -> anyhow::Result<Option<PathBuf>> {
         self.run(&format!(
             "instance add {disk} -o noop --no-install --no-start --no-nics --ignore-ipolicy -n {} \
              -B memory=16 -H kvm:kvm_flag=disabled {name}",
@@ -93,10 +93,10 @@ async fn boot<T>(
     Ok((begun.elapsed().as_secs_f64() * 1e3, started))
 }
 
-struct Monitor(BufReader<UnixStream>);
+pub(crate) struct Monitor(BufReader<UnixStream>);
 
 impl Monitor {
-    async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
+    pub(crate) async fn accept(listener: &UnixListener) -> anyhow::Result<Self> {
         let mut monitor = Self(BufReader::new(timeout(PATIENCE, listener.accept()).await??.0));
         monitor.until(|said| said.get("QMP").is_some()).await?;
         monitor.tell("qmp_capabilities", json!({})).await?;
@@ -104,12 +104,15 @@ impl Monitor {
         Ok(monitor)
     }
 
-    async fn tell(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
+    pub(crate) async fn tell(&mut self, command: &str, arguments: Value) -> anyhow::Result<()> {
         let line = format!("{}\n", json!({ "execute": command, "arguments": arguments }));
         Ok(self.0.write_all(line.as_bytes()).await?)
     }
 
-    async fn until(&mut self, is_wanted: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+    pub(crate) async fn until(
+        &mut self,
+        is_wanted: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
         loop {
             let mut line = String::new();
             timeout(PATIENCE, self.0.read_line(&mut line)).await??;
@@ -206,7 +209,8 @@ pub(crate) fn from_image(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for _ in 0..options.passes(9) {
             let begun = Instant::now();
-            rig.run("instance add -t file -o image:cloud --no-nics -H kvm:kvm_flag=disabled web")?;
+            let add = "instance add -t file -o image:cloud --no-nics --ignore-ipolicy";
+            rig.run(&format!("{add} -H kvm:kvm_flag=disabled web"))?;
             ours.push(begun.elapsed().as_secs_f64() * 1e3);
             rig.run("instance remove -f --shutdown-timeout 0 web")?;
 

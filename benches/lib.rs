@@ -6,6 +6,7 @@
 //! of the harness itself. Deliberately absent: judgement of correctness (the tests do that), and
 //! statistics beyond medians and percentiles. `RESULTS.md` holds the latest figures.
 
+mod backups;
 mod child;
 mod config_write;
 mod daemon_rig;
@@ -56,6 +57,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "large", run: large::run },
     Question { name: "disk_copy", run: disk_copy::run },
     Question { name: "guests", run: guests::run },
+    Question { name: "backups", run: backups::run },
     Question { name: "from_image", run: guests::from_image },
     Question { name: "earlier", run: earlier::run },
     Question { name: "ganeti", run: ganeti::run },

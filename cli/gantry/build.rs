@@ -1,5 +1,6 @@
 //! Packs the relocations of the program, where the C library can read them: that saves more than a
-//! megabyte on disk, and as much reading at each start. A release also merges identical functions.
+//! megabyte on disk, and as much reading at each start. A release also merges identical functions
+//! and strings.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,14 +20,17 @@ fn has_lld() -> bool {
     let target = "x86_64-unknown-linux-gnu";
     let var = |name| std::env::var(name).unwrap_or_default();
     let lld = format!("lib/rustlib/{target}/bin/rust-lld");
-    let is_default = var("RUSTC_LINKER").is_empty() && var("CARGO_ENCODED_RUSTFLAGS").is_empty();
+    let flags = var("CARGO_ENCODED_RUSTFLAGS");
+    let chooses_linker =
+        ["linker", "fuse-ld", "self-contained"].iter().any(|it| flags.contains(it));
+    let is_default = var("RUSTC_LINKER").is_empty() && !chooses_linker;
     let toolchain = Path::new(&var("CARGO")).ancestors().nth(2).map(Path::to_owned);
     var("TARGET") == target && is_default && toolchain.is_some_and(|it| it.join(lld).exists())
 }
 
 fn main() {
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && has_lld() {
-        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all,-O2");
     }
     println!("cargo::rerun-if-changed=build.rs");
     // The library of another target is unknown.

@@ -16,6 +16,7 @@ use crate::contract::{Device, Hypervisor, Started};
 use crate::error::HvError;
 use crate::live_copy::{Hold, LiveCopy};
 use crate::migration::LiveMigration;
+use crate::views::Views;
 
 /// The optional traits that a hypervisor implements.
 #[derive(Clone, Copy, Default)]
@@ -38,6 +39,8 @@ pub struct Capabilities<'a> {
     pub hold: Option<&'a dyn Hold>,
     /// The disks of a running guest can be copied.
     pub live_copy: Option<&'a dyn LiveCopy>,
+    /// The disks of a running guest can be read as they were at one moment.
+    pub views: Option<&'a dyn Views>,
     /// A running guest can get more CPUs and memory than it was started with.
     pub enlarge: Option<&'a dyn Enlarge>,
     /// Displays can have one-time passwords.
@@ -76,6 +79,14 @@ impl dyn Hypervisor {
     pub fn copies(&self) -> Result<&dyn LiveCopy, HvError> {
         let what = "copy the disks of a running guest; shut the instance down first";
         self.needs(self.capabilities().live_copy, what)
+    }
+
+    /// See [`Views`].
+    pub fn views(&self) -> Result<&dyn Views, HvError> {
+        self.needs(
+            self.capabilities().views,
+            "back up a running guest; shut the instance down first",
+        )
     }
 
     /// See [`Hotplug`].

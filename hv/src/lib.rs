@@ -30,6 +30,7 @@ mod patience;
 mod quiet;
 mod registry;
 mod resources;
+mod views;
 mod wiring;
 pub mod xen;
 
@@ -52,3 +53,4 @@ pub use patience::{Left, Patience, Urge};
 pub use quiet::read_quietly;
 pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};
+pub use views::{OpenViews, ViewRequest, ViewedDisk, Views};

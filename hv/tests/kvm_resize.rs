@@ -99,3 +99,18 @@ async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
     let error = resize(&*hv, known, MiB(4)).await.expect_err("gone");
     assert!(matches!(error, HvError::NotRunning { .. }), "{error}");
 }
+
+#[tokio::test]
+async fn the_views_of_a_lost_backup_are_no_obstacle() {
+    let Some(mut bench) = KvmBench::new() else { return };
+    let (spec, disks, mut console) = started(&mut bench).await;
+    let (hv, scratch) = (bench.hypervisor(), tempfile::tempdir().expect("made"));
+    let viewed = [gantry_hv::ViewedDisk { disk: spec.disks[0].uuid, since: None }];
+    let scratch = &scratch.path().join("scratch");
+    let request = gantry_hv::ViewRequest { series: "s", mark: "m", scratch, disks: &viewed };
+    hv.views().expect("kvm can").open(spec.instance, &request).await.expect("open");
+    extend(&disks, MiB(3));
+    resize(&*hv, &spec.disks[0], MiB(3)).await.expect("told");
+    says(&mut *console, "SECTORS 6144\r").await;
+    hv.kill(spec.instance).await.expect("killed");
+}

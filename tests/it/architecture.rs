@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("display-more", &[]),
     ("gantry-hv", &["gantry-model", "gantry-host", "gantry-wire"]),
     ("gantry-storage", &["gantry-model", "gantry-host", "gantry-wire"]),
+    ("gantry-backup", &["gantry-model", "gantry-host", "gantry-wire"]),
     (
         "gantry-store",
         &["gantry-model", "gantry-engine", "gantry-link", "gantry-runtime", "gantry-wire"],
@@ -43,6 +44,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "gantry-link",
             "gantry-hv",
             "gantry-storage",
+            "gantry-backup",
             "gantry-host",
             "gantry-wire",
         ],
@@ -65,6 +67,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-commands", &["actix", "actix-rt"]),
     ("gantry-hv", &["actix", "actix-rt"]),
     ("gantry-storage", &["actix", "actix-rt"]),
+    ("gantry-backup", &["tokio", "actix", "actix-rt"]),
     // Its unbounded and undeadlined sends stay behind the runtime.
     ("gantry-store", &["actix", "actix-rt"]),
     ("gantry-master", &["actix", "actix-rt"]),

@@ -26,6 +26,7 @@ pub mod durable;
 mod image_paths;
 mod inject;
 mod moving_address;
+pub mod nbd;
 mod network;
 mod orphans;
 mod path_list;

@@ -220,6 +220,8 @@ impl Fact {
                 names.truncate(GUESTS_MAX);
                 names.iter_mut().for_each(|name| cut(name, DETAIL_BYTES_MAX));
             }
+            Self::Backups(ids) => ids.truncate(10 * crate::backups::CATALOG_ROWS_MAX),
+            Self::Catalog(rows) => rows.truncate(crate::backups::CATALOG_ROWS_MAX),
             // A part of it would describe another instance.
             Self::Export(Some(found)) => {
                 let names: usize = found.dump_bytes.keys().map(|it| it.len() + 8).sum();

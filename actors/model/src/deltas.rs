@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backups::RepositoryChange;
 use crate::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial,
 };
@@ -74,6 +75,8 @@ pub enum ConfigDelta {
     FilterSet(Box<JobFilter>),
     /// A job filter is removed. Refused if it does not exist.
     FilterRemove { filter: FilterUuid },
+    /// The repositories of backups change.
+    Repository(RepositoryChange),
     /// The images change.
     Image(crate::images::ImageChange),
     /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
@@ -137,6 +140,11 @@ impl ConfigDelta {
     pub fn redacted(&self) -> Self {
         match self {
             Self::Trust(change) => Self::Trust(Box::new(change.redacted())),
+            Self::Repository(RepositoryChange::Set(repository)) => {
+                let mut shown = repository.clone();
+                shown.secrets = shown.secrets.redacted();
+                Self::Repository(RepositoryChange::Set(shown))
+            }
             Self::InstanceAdd(instance) => Self::InstanceAdd(Box::new(instance.redacted())),
             Self::InstanceChange { instance, expected, change } => Self::InstanceChange {
                 instance: *instance,

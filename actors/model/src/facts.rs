@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::backups::{BackupId, BackupInfo, Repository, Victims};
 use crate::disks::DiskTemplate;
 use crate::exports::FoundExport;
 use crate::hooks::HookScripts;
 use crate::ids::{InstanceUuid, NodeUuid};
+use crate::names::InstanceName;
 use crate::objects::{GuestSpec, MirrorState, Volume};
 use crate::os::OsDefinition;
 use crate::params::HypervisorKind;
@@ -18,6 +20,9 @@ use crate::units::{MiB, Timestamp};
 
 /// How long a program that chooses nodes may take: as in Ganeti.
 pub const ALLOCATOR_TIME: Duration = Duration::from_secs(15 * 60);
+
+/// How long a look into a repository may take. A catalog reads one object for each row.
+pub const REPOSITORY_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// What is asked of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -70,6 +75,12 @@ pub enum FactQuery {
         /// Absolute, or relative to its directory of exports.
         path: String,
     },
+    /// All backups of an instance, or the latest of each.
+    Catalog { repository: Box<Repository>, instance: Option<InstanceName> },
+    /// The backups that a prune would remove now.
+    Victims { repository: Box<Repository>, victims: Victims },
+    /// A backup, by default the latest, as an export whose stamp is its id.
+    Backup { repository: Box<Repository>, instance: InstanceName, id: Option<BackupId> },
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -143,6 +154,10 @@ pub enum Fact {
     Exports(Vec<String>),
     /// The export, if there is one.
     Export(Option<Box<FoundExport>>),
+    /// The backups, sorted by instance and time.
+    Catalog(Vec<BackupInfo>),
+    /// The ids of backups.
+    Backups(Vec<BackupId>),
     /// The image is there.
     Image {
         /// Its size, rounded up.
@@ -256,6 +271,18 @@ questions! {
     /// [`FactQuery::Export`].
     export(path: &str) -> Option<Box<FoundExport>>
         = FactQuery::Export { path: path.to_owned() }, Fact::Export(found) => found;
+    /// [`FactQuery::Catalog`].
+    catalog(repository: &Repository, instance: Option<InstanceName>) -> Vec<BackupInfo>
+        = FactQuery::Catalog { repository: Box::new(repository.clone()), instance },
+        Fact::Catalog(rows) => rows;
+    /// [`FactQuery::Victims`].
+    victims(repository: &Repository, victims: Victims) -> Vec<BackupId>
+        = FactQuery::Victims { repository: Box::new(repository.clone()), victims },
+        Fact::Backups(ids) => ids;
+    /// [`FactQuery::Backup`].
+    backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundExport
+        = FactQuery::Backup { repository: Box::new(repository.clone()), instance, id },
+        Fact::Export(Some(found)) => &**found;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB
         = FactQuery::Image { path: path.to_owned() }, Fact::Image { size } => size;

@@ -244,13 +244,13 @@ impl JobRecord {
     }
 
     /// Whether it waits for a guest, as [`Act::awaits_guest`](crate::steps::Act::awaits_guest)
-    /// says, or for a download. It stops waiting when it is canceled.
+    /// says, or for a long transfer. It stops waiting when it is canceled.
     #[must_use]
     pub fn awaits_guest(&self) -> bool {
         let running = self.ops.iter().find(|op| op.status == JobStatus::Running);
         let last = running.filter(|op| op.unwinding.is_none()).and_then(|op| op.steps.last());
         let act = last.filter(|last| last.result.is_none()).map(|last| &last.step.act);
-        act.is_some_and(|act| act.awaits_guest().is_some() || act.awaits_download())
+        act.is_some_and(|act| act.awaits_guest().is_some() || act.is_continued())
     }
 
     /// What was left when it was canceled while it acted, for people; nothing if it had not begun.

@@ -9,6 +9,7 @@
 pub const FOR_TESTS: bool = cfg!(any(feature = "next-version", feature = "sabotage"));
 
 pub mod answers;
+pub mod backups;
 pub mod cloud_init;
 pub mod deltas;
 pub mod disks;

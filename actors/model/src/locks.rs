@@ -79,6 +79,12 @@ impl LockName {
         Self { level: LockLevel::Cluster, member: LockMember::One("settings".into()) }
     }
 
+    /// A repository of backups, existing or not.
+    #[must_use]
+    pub fn repository(name: &crate::names::RepositoryName) -> Self {
+        Self { level: LockLevel::Cluster, member: LockMember::One(format!("repository:{name}")) }
+    }
+
     /// A network and its addresses.
     #[must_use]
     pub fn network(network: NetworkUuid) -> Self {

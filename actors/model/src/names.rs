@@ -136,6 +136,8 @@ names! {
     NetworkName = "network name"
     /// Name of an image.
     ImageName = "image name"
+    /// Name of a repository of backups.
+    RepositoryName = "repository name"
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! OS definitions: directories of scripts that install guests (X70 to X79).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::images::{IMAGE_OS, image_of};
+use crate::params::{HvOverrides, HypervisorDefaults};
 
 /// The versions of Ganeti's OS interface that Gantry speaks, lowest first.
 pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
@@ -111,6 +113,8 @@ pub struct OsSettings {
     pub blacklisted: Vec<String>,
     /// Defaults of their parameters.
     pub parameters: BTreeMap<String, BTreeMap<String, String>>,
+    /// Defaults of hypervisor parameters, at most one entry for each hypervisor.
+    pub hvparams: BTreeMap<String, Vec<HvOverrides>>,
 }
 
 /// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
@@ -124,6 +128,30 @@ impl OsSettings {
     pub fn filled(&self, os: &str, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let levels = [self.parameters.get(whole(os)), self.parameters.get(os), Some(own)];
         levels.into_iter().flatten().flat_map(Clone::clone).collect()
+    }
+
+    /// The defaults of hypervisor parameters: those of the variant, over those of the OS, over the
+    /// cluster's.
+    #[must_use]
+    pub fn hypervisor_defaults<'a>(
+        &self,
+        os: &str,
+        cluster: &'a HypervisorDefaults,
+    ) -> Cow<'a, HypervisorDefaults> {
+        let mut all = Cow::Borrowed(cluster);
+        for own in [whole(os), os].into_iter().filter_map(|it| self.hvparams.get(it)).flatten() {
+            let params = own.over(&all);
+            all.to_mut().put(params);
+        }
+        all
+    }
+
+    /// The hypervisor parameters as Ganeti's `os_hvp` has them: by OS and hypervisor.
+    #[must_use]
+    pub fn hvparams_tree(&self) -> BTreeMap<&str, BTreeMap<&str, BTreeMap<&str, String>>> {
+        let of_os =
+            |all: &[HvOverrides]| all.iter().map(|it| (it.kind().as_str(), it.rows())).collect();
+        self.hvparams.iter().map(|(os, all)| (os.as_str(), of_os(all))).collect()
     }
 
     /// Whether `os`, or all of its variants, are blacklisted.

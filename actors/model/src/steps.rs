@@ -78,12 +78,18 @@ impl Act {
         Self::Config(vec![delta])
     }
 
-    /// Whether it waits for the download of an image. A canceled job ends after such a call.
+    /// Whether it is repeated until a download or the work on a repository has ended. A canceled
+    /// job ends after such a call.
     #[must_use]
-    pub fn awaits_download(&self) -> bool {
+    pub fn is_continued(&self) -> bool {
         let Self::Call { call, .. } = self else { return false };
-        matches!(call.as_ref(), NodeCall::NodeImage(it)
-            if matches!(it.action, crate::node_calls::ImageAction::Download { .. }))
+        match call.as_ref() {
+            NodeCall::NodeImage(it) => {
+                matches!(it.action, crate::node_calls::ImageAction::Download { .. })
+            }
+            NodeCall::NodeBackup(it) => it.report_after.is_some(),
+            _ => false,
+        }
     }
 
     /// The node and the guest, if it gives that time to shut down, sends it to another node,
@@ -104,6 +110,7 @@ impl Act {
             }
             NodeCall::InstanceDump(it) => Some((*node, it.disk.instance)),
             NodeCall::NodeImage(it) => Some((*node, it.copies_for()?)),
+            NodeCall::NodeBackup(it) => Some((*node, it.instance()?)),
             NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {
                 Some((*node, it.instance))
             }

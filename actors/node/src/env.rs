@@ -69,6 +69,8 @@ pub(crate) struct NodeEnv {
     pub(crate) offers: crate::calls::Offers,
     /// Exports whose dumps other nodes may read or write.
     pub(crate) grants: crate::calls::Grants,
+    /// Work on repositories between two of its calls.
+    pub(crate) backups: crate::calls::BackupWorks,
     /// Images that are being downloaded.
     pub(crate) downloads: crate::calls::Downloads,
     /// For what goes to other nodes beside the messages. Weak, because it holds this.
@@ -110,6 +112,7 @@ impl NodeEnv {
             departures: Departures::default(),
             offers: crate::calls::Offers::default(),
             grants: crate::calls::Grants::default(),
+            backups: crate::calls::BackupWorks::default(),
             downloads: crate::calls::Downloads::default(),
             link: OnceLock::new(),
             journal,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_backup::Archive;
 use gantry_hv::{GuestMemory, KernelView};
 use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::{Fault, FaultCode};
@@ -19,7 +20,8 @@ use gantry_wire::ErrorChain;
 use uuid::Uuid;
 
 use crate::calls::{
-    cannot_move, disk_fault, disk_room, guest_fault, mirror_state, storage_units, volumes,
+    cannot_move, disk_fault, disk_room, guest_fault, look_at_repository, mirror_state,
+    storage_units, volumes,
 };
 use crate::env::{NodeEnv, pool_fault};
 
@@ -55,6 +57,21 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         }
         FactQuery::Exports => crate::calls::look_at_exports(&env, None).await,
         FactQuery::Export { path } => crate::calls::look_at_exports(&env, Some(path.clone())).await,
+        FactQuery::Catalog { repository, instance } => {
+            let instance = instance.clone();
+            let list = move |it: Archive| it.catalog(instance.as_ref()).map(Fact::Catalog);
+            Ok(look_at_repository(&env, repository, list).await)
+        }
+        FactQuery::Victims { repository, victims } => {
+            let (victims, keep) = (victims.clone(), repository.keep);
+            let list = move |it: Archive| it.victims(&victims, keep).map(Fact::Backups);
+            Ok(look_at_repository(&env, repository, list).await)
+        }
+        FactQuery::Backup { repository, instance, id } => {
+            let (instance, id) = (instance.clone(), *id);
+            let find = move |it: Archive| Ok(Fact::Export(Some(Box::new(it.find(&instance, id)?))));
+            Ok(look_at_repository(&env, repository, find).await)
+        }
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {

@@ -86,9 +86,12 @@ pub(crate) enum GantryCommand {
     /// Manage rules that pause, reject or limit jobs
     #[command(subcommand)]
     Filter(FilterCommand),
-    /// Export and import instances
+    /// Back up, restore, export and import instances
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Manage the repositories of backups
+    #[command(subcommand)]
+    Repository(crate::repository::RepositoryCommand),
     /// Manage cloud images and templates
     #[command(subcommand)]
     Image(ImageCommand),
@@ -139,6 +142,7 @@ impl GantryCommand {
             Self::Network(command) => command.run(ctx).await,
             Self::Filter(command) => command.run(ctx).await,
             Self::Backup(command) => command.run(ctx).await,
+            Self::Repository(command) => command.run(ctx).await,
             Self::Image(command) => command.run(ctx).await,
             Self::Os(command) => command.run(ctx).await,
             Self::Storage(command) => command.run(ctx).await,
@@ -185,6 +189,7 @@ impl GantryCommand {
             Self::Network(_) => "network",
             Self::Filter(_) => "filter",
             Self::Backup(_) => "backup",
+            Self::Repository(_) => "repository",
             Self::Image(_) => "image",
             Self::Os(_) => "os",
             Self::Storage(_) => "storage",
@@ -282,9 +287,10 @@ pub fn command_of(program: Program) -> Command {
         Program::Group => (GroupCommand::augment_subcommands(base), "Manage node groups"),
         Program::Network => (NetworkCommand::augment_subcommands(base), "Manage networks"),
         Program::Filter => (FilterCommand::augment_subcommands(base), "Manage job filters"),
-        Program::Backup => {
-            (BackupCommand::augment_subcommands(base), "Export and import instances")
-        }
+        Program::Backup => (
+            BackupCommand::augment_subcommands(base),
+            "Back up, restore, export and import instances",
+        ),
         Program::Image => {
             (ImageCommand::augment_subcommands(base), "Manage cloud images and templates")
         }

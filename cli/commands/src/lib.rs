@@ -46,6 +46,7 @@ mod plain_params;
 mod program;
 mod reached;
 mod records;
+mod repository;
 mod rows;
 mod run;
 mod state;

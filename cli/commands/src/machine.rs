@@ -9,8 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
+use gantry_model::backups::{BackupId, Repository};
 use gantry_model::ids::{ClusterUuid, Revision};
-use gantry_model::names::{ClusterName, NodeName};
+use gantry_model::names::{ClusterName, InstanceName, NodeName};
 use gantry_model::objects::{
     ClusterSettings, DiskTemplate, InstancePolicy, MasterIpChoice, NicOverrides,
 };
@@ -258,6 +259,42 @@ pub struct Finding {
     pub advice: Option<String>,
 }
 
+/// `gantry backup extract`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExtractArgs {
+    /// With its secrets.
+    pub repository: Repository,
+    /// Whose backup is read.
+    pub instance: InstanceName,
+    /// `None` is the latest.
+    pub id: Option<BackupId>,
+    /// A device as the guest's Linux would name it; `None` means those that the guest mounts.
+    pub file_system: Option<String>,
+    /// What is wanted.
+    pub what: Extraction,
+}
+
+/// What is taken from the file systems of a backup. Paths in the guest are absolute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Extraction {
+    /// Their devices and types.
+    FileSystems,
+    /// What `ls -l` says.
+    List {
+        /// In the guest.
+        path: String,
+    },
+    /// A file, or a directory as an archive.
+    Copy {
+        /// In the guest.
+        path: String,
+        /// A new file on this machine. It only appears when it is complete.
+        to: PathBuf,
+        /// Whether it is a directory.
+        as_tar: bool,
+    },
+}
+
 /// Does things on this machine.
 pub trait Machine: Send + Sync {
     /// Runs a node's daemon until it is told to stop.
@@ -287,6 +324,12 @@ pub trait Machine: Send + Sync {
         state_dir: PathBuf,
         say: &'a mut (dyn FnMut(Finding) + Send),
     ) -> BoxFuture<'a, Result<(), MachineError>>;
+
+    /// Reads from the file systems in a backup. Gives its id, and the lines of a listing.
+    fn extract(
+        &self,
+        args: ExtractArgs,
+    ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>>;
 
     /// The disks of this machine.
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>>;

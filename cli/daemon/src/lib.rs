@@ -15,6 +15,7 @@ mod crash;
 mod demo;
 mod doctor;
 mod error;
+mod extract;
 mod host_shutdown;
 mod init;
 mod join;

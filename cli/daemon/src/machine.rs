@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_commands::machine::{
-    DaemonArgs, DemoArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs, Initialised,
-    JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind,
+    DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
+    Initialised, JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind,
 };
 use gantry_host::{Orphans, RealRunner};
 use gantry_link::identity::JoinToken;
+use gantry_model::backups::BackupId;
 use gantry_model::errors::FaultCode;
 use gantry_model::names::NodeName;
 use gantry_model::storage_units::MachineDisk;
@@ -102,6 +103,13 @@ impl Machine for LocalMachine {
             examine(&subject, say).await;
             Ok(())
         })
+    }
+
+    fn extract(
+        &self,
+        args: ExtractArgs,
+    ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>> {
+        Box::pin(crate::extract::extract(args))
     }
 
     fn disks(&self) -> BoxFuture<'_, Result<Vec<MachineDisk>, MachineError>> {

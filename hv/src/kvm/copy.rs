@@ -278,9 +278,8 @@ impl KvmHypervisor {
         .await
     }
 
-    async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
-        super::tpm::refuse_copy(&guest.record().spec, |_| true)?;
-        let path = self.dir(guest.instance()).exports();
+    /// Starts QEMU's NBD server, and returns the path of its socket.
+    pub(super) async fn serve_nbd(&self, guest: &Attached) -> Result<std::path::PathBuf, HvError> {
         // There is none, unless an earlier attempt has started one.
         let _not_running = guest.execute("nbd-server-stop").await;
         // QEMU may run as a user that cannot make a socket there.
@@ -293,6 +292,12 @@ impl KvmHypervisor {
         guest.give_file(SOCKET, self.on_disk(&self.dir(guest.instance()), listen).await?).await?;
         let address = json!({ "addr": { "type": "fd", "data": { "str": SOCKET } } });
         guest.tell("nbd-server-start", Some(address)).await?;
+        Ok(self.dir(guest.instance()).exports())
+    }
+
+    async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
+        super::tpm::refuse_copy(&guest.record().spec, |_| true)?;
+        let path = self.serve_nbd(guest).await?;
         for (place, disk) in placed_disks(&guest.record().spec) {
             let export = json!({
                 "type": "nbd", "id": copy_node(disk.uuid.0), "node-name": disk_node(place),
@@ -314,7 +319,10 @@ async fn end_export(guest: &Attached) -> Result<(), HvError> {
 
 impl LiveCopy for KvmHypervisor {
     fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a> {
-        Box::pin(self.on_guest(instance, async |guest| self.begin_copies(guest, copies).await))
+        Box::pin(self.on_guest(instance, async |guest| {
+            self.close_views(guest).await?;
+            self.begin_copies(guest, copies).await
+        }))
     }
 
     fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>> {

@@ -251,6 +251,9 @@ impl KvmHypervisor {
             let mut slot = slot.lock().await;
             let guest = self.current(&self.dir(instance), &mut slot).await?;
             let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            if matches!(device, DeviceId::Disk(_)) {
+                self.close_views(guest).await?;
+            }
             let (name, spec) = (name_of(guest, device), &guest.record().spec);
             let params = kvm_params(spec)?;
             if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {

@@ -503,6 +503,7 @@ impl Hypervisor for KvmHypervisor {
             live_migration: Some(self),
             hold: Some(self),
             live_copy: Some(self),
+            views: Some(self),
         }
     }
 

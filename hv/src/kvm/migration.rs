@@ -190,6 +190,7 @@ impl KvmHypervisor {
         let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
+        self.close_views(attached).await?;
         super::tpm::refuse_dead(&*self.config.blocking, &self.dir(instance), &attached.record())
             .await?;
         if departure.live {

@@ -43,6 +43,7 @@ mod taps;
 mod tpm;
 mod trial;
 mod versions;
+mod views;
 mod watch;
 
 pub(crate) use command_line::refused;

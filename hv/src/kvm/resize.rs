@@ -24,9 +24,10 @@ impl DiskResize for KvmHypervisor {
         disk: &'a Volume,
         size_bytes: u64,
     ) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(async move {
-            self.on_guest(disk.instance, async |guest| resize(guest, disk, size_bytes).await).await
-        })
+        Box::pin(self.on_guest(disk.instance, async move |guest| {
+            self.close_views(guest).await?;
+            resize(guest, disk, size_bytes).await
+        }))
     }
 }
 

@@ -79,6 +79,8 @@ pub struct DiskWork {
     pub(super) is_held: bool,
     /// Whether its agent was asked to freeze the file systems.
     pub(super) is_frozen: bool,
+    /// Whether a backup may have views of its disks.
+    pub(super) is_viewed: bool,
 }
 
 impl GuestRecord {

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use gantry_host::nbd::{self, Export};
 use gantry_host::{BulkWriter, Command, CommandError, Confined, Progress};
 use gantry_model::units::MiB;
 
 use super::file::ImageFile;
 use super::format::{ImageFormat, ImageProblem};
-use super::nbd::{self, Export};
 use super::size::Content;
 use crate::error::StorageError;
 
@@ -64,12 +64,27 @@ impl ImageFile {
         whole.and_then(|it| file.set_len(it)).and_then(|()| file.sync_all()).map_err(raw.failed())
     }
 
+    /// If the file at `packed` is a compressed image that is not raw, such as a `.qcow2.xz`,
+    /// unpacks it into a new `file`, which is at `path`, and returns true. Blocks its thread.
+    ///
+    /// # Errors
+    /// When the image is damaged, or the file cannot be written.
+    pub fn unwrap_to(
+        packed: &Path,
+        file: &std::fs::File,
+        path: &Path,
+    ) -> Result<bool, StorageError> {
+        let Some(packed) = Self::open_wrapped(packed)? else { return Ok(false) };
+        let target = Target { writer: BulkWriter::sparse(file), path, size_bytes: RAW_BYTES_MAX };
+        file.set_len(packed.unpack_to(&target)?).map_err(target.failed()).map(|()| true)
+    }
+
     /// Copies the image to the start of a disk that is large enough, and flushes it. What follows
     /// the image stays as it is.
     pub(crate) fn copy_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
         match self.format() {
             ImageFormat::Raw => self.copy_as_it_is(disk)?,
-            ImageFormat::Gzip | ImageFormat::Xz | ImageFormat::Zstd => self.unpack_to(disk)?,
+            ImageFormat::Gzip | ImageFormat::Xz | ImageFormat::Zstd => drop(self.unpack_to(disk)?),
             ImageFormat::Qcow2 | ImageFormat::Vdi | ImageFormat::Vhdx | ImageFormat::Vmdk => {
                 self.convert_to(disk)?;
             }
@@ -88,7 +103,8 @@ impl ImageFile {
         Ok(())
     }
 
-    fn unpack_to(&self, disk: &Target<'_>) -> Result<(), StorageError> {
+    /// Returns how many bytes there were.
+    fn unpack_to(&self, disk: &Target<'_>) -> Result<u64, StorageError> {
         let (program, mut content) = self.unpack()?;
         let progress = program.progress();
         let (mut done, mut piece) = (0_u64, vec![0; PIECE_BYTES]);
@@ -111,7 +127,7 @@ impl ImageFile {
             written.map_err(disk.failed())?;
             done = end;
         }
-        program.end().map_err(|source| self.not_converted(source))
+        program.end().map(|()| done).map_err(|source| self.not_converted(source))
     }
 
     /// Starts unpacking a compressed image.

@@ -30,6 +30,22 @@ impl ImageFile {
     /// # Errors
     /// When it may not be used, cannot be read, or is no image that can be copied.
     pub fn open(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
+        let image = Self::unmeasured(path, images)?;
+        Ok(Self { disk_bytes: image.find_disk_bytes()?, ..image })
+    }
+
+    /// `None` unless it is compressed, and contains an image in one of QEMU's formats.
+    pub(super) fn open_wrapped(path: &Path) -> Result<Option<Self>, StorageError> {
+        let image = Self::unmeasured(path, &ImagePaths::anywhere())?;
+        let can_unpack = image.format.program().is_some_and(|it| Path::new(it.0).exists());
+        if !image.format.is_compressed() || !can_unpack {
+            return Ok(None);
+        }
+        let inner = recognise(&image.unpacked_head()?);
+        Ok(inner.is_ok_and(|it| it != ImageFormat::Raw && !it.is_compressed()).then_some(image))
+    }
+
+    fn unmeasured(path: &Path, images: &ImagePaths) -> Result<Self, StorageError> {
         let bad = |source| StorageError::BadImage { path: path.to_owned(), source };
         if !path.is_absolute() {
             return Err(bad(None));
@@ -51,9 +67,7 @@ impl ImageFile {
         let mut head = vec![0; HEAD_BYTES.min(usize::try_from(length).unwrap_or(HEAD_BYTES))];
         file.read_exact_at(&mut head, 0).map_err(|source| bad(Some(source)))?;
         let format = recognise(&head).map_err(unfit)?;
-        let image = Self { path: path.to_owned(), file, head, length, format, disk_bytes: 0 };
-        let disk_bytes = image.find_disk_bytes()?;
-        Ok(Self { disk_bytes, ..image })
+        Ok(Self { path: path.to_owned(), file, head, length, format, disk_bytes: 0 })
     }
 
     fn find_disk_bytes(&self) -> Result<u64, StorageError> {
@@ -73,9 +87,7 @@ impl ImageFile {
         }
     }
 
-    /// Whether a disk was compressed here, and its size: as its partition table says, or else as
-    /// the file does, whose end may be missing.
-    fn look_inside(&self, stored_bytes: u64) -> Result<u64, StorageError> {
+    fn unpacked_head(&self) -> Result<Vec<u8>, StorageError> {
         let (program, mut content) = self.unpack()?;
         let mut head = vec![0; HEAD_BYTES];
         let n_bytes = read_full(&mut content, &mut head).map_err(self.unreadable())?;
@@ -83,11 +95,18 @@ impl ImageFile {
         if n_bytes < HEAD_BYTES {
             program.end().map_err(|source| self.not_converted(source))?;
         }
+        Ok(head)
+    }
+
+    /// Whether a disk was compressed here, and its size: as its partition table says, or else as
+    /// the file does, whose end may be missing.
+    fn look_inside(&self, stored_bytes: u64) -> Result<u64, StorageError> {
+        let head = self.unpacked_head()?;
         if !is_disk(&head) {
             let found = format!("{}, compressed with {}", describe(&head), self.format);
             return Err(self.unfit(ImageProblem::Unknown { found }));
         }
-        Ok(size::by_partition_table(&head).unwrap_or(stored_bytes).max(n_bytes as u64))
+        Ok(size::by_partition_table(&head).unwrap_or(stored_bytes).max(head.len() as u64))
     }
 
     /// What it is.

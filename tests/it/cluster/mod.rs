@@ -2,6 +2,7 @@
 
 mod agent_crashes;
 mod archive;
+mod backup_rounds;
 mod canceling;
 mod certificates;
 mod clients;

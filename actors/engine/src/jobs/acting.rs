@@ -54,11 +54,12 @@ impl JobMachine {
     /// Why the opcode cannot go on after a step that has ended like this, if it cannot.
     pub(super) fn obstacle(&self, step: &Step, result: &StepResult) -> Option<Fault> {
         match result {
-            // The next step would only go on waiting for the download.
+            // The next step would only continue the same work.
             StepResult::Done(CallOutcome {
-                answer: Some(CallAnswer::Image(ImageAnswer::Downloading)),
+                answer:
+                    Some(CallAnswer::Image(ImageAnswer::Downloading) | CallAnswer::Unfinished(_)),
                 ..
-            }) if self.cancel => Some(cancel_fault(self.id)),
+            }) if self.cancel && step.act.is_continued() => Some(cancel_fault(self.id)),
             StepResult::Done(_) => None,
             StepResult::Failed(fault) if fault.code == FaultCode::Canceled => {
                 let mut canceled = cancel_fault(self.id);

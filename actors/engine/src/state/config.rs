@@ -71,6 +71,7 @@ impl ClusterState {
             ConfigDelta::FilterRemove { filter } => (self.filters.remove(filter).map(drop))
                 .ok_or_else(|| not_known("Filter", &filter.to_string())),
             ConfigDelta::Image(change) => self.change_images(change),
+            ConfigDelta::Repository(change) => self.change_repositories(change),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
                 self.change_cluster(Some(*expected), at, |present| replace(present, cluster))

@@ -28,6 +28,7 @@ mod pool;
 mod reconnecting;
 mod recovery;
 mod replication;
+mod repositories;
 mod tags;
 mod touch;
 mod transitions;
@@ -37,6 +38,7 @@ mod watcher;
 pub use self::networks::NO_NETWORK;
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
+pub use repositories::Rounds;
 
 pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
 pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
@@ -59,12 +61,14 @@ use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
+use gantry_model::backups::Repository;
 use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
 };
 use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::names::RepositoryName;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{
     Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup,
@@ -130,6 +134,9 @@ pub struct ClusterState {
     /// Who uses which address of a network. The instance may still be being created.
     #[cfg_attr(feature = "schema", schemars(with = "Map<NetworkUuid, Map<String, InstanceUuid>>"))]
     pub addresses: OrdMap<NetworkUuid, OrdMap<Address, InstanceUuid>>,
+    /// Repositories of backups, with their keys.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, Repository>"))]
+    pub repositories: OrdMap<RepositoryName, Arc<Repository>>,
     /// Rules for the queue.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,

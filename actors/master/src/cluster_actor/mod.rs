@@ -6,6 +6,7 @@
 //! `engine::jobs::Scheduler`, what jobs do is theirs.
 
 pub(crate) mod archive;
+mod backup_rounds;
 mod certificates;
 mod events;
 mod export;
@@ -272,6 +273,7 @@ impl Actor for ClusterActor {
         self.expect_reports(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);
+        self.run_backup_rounds(Default::default(), ctx);
         self.raise_level(ctx);
         self.begin_jobs(ctx);
     }

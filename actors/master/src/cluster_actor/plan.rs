@@ -225,14 +225,20 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::Hooks { .. } => None,
         FactQuery::CanRun(spec) => {
             let none = HvOverrides::none(spec.hvparams.kind());
-            let own = now.instances.get(&spec.instance).map_or(&none, |found| &found.hvparams);
-            let stored = now.cluster.as_ref().map(|cluster| own.over(&cluster.hvparams));
+            let stored =
+                now.cluster.as_ref().map(|cluster| match now.instances.get(&spec.instance) {
+                    Some(instance) => cluster.hvparams_of(instance),
+                    None => none.over(&cluster.hvparams),
+                });
             (stored.as_ref() != Some(&spec.hvparams)).then_some("new hypervisor parameters")
         }
         FactQuery::StorageRoom { .. } => Some("a pool for disks"),
         FactQuery::Host { .. } => Some("a name check"),
         FactQuery::Image { .. } => Some("an image"),
         FactQuery::Export { .. } => Some("an export"),
+        FactQuery::Catalog { .. } | FactQuery::Victims { .. } | FactQuery::Backup { .. } => {
+            Some("a repository")
+        }
         FactQuery::Allocator { .. } | FactQuery::HasAllocator { .. } => {
             Some("a program that chooses nodes")
         }

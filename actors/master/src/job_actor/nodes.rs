@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts};
+use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITORY_TIME};
 use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
@@ -190,10 +190,14 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
 
 /// How long the answers may take.
 fn patience(queries: &[FactQuery]) -> Duration {
-    match queries.iter().any(|query| matches!(query, FactQuery::Allocator { .. })) {
-        true => ALLOCATOR_TIME + NODE_ANSWER,
-        false => NODE_ANSWER,
-    }
+    let work = |query: &FactQuery| match query {
+        FactQuery::Allocator { .. } => ALLOCATOR_TIME,
+        FactQuery::Catalog { .. } | FactQuery::Victims { .. } | FactQuery::Backup { .. } => {
+            REPOSITORY_TIME
+        }
+        _ => Duration::ZERO,
+    };
+    NODE_ANSWER + queries.iter().map(work).max().unwrap_or_default()
 }
 
 /// Makes an authority; until a step stores it, nothing has happened.

@@ -252,6 +252,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 // The guest ran before the export, and keeps running if that fails.
                 NodeCall::InstanceStart(_) if matches!(sample.op, OpCode::BackupExport(_)) => false,
                 NodeCall::InstanceCapture(call) => call.take,
+                NodeCall::NodeBackup(_) => true,
                 NodeCall::NodeImage(call) => matches!(
                     call.action,
                     ImageAction::Download { .. }
@@ -519,6 +520,11 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
                 !op.disks.is_empty() || !op.nics.is_empty() || copies
             }
             OpCode::InstanceCreate(_)
+            | OpCode::RepositorySet(_)
+            | OpCode::BackupCreate(_)
+            | OpCode::BackupRestoreDisks(_)
+            | OpCode::BackupVerify(_)
+            | OpCode::BackupPrune(_)
             | OpCode::ImageAdd(_)
             | OpCode::ImageCapture(_)
             | OpCode::InstanceReboot(_)

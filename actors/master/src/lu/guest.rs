@@ -165,7 +165,7 @@ fn spec_at(
     let cluster = defaults.cluster;
     let networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
     let beparams = instance.beparams.over(&cluster.beparams);
-    let hvparams = instance.hvparams.over(&cluster.hvparams);
+    let hvparams = cluster.hvparams_of(instance);
     let from_pool = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == "pool");
     Ok(GuestSpec {
         instance: instance.uuid,
@@ -461,7 +461,7 @@ pub(super) fn refused(error: &ParamError) -> Fault {
 /// Whether its parameters go together, with the cluster's where it has none.
 pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
     let beparams = instance.beparams.over(&cluster.beparams);
-    let hvparams = instance.hvparams.over(&cluster.hvparams);
+    let hvparams = cluster.hvparams_of(instance);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
     hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
     firmware::check(instance, &hvparams)?;

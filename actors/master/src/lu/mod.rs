@@ -28,6 +28,7 @@ mod node;
 mod os;
 mod parameters;
 mod processors;
+mod repository;
 #[cfg(test)]
 mod rig;
 #[cfg(test)]

@@ -390,6 +390,9 @@ impl Rig {
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),
             FactQuery::Exports => Fact::Exports(self.nodes.exports_on(node)),
             FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
+            FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
+            FactQuery::Victims { .. } => Fact::Backups(Vec::new()),
+            FactQuery::Backup { .. } => Fact::Export(super::samples::backups::found()),
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {

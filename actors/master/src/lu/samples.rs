@@ -1,5 +1,6 @@
 //! At least one case of every opcode, each with a cluster in which it is not refused.
 
+pub(super) mod backups;
 pub(super) mod disks;
 pub(super) mod exports;
 pub(super) mod images;
@@ -446,6 +447,7 @@ pub(super) fn all() -> Vec<Sample> {
             disks::all(),
             exports::all(),
             images::all(),
+            backups::all(),
         ]
         .into_iter()
         .flatten()

@@ -5,6 +5,7 @@
 //! configuration), absolute (never "one more"), and named by its [`StepId`](crate::steps::StepId),
 //! so that it can be sent again after any crash.
 
+mod backups;
 mod copies;
 mod disk;
 mod exports;
@@ -17,6 +18,7 @@ mod os;
 mod redaction;
 mod storage;
 
+pub use backups::{BackupAction, BackupSource, NewBackup, NodeBackup};
 pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
     DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
@@ -228,6 +230,9 @@ node_calls! {
     NodeExport = "node.export", Long, |_| Node;
     /// Makes, uses or removes the node's copy of an image.
     NodeImage = "node.image", Long, |call| call.target() => Image(ImageAnswer);
+    /// Works on a repository of backups.
+    NodeBackup = "node.backup", Long, |call| call.instance().map_or(Node, Instance)
+        => Unfinished(u64);
     /// Waits.
     NodeDelay = "node.delay", Normal + duration, |_| Node => Interrupted(bool);
     /// The node leaves the cluster: forgets its identity and stops.

@@ -1,6 +1,6 @@
 //! Calls as views get them: without secrets.
 
-use super::{Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
+use super::{BackupAction, Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
 use crate::objects::{DiskLocation, Volume};
 use crate::params::SecretParams;
 
@@ -12,6 +12,12 @@ impl NodeCall {
         shown.locations().into_iter().for_each(DiskLocation::redact);
         if let Self::NodeExport(NodeExport::Finish { config, .. }) = &mut shown {
             config.private = config.private.redacted();
+        }
+        if let Self::NodeBackup(call) = &mut shown {
+            call.repository.secrets = call.repository.secrets.redacted();
+            if let BackupAction::Create(new) = &mut call.action {
+                new.config.private = new.config.private.redacted();
+            }
         }
         if let Some(call) = shown.script() {
             (call.private, call.secret) = (call.private.redacted(), call.secret.redacted().into());
@@ -67,6 +73,11 @@ impl NodeCall {
             },
             Self::NodeImage(call) => match &mut call.action {
                 ImageAction::Capture { disk } | ImageAction::Write { disk } => vec![disk],
+                _ => Vec::new(),
+            },
+            Self::NodeBackup(call) => match &mut call.action {
+                BackupAction::Create(new) => new.disks.iter_mut().map(|it| &mut it.1).collect(),
+                BackupAction::Restore { disk, .. } => vec![disk],
                 _ => Vec::new(),
             },
             Self::InstanceReboot(_)

@@ -62,6 +62,18 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The defaults of hypervisor parameters for instances with this OS.
+    #[must_use]
+    pub fn hypervisor_defaults(&self, os: &str) -> std::borrow::Cow<'_, HypervisorDefaults> {
+        self.settings.os.hypervisor_defaults(os, &self.hvparams)
+    }
+
+    /// The hypervisor parameters of the instance's next start.
+    #[must_use]
+    pub fn hvparams_of(&self, instance: &super::Instance) -> crate::params::HvParams {
+        instance.hvparams.over(&self.hypervisor_defaults(&instance.os))
+    }
+
     /// A new cluster, with nothing in use, a policy that allows every instance, and Ganeti's
     /// defaults for the rest.
     #[must_use]

@@ -66,4 +66,6 @@ pub enum CreateMode {
     Create,
     /// From an export.
     Import,
+    /// From a backup. Not in Ganeti.
+    Restore,
 }

@@ -113,6 +113,8 @@ opcode! {
         blacklisted_os: Option<Vec<(ListChange, String)>>,
         /// Defaults of OS parameters, by OS or variant. The value `default` removes one.
         osparams: Option<BTreeMap<String, BTreeMap<String, String>>>,
+        /// Defaults of hypervisor parameters, by OS and hypervisor; `default` removes one.
+        os_hvp: Option<BTreeMap<String, BTreeMap<String, BTreeMap<String, String>>>>,
     }
     either {
         force: false,
@@ -162,7 +164,7 @@ opcode! {
     /// are left out, unless the field that says so is asked for.
     OsDiagnose {
         /// Columns of the answer: name, valid, hidden, blacklisted, variants, api_versions,
-        /// parameters, node_status, osparams, trusted.
+        /// parameters, node_status, os_hvp, osparams, trusted.
         output_fields: Vec<String>,
         /// Which definitions; none are all.
         names: Vec<String>,

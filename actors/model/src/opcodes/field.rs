@@ -74,6 +74,7 @@ fields! {
     GroupName: "the name of a node group", such as "default";
     ClusterName: "the name of a cluster", such as "cluster.example";
     crate::names::ImageName: "the name of an image", such as "debian-13";
+    crate::names::RepositoryName: "the name of a repository", such as "offsite";
     NetworkName: "the name of a network", such as "net1";
     Address: "an IP address", such as "192.0.2.1";
     AddressRange: "an IP address, or a range FIRST-LAST", such as "192.0.2.1";
@@ -100,7 +101,7 @@ fields! {
     DiskTemplate: "the name of a disk template", such as "diskless";
     DiskRequest: "a disk with size, mode and name", such as { "size": 1 };
     NicRequest: "an interface with mac, ip, name, network, mode, link and vlan", such as {};
-    super::CreateMode: "create or import", such as "create", else Self::Create;
+    super::CreateMode: "create, import or restore", such as "create", else Self::Create;
     RebootType: "soft, hard or full", such as "hard";
     ReplaceMode: "replace_on_primary, replace_on_secondary, replace_new_secondary or replace_auto",
         such as "replace_auto";

@@ -73,8 +73,12 @@ opcode! {
         mode: super::CreateMode,
         /// The node that keeps the export; `None` asks all.
         src_node: Option<NodeName> as Existing,
-        /// The directory of the export; `None` is the one that is named after the instance.
+        /// The directory of the export, or the instance of the backup; `None` is the new name.
         src_path: Option<String>,
+        /// The repository of the backup; `None` is the only one.
+        repository: Option<crate::names::RepositoryName>,
+        /// The id of the backup; `None` is the latest.
+        backup: Option<String>,
         /// `none`, or one of the cluster's compression tools, for the way from that node.
         compress: String = "none".to_owned(),
         /// Do not store parameters of the export that equal the cluster's defaults.
@@ -261,6 +265,8 @@ impl InstanceCreate {
             mode: super::CreateMode::Create,
             src_node: None,
             src_path: None,
+            repository: None,
+            backup: None,
             compress: "none".to_owned(),
             identify_defaults: false,
             no_nics: false,

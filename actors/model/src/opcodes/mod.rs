@@ -17,6 +17,7 @@ mod instance;
 mod network;
 mod node;
 mod oob;
+mod repository;
 mod request;
 mod tags;
 mod test;
@@ -54,6 +55,10 @@ pub use node::{
     RepairNodeStorage, RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
+pub use repository::{
+    BackupCatalog, BackupCreate, BackupPrune, BackupRestoreDisks, BackupVerify, RepositoryQuery,
+    RepositoryRemove, RepositorySet,
+};
 pub use request::{
     Dependency, Expected, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
     PRIORITY_LOWEST, Reason,
@@ -288,6 +293,22 @@ opcodes! {
     BackupRemove = "OP_BACKUP_REMOVE", "backup/remove";
     /// Lists the exports.
     BackupQuery = "OP_BACKUP_QUERY", "backup/list";
+    /// Makes a backup.
+    BackupCreate = "OP_BACKUP_CREATE", "backup/create";
+    /// Lists backups.
+    BackupCatalog = "OP_BACKUP_CATALOG", "backup/catalog";
+    /// Restores disks of an instance.
+    BackupRestoreDisks = "OP_BACKUP_RESTORE_DISKS", "backup/restore_disks";
+    /// Verifies backups.
+    BackupVerify = "OP_BACKUP_VERIFY", "backup/verify";
+    /// Removes backups.
+    BackupPrune = "OP_BACKUP_PRUNE", "backup/prune";
+    /// Adds or changes a repository of backups.
+    RepositorySet = "OP_REPOSITORY_SET", "repository/add";
+    /// Forgets one.
+    RepositoryRemove = "OP_REPOSITORY_REMOVE", "repository/remove";
+    /// Lists them.
+    RepositoryQuery = "OP_REPOSITORY_QUERY", "repository/list";
     /// Adds an image.
     ImageAdd = "OP_IMAGE_ADD", "image/add";
     /// Makes an image of an instance.

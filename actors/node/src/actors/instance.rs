@@ -225,8 +225,12 @@ impl CallActor for InstanceActor {
                 | NodeCall::InstanceRunOsScript(_)
                 | NodeCall::InstanceDump(_)
                 | NodeCall::NodeImage(_)
+                | NodeCall::NodeBackup(_)
         ) {
             self.env.stops.begin(self.instance);
+        }
+        if matches!(message.call, NodeCall::InstanceStart(_) | NodeCall::InstanceStop(_)) {
+            self.env.backups.forget(self.instance);
         }
         if !matches!(message.call, NodeCall::InstanceMigrate(_)) {
             // Whatever it was being sent for is over.

@@ -31,6 +31,9 @@ use crate::images::ImageFiles;
 /// The file that becomes the first copy of an image.
 const NEW: &str = "new";
 
+/// What a compressed file contains, if that still has to be converted.
+const INNER: &str = "inner";
+
 /// How often free space is checked. Higher lets a fast network use up the reserve in between.
 const SPACE_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
@@ -81,12 +84,20 @@ async fn store(
     source: &ImageSource,
 ) -> Result<CallOutcome, Failure> {
     let (path, notes) = download::verify(env, &files, source).await?;
-    let (new, made) = (files.path(NEW), on_thread(env, move || files.create(NEW)).await?);
+    let [new, inner] = [NEW, INNER].map(|name| files.path(name));
+    let create = move || Ok((files.create(NEW)?, files.create(INNER)?));
+    let (made, unpacked) = on_thread(env, create).await?;
     // The file is in our own directory by now, under a name that means nothing to the user.
-    let (own, given) = (path.display().to_string(), without_query(&source.image));
-    let convert = move || ImageFile::open(&path, &ImagePaths::anywhere())?.to_raw(&made, &new);
-    let converted = env.content.work("convert an image", convert).await;
-    converted.map_err(|error| ErrorChain(&error).to_string().replace(&own, given))?;
+    let [own, own_inner] = [&path, &inner].map(|it| it.display().to_string());
+    let convert = move || {
+        let image = if ImageFile::unwrap_to(&path, &unpacked, &inner)? { inner } else { path };
+        ImageFile::open(&image, &ImagePaths::anywhere())?.to_raw(&made, &new)
+    };
+    let (converted, given) =
+        (env.content.work("convert an image", convert).await, without_query(&source.image));
+    let explain =
+        |error| ErrorChain(&error).to_string().replace(&own, given).replace(&own_inner, given);
+    converted.map_err(explain)?;
     Ok(CallOutcome::with_notes(notes))
 }
 

@@ -94,14 +94,17 @@ async fn begin(
     copies.begin(call.instance, &all).await.map_err(refused)
 }
 
-/// Ends whatever copies there are, and lets a guest continue that is held.
+/// Ends whatever copies and views there are, and lets a guest continue that is held.
 pub(super) async fn let_go(
     hypervisor: &dyn Hypervisor,
     instance: InstanceUuid,
     unwanted: &[uuid::Uuid],
 ) -> Result<(), HvError> {
     let (Ok(copies), Ok(holds)) = (hypervisor.copies(), hypervisor.holds()) else { return Ok(()) };
-    let abandoned = copies.abandon(instance, unwanted).await;
+    let mut abandoned = copies.abandon(instance, unwanted).await;
+    if let Ok(views) = hypervisor.views() {
+        abandoned = abandoned.and(views.close(instance).await);
+    }
     holds.release(instance).await.and(abandoned)
 }
 

@@ -6,6 +6,8 @@
 //! Deliberately absent: fencing, journalling and the order of things, which are the same for every
 //! call (`flow`), and every decision whether a call should be made at all.
 
+mod backup;
+mod backup_sources;
 mod capture;
 mod disk;
 mod download;
@@ -30,6 +32,7 @@ mod snapshot;
 mod storage;
 mod transfer;
 
+pub(crate) use backup::{BackupWorks, look as look_at_repository};
 pub(crate) use disk::fault as disk_fault;
 pub(crate) use download::Downloads;
 pub(crate) use dump::serve as serve_dump;

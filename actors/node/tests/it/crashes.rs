@@ -88,9 +88,8 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         NodeCall::DiskWipe(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
             let image = bench.image().display().to_string();
-            let mut write = message(0, DiskWriteImage { disk: disk(bench), image });
-            write.step.op_idx = 1;
-            node.done(&write).await;
+            let write = message(0, DiskWriteImage { disk: disk(bench), image });
+            node.done(&CallNode { step: other_step(), ..write }).await;
         }
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {
             node.done(&message(0, start(1))).await;
@@ -110,6 +109,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodeDelay(_)
         | NodeCall::NodeExport(_)
         | NodeCall::NodeImage(_)
+        | NodeCall::NodeBackup(_)
         | NodeCall::NodeLeave(_)
         | NodeCall::NodeTrust(_)
         | NodeCall::NodeRenewCertificate(_)
@@ -157,6 +157,7 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             let names: Vec<_> = files.map(|it| it.expect("listed").file_name()).collect();
             assert_eq!(names, [format!("{}.raw", call.image).as_str()]);
         }
+        NodeCall::NodeBackup(_) => assert!(bench.dir.path().join("backups/repository").is_file()),
         NodeCall::NodeExport(_) => assert!(bench.dir.path().join("export/.new").is_dir()),
         NodeCall::InstanceRunOsScript(_)
         | NodeCall::InstanceDump(_)
@@ -355,6 +356,7 @@ crash_tests! {
     instance_dump = "instance.dump";
     node_export = "node.export";
     node_image = "node.image";
+    node_backup = "node.backup";
     node_delay = "node.delay";
     node_leave = "node.leave";
     node_trust = "node.trust";

@@ -89,6 +89,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         dump(bench).into(),
         begin_export().into(),
         store_image(bench).into(),
+        prepare_repository(bench).into(),
         NodeDelay::of(Millis(500)).into(),
         NodeLeave {}.into(),
         NodeTrust { bundle: "two authorities".into() }.into(),
@@ -137,6 +138,18 @@ fn store_image(bench: &Bench) -> gantry_model::node_calls::NodeImage {
     };
     let action = gantry_model::node_calls::ImageAction::Store { source };
     gantry_model::node_calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
+}
+
+pub(crate) fn prepare_repository(bench: &Bench) -> gantry_model::node_calls::NodeBackup {
+    let place = bench.dir.path().join("backups").display().to_string();
+    let secrets = [("key".into(), "5e".into())].into_iter().collect();
+    let name = "main".parse().expect("a name");
+    gantry_model::node_calls::NodeBackup {
+        work: WEB1.0,
+        repository: Box::new(gantry_model::backups::Repository::new(name, place, secrets)),
+        action: gantry_model::node_calls::BackupAction::Prepare,
+        report_after: Some(Millis(5_000)),
+    }
 }
 
 fn missing_script() -> gantry_model::node_calls::InstanceRunOsScript {

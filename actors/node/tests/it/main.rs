@@ -2,6 +2,7 @@
 //! platform.
 
 mod allocators;
+mod backups;
 mod bench;
 mod calls;
 mod console;

@@ -14,6 +14,8 @@ use crate::rows::{Column, column, show_rows_in};
 
 /// List the exports on all nodes
 ///
+/// `gantry backup catalog` lists the backups in a repository.
+///
 /// Example: gantry backup list
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {

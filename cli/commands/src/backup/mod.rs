@@ -1,17 +1,33 @@
 //! `gantry backup`, `gnt-backup`.
 
+mod catalog;
+mod create;
 mod export;
+mod extract;
+mod forget;
 mod import;
 mod list;
 mod list_fields;
+mod prune;
 mod remove;
+mod restore;
+mod restore_disks;
+mod verify;
 
 use crate::context::Context;
 use crate::error::CommandError;
 
-/// Commands on exports.
+/// Commands on backups and exports.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {
+    Create(create::Args),
+    Catalog(catalog::Args),
+    Restore(Box<restore::Args>),
+    RestoreDisks(restore_disks::Args),
+    Extract(extract::Args),
+    Verify(verify::Args),
+    Prune(prune::Args),
+    Forget(forget::Args),
     Export(export::Args),
     Import(Box<import::Args>),
     List(list::Args),
@@ -22,6 +38,14 @@ pub(crate) enum BackupCommand {
 impl BackupCommand {
     pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         match self {
+            Self::Create(args) => create::run(ctx, args).await,
+            Self::Catalog(args) => catalog::run(ctx, args).await,
+            Self::Restore(args) => restore::run(ctx, *args).await,
+            Self::RestoreDisks(args) => restore_disks::run(ctx, args).await,
+            Self::Extract(args) => extract::run(ctx, args).await,
+            Self::Verify(args) => verify::run(ctx, args).await,
+            Self::Prune(args) => prune::run(ctx, args).await,
+            Self::Forget(args) => forget::run(ctx, args).await,
             Self::Export(args) => export::run(ctx, args).await,
             Self::Import(args) => import::run(ctx, *args).await,
             Self::List(args) => list::run(ctx, args).await,

@@ -81,7 +81,10 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Default hypervisor", Info::text(default)),
         ("Enabled hypervisors", Info::text(kinds.join(", "))),
         ("Hypervisor parameters", hypervisor_parameters(cluster)),
-        ("OS-specific hypervisor parameters", none()),
+        (
+            "OS-specific hypervisor parameters",
+            Info::json(&json!(cluster.settings.os.hvparams_tree())),
+        ),
         ("OS parameters", Info::json(&json!(cluster.settings.os.parameters))),
         ("Hidden OSes", Info::text(cluster.settings.os.hidden.join(", "))),
         ("Blacklisted OSes", Info::text(cluster.settings.os.blacklisted.join(", "))),

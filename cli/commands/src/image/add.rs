@@ -13,8 +13,8 @@ use crate::options::JobArgs;
 /// Verify an image and store it in the cluster
 ///
 /// One node stores it; the others get a copy when they first need it. Install it with `gantry
-/// instance add -o image:NAME`. It can be raw (also compressed by gzip, xz or zstd), qcow2, vdi,
-/// vhdx or vmdk. All files are paths on that node.
+/// instance add -o image:NAME`. It can be raw, qcow2, vdi, vhdx or vmdk, also compressed by gzip,
+/// xz or zstd. All files are paths on that node.
 ///
 /// Example: gantry image add --checksums https://example.org/SHA512SUMS
 /// https://example.org/debian-13.qcow2

@@ -4,9 +4,11 @@ mod add;
 mod capture;
 mod cloud_init;
 mod list;
+mod published;
 mod remove;
 
 pub(crate) use cloud_init::CloudInitArgs;
+pub(crate) use published::PublishedArgs;
 
 use crate::context::Context;
 use crate::error::CommandError;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gantry_model::images::image_of;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
-use gantry_model::opcodes::{CreateMode, InstanceCreate};
+use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
 use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
 use gantry_model::units::MiB;
@@ -14,8 +14,8 @@ use super::hidden_parameters::HiddenParameters;
 use super::like::{self, Definition};
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::image::CloudInitArgs;
-use crate::jobs::run_one;
+use crate::image::{CloudInitArgs, PublishedArgs};
+use crate::jobs::run_job;
 use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
 use crate::output::time::format_log_time;
 use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
@@ -44,7 +44,8 @@ pub(crate) struct Args {
     ///
     /// With an image of `gantry image list`, the first disk has 10 GiB unless you give -s or
     /// --disk, and cloud-init gets the instance's name and addresses. Its OS parameters are user,
-    /// ssh-keys, dns, user-data, and cloud-init=no.
+    /// ssh-keys, dns, user-data, and cloud-init=no. The images debian-12 and debian-13 are
+    /// downloaded if the cluster lacks them.
     #[arg(short, long, value_name = "NAME")]
     os_type: Option<String>,
     /// Accept a variant that the OS does not list
@@ -61,6 +62,8 @@ pub(crate) struct Args {
     no_install: bool,
     #[command(flatten)]
     cloud_init: CloudInitArgs,
+    #[command(flatten)]
+    published: PublishedArgs,
     #[command(flatten)]
     new: NewInstanceArgs,
 }
@@ -285,8 +288,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
     if args.image.and_then(|path| op.osparams.insert("os-image".into(), path)).is_some() {
         return Err(CommandError::argument("--image and -O os-image cannot be used together"));
     }
-    let Args { os_type, force_variant, no_install, new, .. } = args;
-    new.submit(ctx, InstanceCreate { os_type, force_variant, no_install, ..op }).await
+    let Args { os_type, force_variant, no_install, published, new, .. } = args;
+    let image = match &os_type {
+        Some(os) if is_stored => published.missing(ctx, os).await?,
+        _ => None,
+    };
+    if let Some(image) = image.as_ref().filter(|_| !new.job.takes_effect()) {
+        let text = format!(
+            "image {} would be downloaded first, so the rest cannot be checked",
+            image.image_name
+        );
+        return Err(CommandError::argument(text).hint(format!("it comes from {}", image.source)));
+    }
+    new.submit_after(ctx, image, InstanceCreate { os_type, force_variant, no_install, ..op }).await
 }
 
 impl NewInstanceArgs {
@@ -352,6 +366,15 @@ impl NewInstanceArgs {
         ctx: &mut Context<'_>,
         op: InstanceCreate,
     ) -> Result<(), CommandError> {
+        self.submit_after(ctx, None, op).await
+    }
+
+    async fn submit_after(
+        &self,
+        ctx: &mut Context<'_>,
+        image: Option<ImageAdd>,
+        op: InstanceCreate,
+    ) -> Result<(), CommandError> {
         // The instance is new; a name that does not exist can only be a node's.
         let nodes = op.pnode.iter().chain(&op.src_node);
         ctx.typed(Resource::Node, &nodes.map(ToString::to_string).collect::<Vec<_>>());
@@ -362,8 +385,9 @@ impl NewInstanceArgs {
             // Ganeti's job says it, so it stands with what the job says.
             ctx.say(&format!("{time}  - WARNING: {text}"))?;
         }
-        let request = ctx.request(op, &self.job.op());
-        run_one(ctx, request, self.job.submit).await.map(drop)
+        let first = image.map(|image| ctx.request(image, &self.job.op()));
+        let ops = first.into_iter().chain([ctx.request(op, &self.job.op())]).collect();
+        run_job(ctx, ops, self.job.submit).await.map(drop)
     }
 }
 

@@ -1,12 +1,14 @@
 //! `gantry os list` (C127)
 
+use gantry_model::images::IMAGE_OS;
+
 use super::{ask, words};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::options::PriorityArgs;
 use crate::records::leaf;
 
-/// List the operating systems that can be installed on all nodes
+/// List the operating systems that can be installed on all nodes, and the images
 ///
 /// Hidden and blacklisted ones are left out. If one is missing, `gantry os diagnose` says why.
 ///
@@ -31,6 +33,12 @@ pub(crate) async fn names(
         names.extend(variants.iter().map(|variant| format!("{name}+{variant}")));
         names.extend(variants.is_empty().then_some(name));
     }
+    let cluster = ctx.client().await?.cluster().await?.cluster;
+    let settings = &cluster.settings.os;
+    let is_shown = |os: &String| {
+        !settings.forbids(os) && !settings.hidden.iter().any(|it| it == os || it == IMAGE_OS)
+    };
+    names.extend(cluster.images.iter().map(|it| format!("{IMAGE_OS}{}", it.name)).filter(is_shown));
     Ok(names)
 }
 

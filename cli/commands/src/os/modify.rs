@@ -10,7 +10,8 @@ use crate::error::CommandError;
 use crate::jobs::run_one;
 use crate::options::{Choice, JobArgs};
 use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
-use crate::parse::keyval::KeyValue;
+use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
+use crate::parse::params::hypervisor_changes;
 use crate::plain_params::text_of;
 
 /// Hide or blacklist an OS, or change the defaults of its parameters
@@ -23,6 +24,10 @@ pub(crate) struct Args {
     /// The OS, or one of its variants as OS+VARIANT; image:NAME, or image: for all images
     #[arg(value_name = "OS")]
     os: String,
+    /// Defaults of hypervisor parameters for its instances; the value `default` removes one
+    #[arg(short = 'H', long, value_name = "HV:KEY=VALUE,...",
+        value_parser = parse_named_key_values)]
+    hypervisor_parameters: Vec<(String, KeyValues)>,
     /// Defaults of its parameters; the value `default` removes one
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
@@ -50,7 +55,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let given = args.os_parameters.iter().flat_map(|it| &it.0);
     let mut parameters: BTreeMap<_, _> = given.map(parameter).collect::<Result<_, _>>()?;
     args.cloud_init.add_to(&mut parameters)?;
+    let mut hvparams = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (kind, pairs) in &args.hypervisor_parameters {
+        hvparams.entry(kind.clone()).or_default().extend(hypervisor_changes(pairs)?);
+    }
     let op = ClusterSetParams {
+        os_hvp: (!hvparams.is_empty()).then(|| [(args.os.clone(), hvparams)].into()),
         hidden_os: args.hidden.map(change),
         blacklisted_os: args.blacklisted.map(change),
         osparams: (args.os_parameters.is_some() || !parameters.is_empty())
@@ -58,7 +68,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ..ClusterSetParams::default()
     };
     if op == ClusterSetParams::default() {
-        return Err(CommandError::argument("give -O, --hidden or --blacklisted"));
+        return Err(CommandError::argument("give -H, -O, --hidden or --blacklisted"));
     }
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)

@@ -1,7 +1,7 @@
 //! Points in time as text, in local time.
 
 use gantry_model::units::Timestamp;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 /// `2026-11-22 06:07:54`.
@@ -36,9 +36,9 @@ fn format(at: Timestamp, zone: &TimeZone, pattern: &str) -> String {
     }
 }
 
-fn zoned(at: Timestamp, zone: &TimeZone) -> Option<Zoned> {
+fn zoned(at: Timestamp, zone: &TimeZone) -> Option<ZonedDateTime> {
     let micros = i64::try_from(at.0).ok()?;
-    Some(jiff::Timestamp::from_microsecond(micros).ok()?.to_zoned(zone.clone()))
+    Some(jiff::Timestamp::from_microsecond(micros).ok()?.to_zoned_datetime(zone.clone()))
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::sync::Mutex;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_commands::machine::{
-    DaemonArgs, DemoArgs, Finding, ImportArgs, Imported, InitArgs, Initialised, JoinArgs, Joined,
-    KeptState, Machine, MachineError, MachineErrorKind, Verdict,
+    DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
+    JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
+use gantry_model::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::objects::MasterIpChoice;
@@ -56,6 +57,13 @@ fn cluster() -> ClusterUuid {
 impl Machine for FakeMachine {
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>> {
         self.note(format!("{args:#?}"), ())
+    }
+
+    fn extract(
+        &self,
+        args: ExtractArgs,
+    ) -> BoxFuture<'_, Result<(BackupId, Vec<String>), MachineError>> {
+        self.note(format!("{args:#?}"), (BackupId(1), Vec::new()))
     }
 
     fn init_cluster(&self, args: InitArgs) -> BoxFuture<'_, Result<Initialised, MachineError>> {

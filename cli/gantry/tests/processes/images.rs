@@ -83,6 +83,55 @@ fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
 }
 
 #[test]
+fn one_command_fetches_a_published_image_and_only_the_first_one_does() {
+    let (cluster, mirror) = (Cluster::of(1), "--image-mirror");
+    let (name, server) = ("debian-13-generic-amd64.qcow2", Server::new());
+    let add = format!("{ADD} -o image:debian-13 {mirror} {}", server.url().replace("tiny.raw", ""));
+    let job = run(&cluster, &format!("{add} --submit --print-jobid web1.t"));
+    for _ in 0..2 {
+        let mut client = server.0.accept().expect("a request").0;
+        let lines = BufReader::new(&client).lines().map_while(Result::ok);
+        let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+        let body = match head[0].split([' ', '/']).collect::<Vec<_>>()[2..5] {
+            ["trixie", "latest", "SHA512SUMS"] => format!("{CHECKSUM}  {name}\n").into_bytes(),
+            ["trixie", "latest", file] if file == name => image(),
+            _ => panic!("{head:?}"),
+        };
+        write!(
+            client,
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        )
+        .expect("sent");
+        client.write_all(&body).expect("sent");
+    }
+    drop(server);
+    run(&cluster, &format!("job watch {}", job.success().lines().next().expect("an id"))).success();
+    run(&cluster, &format!("{add} web2.t")).success();
+    assert!(["web1.t", "web2.t"].iter().all(|name| content(&cluster, name).starts_with(&image())));
+    assert!(run(&cluster, "os list").success().ends_with("image:debian-13\n"));
+}
+
+#[test]
+fn a_compressed_qcow2_image_is_converted() {
+    if !crate::rig::has_qemu() {
+        return;
+    }
+    let cluster = Cluster::of(1);
+    let raw = cluster.place.join("tiny");
+    std::fs::write(&raw, image()).expect("written");
+    let pack = r#"qemu-img convert -f raw -O qcow2 "$0" "$0.qcow2" && xz "$0.qcow2""#;
+    #[expect(clippy::disallowed_methods, reason = "a test's own tool")]
+    let packed = std::process::Command::new("sh").args(["-c", pack]).arg(&raw).status();
+    assert!(packed.is_ok_and(|it| it.success()));
+    let paths = cluster.node(1).state_dir.join("image-paths");
+    std::fs::write(paths, cluster.place.join("").display().to_string()).expect("written");
+    run(&cluster, &format!("image add {}.qcow2.xz", raw.display())).success();
+    let stored = stored(&cluster, 1);
+    assert!(stored.len() == 1 && std::fs::read(&stored[0]).expect("read") == image());
+}
+
+#[test]
 fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
     let (cluster, server, wrong) = (Cluster::of(1), Server::new(), "0".repeat(64));
     for (checksum, n_bytes, why) in

@@ -36,6 +36,7 @@ mod power;
 mod readding;
 mod recovery;
 mod refusals;
+mod repository;
 mod rig;
 mod routing;
 mod service;

@@ -40,6 +40,33 @@ fn add(cluster: &Cluster, more: &str) -> Finished {
     run(cluster, &format!("{ADD} {more}"))
 }
 
+#[test]
+fn hypervisor_parameters_come_from_the_instance_its_variant_its_os_or_the_cluster() {
+    let cluster = Cluster::of(1);
+    let add = "instance add -t diskless --no-start --no-install --no-nics -H kvm";
+    run(&cluster, "cluster modify --enabled-hypervisors fake,kvm").success();
+    run(&cluster, "os modify -H kvm:root_path=/dev/os tiny").success();
+    run(&cluster, "os modify -H kvm:root_path=/dev/big tiny+big").success();
+    for more in [
+        " -o other a.t",
+        " -o tiny+small b.t",
+        " -o tiny+big c.t",
+        ":root_path=/dev/own -o tiny+big d.t",
+    ] {
+        run(&cluster, &format!("{add}{more}")).success();
+    }
+    let listed =
+        || run(&cluster, "instance list --no-headers -o hv/root_path").success().replace('\n', " ");
+    assert_eq!(listed(), "/dev/vda1 /dev/os /dev/big /dev/own ");
+    run(&cluster, "os modify -H kvm:root_path=default tiny+big").success();
+    assert_eq!(listed(), "/dev/vda1 /dev/os /dev/os /dev/own ");
+    assert!(
+        run(&cluster, "os modify -H kvm:firmware=uefi,machine_version=q35 tiny")
+            .failure(1)
+            .contains("instance")
+    );
+}
+
 fn assert_told(cluster: &Cluster, variables: &[&str]) {
     let disk = std::fs::read(cluster.disk_files().first().expect("a disk")).expect("reads");
     let disk = String::from_utf8_lossy(&disk);

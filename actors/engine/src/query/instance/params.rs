@@ -21,7 +21,7 @@ pub(super) fn beparams(state: &ClusterState, instance: &Instance) -> BackendPara
 /// The parameters that it runs with under its hypervisor.
 pub(super) fn hvparams(state: &ClusterState, instance: &Instance) -> HvParams {
     match &state.cluster {
-        Some(cluster) => instance.hvparams.over(&cluster.hvparams),
+        Some(cluster) => cluster.hvparams_of(instance),
         None => instance.hvparams.over(&HypervisorDefaults::default()),
     }
 }
@@ -62,7 +62,8 @@ fn hv(state: &ClusterState, instance: &Instance, name: &str) -> Cell {
     if let Some(own) = instance.hvparams.get(name) {
         return Cell::Value(json!(own));
     }
-    let defaults = state.cluster.iter().flat_map(|it| it.hvparams.values(instance.hypervisor()));
+    let all = state.cluster.as_ref().map(|it| it.hypervisor_defaults(&instance.os));
+    let defaults = all.iter().flat_map(|it| it.values(instance.hypervisor()));
     let mut found = defaults.filter(|(known, _)| *known == name);
     found.next().map_or(Cell::Unavailable, |(_, value)| Cell::Value(json!(value)))
 }

@@ -73,7 +73,7 @@ fn wrong_nodes(
 /// of a hypervisor that has one (H51).
 fn may_end(state: &ClusterState, instance: &Instance) -> bool {
     state.cluster.as_ref().is_none_or(|cluster| {
-        let own = || instance.hvparams.over(&cluster.hvparams);
+        let own = || cluster.hvparams_of(instance);
         cluster.settings.user_shutdown && own().get("user_shutdown") != Some(ParamRef::Flag(false))
     })
 }

@@ -11,7 +11,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::objects::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
 };
-use gantry_model::opcodes::{BackupExport, DiskRequest, InstanceCreate, NicRequest};
+use gantry_model::opcodes::{DiskRequest, InstanceCreate, NicRequest};
 use gantry_model::params::{
     BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
 };
@@ -38,8 +38,15 @@ fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }
 
+/// As the fields of these names in `OP_BACKUP_EXPORT` say.
+#[derive(Clone, Copy)]
+pub(super) struct Contents {
+    pub(super) raw: bool,
+    pub(super) include_private: bool,
+}
+
 pub(super) fn of_instance(
-    op: &BackupExport,
+    contents: Contents,
     state: &ClusterState,
     instance: &Instance,
     now: Timestamp,
@@ -51,7 +58,7 @@ pub(super) fn of_instance(
     config.set(EXPORT, "source", instance.primary);
     config.set(EXPORT, "compression", "none");
     config.set(EXPORT, OS, RAW_OS);
-    let is_raw = op.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
+    let is_raw = contents.raw || instance.os.is_empty() || image_of(&instance.os).is_some();
     config.set(EXPORT, if is_raw { LABEL } else { OS }, &instance.os);
     let beparams = instance.beparams.over(&cluster.beparams);
     config.set(INSTANCE, "name", &instance.name);
@@ -63,7 +70,7 @@ pub(super) fn of_instance(
     config.set(INSTANCE, "memory", beparams.maxmem);
     config.set(INSTANCE, "vcpus", beparams.vcpus);
     beparams.rows().into_iter().for_each(|(name, value)| config.set(BACKEND, name, value));
-    let hvparams = instance.hvparams.over(&cluster.hvparams);
+    let hvparams = cluster.hvparams_of(instance);
     for spec in instance.hypervisor().specs().iter().filter(|it| !CLUSTER_ONLY.contains(&it.name)) {
         let Some(value) = hvparams.get(spec.name) else { continue };
         let is_unchanged = value == spec.default && instance.hvparams.get(spec.name).is_none();
@@ -79,7 +86,7 @@ pub(super) fn of_instance(
             config.set(OS, name, value);
         }
     }
-    if op.include_private {
+    if contents.include_private {
         config.private = instance.osparams_private.clone();
     }
     add_devices(&mut config, state, instance).map(|()| config)
@@ -169,7 +176,7 @@ pub(in crate::lu) fn fill(
         let tags = config.section(INSTANCE).filter(|(key, _)| *key == "tags");
         op.tags = tags.flat_map(|(_, all)| all.split_whitespace()).map(str::to_owned).collect();
     }
-    fill_hypervisor(&mut op, config, cluster, &mut warnings)?;
+    fill_hypervisor(&mut op, config, &cluster.hypervisor_defaults(&os), &mut warnings)?;
     fill_backend(&mut op, config, cluster)?;
     fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
     fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
@@ -186,14 +193,14 @@ pub(in crate::lu) fn fill(
 fn fill_hypervisor(
     op: &mut InstanceCreate,
     config: &ExportConfig,
-    cluster: &Cluster,
+    inherited: &gantry_model::params::HypervisorDefaults,
     warnings: &mut Vec<String>,
 ) -> Result<(), Fault> {
     let exported: Option<HypervisorKind> = read(config, HYPERVISOR)?;
     op.hypervisor = op.hypervisor.or(exported);
     let Some(kind) = exported.filter(|_| exported == op.hypervisor) else { return Ok(()) };
     let (mut own, mut unknown) = (HvOverrides::none(kind), Vec::new());
-    let defaults = own.over(&cluster.hvparams);
+    let defaults = own.over(inherited);
     for section in [UNCHANGED, HYPERVISOR] {
         for (name, text) in config.section(section) {
             if CLUSTER_ONLY.contains(&name.as_str()) || op.hvparams.names().any(|it| it == name) {

@@ -75,7 +75,7 @@ fn may_restart(op: &BackupExport, instance: &Instance) -> bool {
 
 /// Each disk with its snapshot; `None` if they have none. The ids are the same in every export, so
 /// that it replaces what a failed one has left.
-fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
+pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
     let pair = |disk: Volume| {
         let id = DiskUuid(Uuid::from_u128(disk.uuid.0.as_u128() ^ u128::from(u32::MAX)));
         disk.data_volume().zip(disk.snapshot(id))
@@ -125,8 +125,13 @@ fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
 fn check_exportable(instance: &Instance, target: &Node) -> Result<(), Fault> {
     if target.drained {
         return Err(wrong_state(format!("Can't use drained node {}", target.name)));
-    } else if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record
-    {
+    }
+    check_readable(instance)
+}
+
+/// Its disks hold data, and no other work on them is half done.
+pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
+    if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record {
         return Err(wrong_state(format!(
             "disks of template {} hold no data",
             instance.disk_template
@@ -198,10 +203,11 @@ impl LogicalUnit for BackupExport {
         let (mut others, mut warnings) = keepers(state, facts, &instance.name)?;
         others.retain(|(node, _)| *node != target.uuid);
         warnings.extend(private_warning(self, instance));
+        let contents = config::Contents { raw: self.raw, include_private: self.include_private };
         Ok(Plan {
             captures: keeps_running && captures(self, facts, (instance, node))?,
             scripts: runs_script(self, instance).then(scripts).transpose()?,
-            config: config::of_instance(self, state, instance, facts.now)?,
+            config: config::of_instance(contents, state, instance, facts.now)?,
             compression: compression(&self.compress, state)?,
             stops: report.is_some() && (self.shutdown || !runs),
             leftovers: guest::stop_leftovers(state, facts, instance),

@@ -1,11 +1,16 @@
-//! Exports: their opcodes, and what their `config.ini` means.
+//! The opcodes of exports and backups, and what their `config.ini` means.
 
+mod catalog;
 pub(super) mod config;
+mod create;
 mod export;
 mod list;
+mod prune;
 mod remove;
+mod restore_disks;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;

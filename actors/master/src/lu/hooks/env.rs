@@ -79,7 +79,7 @@ impl HookEnv {
         let Some(defaults) = state.defaults_on(instance.primary) else { return Self::default() };
         let cluster = defaults.cluster;
         let beparams = instance.beparams.over(&cluster.beparams);
-        let hvparams = instance.hvparams.over(&cluster.hvparams);
+        let hvparams = cluster.hvparams_of(instance);
         let secondary = instance.secondary.map(|node| state.name_of_node(node));
         let secondary = secondary.unwrap_or_default();
         let mut env = Self::about(&instance.name)

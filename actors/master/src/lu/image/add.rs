@@ -39,10 +39,12 @@ fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault
     usable(state, name).map(AsRef::as_ref)
 }
 
-/// Whether a file is an image. One that has to be verified is not looked into before that.
+/// Whether a file is an image. One that has to be verified is not looked into before that, and of a
+/// `.qcow2.xz` it is only known after it is unpacked.
 fn question(op: &ImageAdd) -> Option<Question<MiB>> {
     let has_proof = op.checksum.is_some() || op.checksums.is_some() || op.signature.is_some();
-    (!has_proof && !is_download(&op.source)).then(|| Question::image(&op.source))
+    let is_packed = [".gz", ".xz", ".zst"].iter().any(|it| op.source.ends_with(it));
+    (!has_proof && !is_packed && !is_download(&op.source)).then(|| Question::image(&op.source))
 }
 
 impl LogicalUnit for ImageAdd {

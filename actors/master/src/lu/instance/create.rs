@@ -355,7 +355,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let defaults = guest::defaults(state, node.uuid)?;
     let nics = new_nics(op, defaults, state, facts)?;
     disks::check_room(op, cluster, node, facts)?;
-    let network_port = network_port(state, &hvparams.over(&cluster.hvparams), facts)?;
+    let network_port = network_port(state, &os::hvparams(op, &hvparams, cluster), facts)?;
     let mut instance = Instance {
         nics,
         network_port,

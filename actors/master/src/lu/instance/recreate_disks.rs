@@ -69,7 +69,7 @@ fn outline<'a>(
         check_disk(like, index as usize, &request)?;
     }
     if !op.disks.is_empty() {
-        firmware::check(&new, &new.hvparams.over(&guest::cluster(state)?.hvparams))?;
+        firmware::check(&new, &guest::cluster(state)?.hvparams_of(&new))?;
     }
     let nodes =
         op.nodes.iter().map(|name| node::find(state, name)).collect::<Result<Vec<_>, _>>()?;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::lu::node::asked::{Asked, check_fields, warnings};
 use crate::lu::{LogicalUnit, guest, one_stage};
 
-const FIELDS: [&str; 10] = [
+const FIELDS: [&str; 11] = [
     "name",
     "valid",
     "hidden",
@@ -26,6 +26,7 @@ const FIELDS: [&str; 10] = [
     "api_versions",
     "parameters",
     "node_status",
+    "os_hvp",
     "osparams",
     "trusted",
 ];
@@ -72,6 +73,11 @@ fn cell(settings: &OsSettings, answers: &Answers<'_>, name: &str, field: &str) -
         "api_versions" => shared(&working, |it| &it.api_versions),
         "parameters" => shared(&working, |it| &it.parameters),
         "node_status" => node_status(answers, name),
+        "os_hvp" => {
+            let mut own = settings.hvparams_tree();
+            own.retain(|os, _| split_variant(os).0 == name);
+            json!(own)
+        }
         "osparams" => {
             let own = settings.parameters.iter().filter(|(os, _)| split_variant(os).0 == name);
             json!(own.collect::<BTreeMap<_, _>>())

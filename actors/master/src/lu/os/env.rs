@@ -35,8 +35,7 @@ pub(super) fn of_instance(
     instance: &Instance,
 ) -> Result<BTreeMap<String, String>, Fault> {
     let (defaults, mut env) = (guest::defaults(state, instance.primary)?, Env::default());
-    let (cluster, hvparams) =
-        (defaults.cluster, instance.hvparams.over(&defaults.cluster.hvparams));
+    let (cluster, hvparams) = (defaults.cluster, defaults.cluster.hvparams_of(instance));
     let frontend = |name| match hvparams.get(name) {
         Some(ParamRef::Text(text)) => Some(text),
         _ => None,

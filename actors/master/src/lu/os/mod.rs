@@ -12,9 +12,10 @@ use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::images::image_of;
 use gantry_model::node_calls::InstanceRunOsScript;
-use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
+use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node, Volume};
+use gantry_model::opcodes::InstanceCreate;
 use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable};
-use gantry_model::params::SecretParams;
+use gantry_model::params::{HvOverrides, HvParams, SecretParams};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,11 @@ pub(super) fn has_scripts(os: &str, template: DiskTemplate, n_disks: usize) -> b
         && image_of(os).is_none()
         && n_disks > 0
         && template.rules().kind != DiskKind::Record
+}
+
+/// The hypervisor parameters of a new instance that has these of its own.
+pub(super) fn hvparams(op: &InstanceCreate, own: &HvOverrides, cluster: &Cluster) -> HvParams {
+    own.over(&cluster.hypervisor_defaults(op.os_type.as_deref().unwrap_or_default()))
 }
 
 pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault> {

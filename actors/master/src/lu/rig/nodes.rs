@@ -6,7 +6,9 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{DiskActivate, DiskChangeReplica, ImageAction, NodeExport};
+use gantry_model::node_calls::{
+    BackupAction, DiskActivate, DiskChangeReplica, ImageAction, NodeExport,
+};
 use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
 use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
@@ -52,7 +54,7 @@ impl Nodes {
         self.exports.keys().filter(|(at, _)| *at == node).map(|(_, name)| name.clone()).collect()
     }
 
-    pub(super) fn export(&self, node: NodeUuid, path: &str) -> Option<Box<FoundExport>> {
+    pub(in crate::lu) fn export(&self, node: NodeUuid, path: &str) -> Option<Box<FoundExport>> {
         let config = *self.exports.get(&(node, path.to_owned()))?.clone();
         let dump_bytes = config.dumps().map(|(_, file)| (file.clone(), 1 << 30)).collect();
         Some(Box::new(FoundExport { path: path.to_owned(), stamp: 1, dump_bytes, config }))
@@ -160,6 +162,13 @@ impl Nodes {
                 ImageAction::Capture { disk } => self.writable(node, disk)?,
                 _ => {}
             },
+            NodeCall::NodeBackup(call) => {
+                if let (BackupAction::Restore { disk, .. }, Some(_)) =
+                    (&call.action, call.report_after)
+                {
+                    self.writable(node, disk)?;
+                }
+            }
             NodeCall::NodeExport(_) | NodeCall::InstanceCapture(_) | NodeCall::InstanceDump(_) => {}
             NodeCall::StorageRepair(call) => {
                 self.repaired.insert(call.group.clone(), call.remove_volumes);

@@ -9,7 +9,7 @@ use gantry_model::opcodes::ClusterSetParams;
 
 use crate::lu::instance::newly_violating;
 use crate::lu::parameters::check_templates;
-use crate::lu::{firmware, some_names, wrong_input};
+use crate::lu::{firmware, guest, some_names, wrong_input};
 
 /// Puts the values that the opcode asks for into `new`. Returns lines for the job's log.
 ///
@@ -28,8 +28,11 @@ pub(super) fn change(
             || new.hvparams.kvm.tpm != old.hvparams.kvm.tpm
         {
             let mut instances = state.instances.values();
-            instances.try_for_each(|it| firmware::check(it, &it.hvparams.over(&new.hvparams)))?;
+            instances.try_for_each(|it| firmware::check(it, &new.hvparams_of(it)))?;
         }
+    }
+    if op.os_hvp.is_some() || (op.hvparams.is_some() && !new.settings.os.hvparams.is_empty()) {
+        check_for_systems(state, old, new)?;
     }
     if let Some(change) = &op.beparams {
         new.beparams = change.over(&old.beparams);
@@ -48,6 +51,23 @@ pub(super) fn change(
         check_interfaces(state, &new.nicparams)?;
     }
     change_policy(op, state, old, new)
+}
+
+/// The defaults of each OS must go together, and must not keep an instance from starting.
+fn check_for_systems(state: &ClusterState, old: &Cluster, new: &Cluster) -> Result<(), Fault> {
+    for os in new.settings.os.hvparams.keys() {
+        new.hypervisor_defaults(os)
+            .check()
+            .map_err(|error| wrong_input(format!("OS {os}: {error}")))?;
+    }
+    for instance in state.instances.values() {
+        if let Err(fault) = guest::check_parameters(new, instance)
+            && guest::check_parameters(old, instance).is_ok()
+        {
+            return Err(wrong_input(format!("instance {}: {}", instance.name, fault.one_line())));
+        }
+    }
+    Ok(())
 }
 
 /// An interface without a network, mode or link of its own gets the new one.

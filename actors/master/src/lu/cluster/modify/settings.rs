@@ -10,6 +10,7 @@ use gantry_model::objects::Cluster;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::os::{ListChange, OsSettings, split_variant};
 use gantry_model::params::is_plain_path;
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
 
 use crate::lu::instance::OS_IMAGE;
 use crate::lu::parameters::{change_diskparams, change_ndparams, change_states};
@@ -64,6 +65,28 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     Ok(new)
 }
 
+fn change_os_hvp(
+    all: &mut Vec<HvOverrides>,
+    kind: &str,
+    changes: &std::collections::BTreeMap<String, String>,
+) -> Result<(), Fault> {
+    let refuse = |why: String| wrong_input(format!("os_hvp: {why}"));
+    let kind = HypervisorKind::from_word(kind)
+        .ok_or_else(|| refuse(format!("{kind:?} is not a hypervisor")))?;
+    let place = all.iter().position(|it| it.kind() == kind);
+    let mut own = place.map_or_else(|| HvOverrides::none(kind), |place| all.remove(place));
+    for (name, value) in changes {
+        if CLUSTER_ONLY.contains(&name.as_str()) {
+            return Err(refuse(format!("parameter {name} can only be set for the whole cluster")));
+        }
+        let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+        set.map_err(|error| refuse(error.to_string()))?;
+    }
+    all.extend(Some(own).filter(|own| !own.rows().is_empty()));
+    all.sort_by_key(|it| it.kind().as_str());
+    Ok(())
+}
+
 /// An OS need not be installed yet.
 fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
     let check = |field: &str, os: &str| match split_variant(os).0 {
@@ -97,6 +120,12 @@ fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
         parameters.retain(|_, value| value != PARAMETER_DEFAULT);
     }
     own.parameters.retain(|_, parameters| !parameters.is_empty());
+    for (os, changes) in op.os_hvp.iter().flatten() {
+        check("os_hvp", os)?;
+        let all = own.hvparams.entry(os.clone()).or_default();
+        changes.iter().try_for_each(|(kind, changes)| change_os_hvp(all, kind, changes))?;
+    }
+    own.hvparams.retain(|_, all| !all.is_empty());
     let changed = op.osparams.iter().flatten().map(|(os, _)| os);
     for os in changed.filter(|os| image_of(os).is_some()) {
         let read = CloudInit::from_parameters(&own.filled(os, &Default::default()));

@@ -1,15 +1,18 @@
-//! A creation from an export (rows C4, S76, S77, O104).
+//! A creation from an export (rows C4, S76, S77, O104), or from a backup, which is described like
+//! one.
 //!
 //! The nodes are first asked for the export. It completes the opcode, which is then checked and
 //! placed like any other.
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
+use gantry_model::backups::{BackupId, Repository};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::exports::FoundExport;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{DumpDirection, InstanceDump, NodeExport};
+use gantry_model::names::InstanceName;
+use gantry_model::node_calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
 use gantry_model::objects::{Address, Node};
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::os::OsScript;
@@ -21,12 +24,15 @@ use crate::lu::backup::{compression, config};
 use crate::lu::instance::nics::any_address;
 use crate::lu::mirror::Replicas;
 use crate::lu::node::asked::{Asked, usable};
+use crate::lu::repository::{self, Task, backup_id};
 use crate::lu::{HookEnv, guest, need, some_names, wrong_input};
 
 /// Where the disks come from.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Import {
     source: Node,
+    /// The repository of a backup, and its instance.
+    backup: Option<(Repository, InstanceName)>,
     path: String,
     stamp: u64,
     old_name: String,
@@ -39,7 +45,28 @@ pub(super) struct Import {
 }
 
 pub(super) fn is_import(op: &InstanceCreate) -> bool {
-    op.mode == CreateMode::Import
+    op.mode != CreateMode::Create
+}
+
+/// The repository and the instance, if it restores a backup.
+fn backup_of(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Option<(Repository, InstanceName)>, Fault> {
+    if op.mode != CreateMode::Restore {
+        return Ok(None);
+    }
+    let instance = path(op).parse().map_err(|error| wrong_input(format!("src_path: {error}")))?;
+    Ok(Some((repository::find(state, op.repository.as_ref())?.clone(), instance)))
+}
+
+fn backup_question(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Result<Option<Question<FoundExport>>, Fault> {
+    let id = backup_id(op.backup.as_ref())?;
+    Ok(backup_of(op, state)?
+        .map(|(repository, instance)| Question::backup(&repository, instance, id)))
 }
 
 fn takes_nics(op: &InstanceCreate) -> bool {
@@ -49,7 +76,15 @@ fn takes_nics(op: &InstanceCreate) -> bool {
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let is_absolute = op.src_path.as_ref().is_some_and(|path| path.starts_with('/'));
     let has_options = op.src_node.is_some() || op.src_path.is_some() || op.compress != "none";
+    let is_restore = op.mode == CreateMode::Restore;
+    backup_id(op.backup.as_ref())?;
     Err(wrong_input(match is_import(op) {
+        _ if !is_restore && (op.repository.is_some() || op.backup.is_some()) => {
+            "repository and backup need mode restore"
+        }
+        _ if is_restore && (op.src_node.is_some() || op.compress != "none") => {
+            "src_node and compress need mode import"
+        }
         false if has_options || op.identify_defaults || op.no_nics => {
             "src_node, src_path, compress, identify_defaults and no_nics need mode import"
         }
@@ -76,6 +111,9 @@ pub(super) fn queries(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+    if let Some(question) = backup_question(op, state)? {
+        return Ok(vec![(repository::master(state)?.uuid, question.into())]);
+    }
     Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
 }
 
@@ -84,6 +122,10 @@ fn find<'a>(
     state: &'a ClusterState,
     facts: &'a Facts,
 ) -> Result<(&'a Node, &'a FoundExport), Fault> {
+    if let Some(question) = backup_question(op, state)? {
+        let master = repository::master(state)?;
+        return need(facts, master, &question).map(|found| (master, found));
+    }
     let (path, question) = (path(op), Question::export(path(op)));
     if let Some(name) = &op.src_node {
         need(facts, usable(state, name)?, &question)?;
@@ -121,6 +163,13 @@ pub(super) fn fill(
     state: &ClusterState,
     facts: &Facts,
 ) -> Result<(InstanceCreate, String, Import), Fault> {
+    if op.mode == CreateMode::Restore && guest::find(state, &op.instance_name).is_ok() {
+        let text = format!(
+            "instance {} exists; use `gantry backup restore-disks`, or another name with --from",
+            op.instance_name
+        );
+        return Err(Fault::new(FaultCode::AlreadyExists, text));
+    }
     let (source, found) = find(op, state, facts)?;
     let filled = config::fill(op, found, guest::cluster(state)?)?;
     super::check_values(&filled.op)?;
@@ -134,6 +183,7 @@ pub(super) fn fill(
     }
     let import = Import {
         source: source.clone(),
+        backup: backup_of(op, state)?,
         path: found.path.clone(),
         stamp: found.stamp,
         old_name: filled.old_name,
@@ -155,8 +205,35 @@ impl Import {
             .set("SRC_IMAGES", files)
     }
 
+    /// It does not lock the repository: a prune that removes the backup only makes it fail.
+    fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
+        let ((repository, name), id) = (self.backup.as_ref()?, BackupId(self.stamp));
+        let (volumes, mut steps) = (plan.instance.volumes(plan.node.uuid), Vec::new());
+        for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
+            let (Some(from), index) = (from.clone(), disk.index) else { continue };
+            let is_blank = plan.wipes || disks::reads_as_zeros(disk, done);
+            let (instance, target) = (name.clone(), Box::new(volume.clone()));
+            let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
+            let words = [
+                format!("restore disk {index}"),
+                format!("Restoring disk {index} from backup {id}"),
+            ];
+            steps.extend(
+                Task::new((plan.node.uuid, disk.uuid.0), repository, action, words).steps(done),
+            );
+        }
+        let mut steps = Replicas::among(volumes, plan.node.uuid).written(steps);
+        if let Some(first) = steps.first_mut() {
+            first.keeps = Some(kept_locks(&plan.instance, false));
+        }
+        Some(steps)
+    }
+
     /// As in Ganeti, a failure of the `rename` script is a warning.
     pub(super) fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        if let Some(steps) = self.restores(plan, done) {
+            return steps;
+        }
         let (instance, node, keeper) = (plan.instance.uuid, plan.node.uuid, self.source.uuid);
         let volumes = plan.instance.volumes(node);
         let mut dumps = Vec::new();

@@ -131,7 +131,7 @@ pub(super) fn check(
             );
         }
     };
-    let limits = MigrationLimits::of(&instance.hvparams.over(&guest::cluster(state)?.hvparams));
+    let limits = MigrationLimits::of(&guest::cluster(state)?.hvparams_of(instance));
     // A busy hypervisor reports another state, so the guest itself is asked in case of doubt.
     let may_be_needed = |left: &GuestReport| {
         limits.post_copy && left.epoch < epoch && left.state != GuestState::Moved

@@ -38,7 +38,7 @@ pub(super) fn change(
         plan.show(format!("be/{name}"), value);
     }
     if plan.old.disks != plan.new.disks {
-        firmware::check(&plan.new, &plan.new.hvparams.over(&cluster.hvparams))?;
+        firmware::check(&plan.new, &cluster.hvparams_of(&plan.new))?;
     }
     let is_new_ro = |disk: &&Disk| disk.mode == DiskMode::Ro && !plan.old.disks.contains(disk);
     if plan.new.hypervisor() == HypervisorKind::Kvm
@@ -49,13 +49,13 @@ pub(super) fn change(
             disk.index
         )));
     }
-    if op.hvparams.is_some() || op.beparams.is_some() {
+    change_os(op, plan)?;
+    if op.hvparams.is_some() || op.beparams.is_some() || op.os_name.is_some() {
         check_sizes(&plan.new.beparams)?;
         guest::check_parameters(cluster, &plan.new)?;
     }
-    let [old, new] = [&plan.old, &plan.new].map(|it| it.hvparams.over(&cluster.hvparams));
+    let [old, new] = [&plan.old, &plan.new].map(|it| cluster.hvparams_of(it));
     plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
-    change_os(op, plan)?;
     if let Some(name) = op.os_name.as_deref().and_then(gantry_model::images::image_of) {
         crate::lu::image::find(cluster, name)?;
     }

@@ -25,7 +25,7 @@ const TAKES_FLUSH: u16 = 1 << 2;
 const TAKES_ZEROES: u16 = 1 << 6;
 
 /// What a client sees as its disk.
-pub(super) trait Export {
+pub trait Export {
     /// Its length in bytes.
     fn length(&self) -> u64;
 
@@ -33,12 +33,21 @@ pub(super) trait Export {
     fn is_writable(&self) -> bool;
 
     /// Fills the buffer from this offset on.
+    ///
+    /// # Errors
+    /// They are passed on to the client.
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
 
     /// Writes at this offset.
+    ///
+    /// # Errors
+    /// They are passed on to the client.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes a part read as zeros.
+    ///
+    /// # Errors
+    /// They are passed on to the client.
     fn zero(&self, offset: u64, length: u64) -> io::Result<()>;
 }
 
@@ -47,7 +56,7 @@ pub(super) trait Export {
 /// # Errors
 /// When the client breaks the protocol or its connection fails. That the export fails is for the
 /// client to know and for the export to remember.
-pub(super) fn serve(
+pub fn serve(
     mut client: impl Read + Write,
     export: &dyn Export,
     each: impl Fn(),

@@ -1,0 +1,149 @@
+//! The cluster's repositories of backups, and their scheduled rounds.
+//!
+//! A round backs up each instance once, a few at a time, and then prunes. Only its end is in the
+//! log: a new master learns from the jobs what is left, and at worst repeats a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gantry_model::backups::{REPOSITORIES_MAX, Repository, RepositoryChange};
+use gantry_model::disks::DiskKind;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::jobs::JobRecord;
+use gantry_model::messages::NewJob;
+use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::objects::Instance;
+use gantry_model::opcodes::{BackupCreate, BackupPrune, OpCode, OpCommon, OpRequest, Reason};
+use gantry_model::units::Timestamp;
+
+use super::ClusterState;
+
+/// The source in the reason of a scheduled job.
+const SCHEDULE: &str = "gantry:backup-schedule";
+
+/// How many scheduled backups run at once, each on another node. Higher takes more of the queue's
+/// places from other jobs.
+const RUNNING_MAX: usize = 4;
+
+impl ClusterState {
+    pub(super) fn change_repositories(&mut self, change: &RepositoryChange) -> Result<(), Fault> {
+        match change {
+            RepositoryChange::Set(new) => {
+                if self.repositories.without(&new.name).len() >= REPOSITORIES_MAX {
+                    let text = format!("the cluster has {REPOSITORIES_MAX} repositories already");
+                    return Err(Fault::new(FaultCode::WrongState, text));
+                }
+                self.repositories.insert(new.name.clone(), Arc::new((**new).clone()));
+            }
+            RepositoryChange::Remove(name) => drop(self.repositories.remove(name)),
+            RepositoryChange::RoundEnded(name, at) => {
+                if let Some(repository) = self.repositories.get_mut(name).map(Arc::make_mut) {
+                    repository.done_until = repository.done_until.max(*at);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The rounds that are under way.
+#[derive(Default)]
+pub struct Rounds(BTreeMap<RepositoryName, Round>);
+
+struct Round {
+    due: Timestamp,
+    /// The instances whose job was seen. Jobs are archived during a long round.
+    served: BTreeSet<InstanceName>,
+}
+
+/// The opcode of a scheduled job, and the time of its round.
+fn scheduled(job: &JobRecord) -> Option<(&OpCode, Timestamp)> {
+    let first = &job.ops.first()?.input;
+    let reason = first.common.reason.iter().find(|reason| reason.source == SCHEDULE)?;
+    Some((&first.op, Timestamp(reason.at_ns / 1000)))
+}
+
+fn job(op: OpCode, repository: &Repository, due: Timestamp) -> NewJob {
+    let text = format!("the schedule of repository {}", repository.name);
+    let reason = Reason { source: SCHEDULE.to_owned(), text, at_ns: due.0.saturating_mul(1000) };
+    NewJob {
+        ops: vec![OpRequest {
+            op,
+            common: OpCommon { reason: vec![reason], ..OpCommon::default() },
+        }],
+    }
+}
+
+fn is_covered(instance: &Instance, repository: &Repository) -> bool {
+    let has_data =
+        instance.disks.is_empty() || instance.disk_template.rules().kind != DiskKind::Record;
+    has_data && repository.tag.as_ref().is_none_or(|tag| instance.tags.contains(tag))
+}
+
+impl Rounds {
+    /// The jobs to submit now, and the rounds that have ended. `state` must have all jobs of
+    /// earlier calls that were accepted.
+    pub fn step(
+        &mut self,
+        state: &ClusterState,
+        now: Timestamp,
+    ) -> (Vec<NewJob>, Vec<RepositoryChange>) {
+        self.0.retain(|name, round| {
+            let repository = state.repositories.get(name);
+            repository.is_some_and(|it| !it.schedule.is_empty() && it.done_until < round.due)
+        });
+        let (mut jobs, mut ends) = (Vec::new(), Vec::new());
+        for repository in state.repositories.values() {
+            let Some(due) = repository.due(now) else { continue };
+            let new = || Round { due, served: BTreeSet::new() };
+            let round = self.0.entry(repository.name.clone()).or_insert_with(new);
+            if round.step(state, repository, &mut jobs) {
+                ends.push(RepositoryChange::RoundEnded(repository.name.clone(), round.due));
+            }
+        }
+        (jobs, ends)
+    }
+}
+
+impl Round {
+    /// Returns whether it has ended.
+    fn step(
+        &mut self,
+        state: &ClusterState,
+        repository: &Repository,
+        jobs: &mut Vec<NewJob>,
+    ) -> bool {
+        let (name, mut busy, mut n_running) = (Some(repository.name.clone()), BTreeSet::new(), 0);
+        for (id, record) in &state.jobs {
+            match scheduled(record) {
+                Some((OpCode::BackupCreate(op), due)) if op.repository == name => {
+                    self.served.extend((due == self.due).then(|| op.instance_name.clone()));
+                    if state.unfinished.contains(id) {
+                        n_running += 1;
+                        busy.extend(state.instance_by_name(&op.instance_name).map(|it| it.primary));
+                    }
+                }
+                Some((OpCode::BackupPrune(op), due))
+                    if op.repository == name && due == self.due =>
+                {
+                    return true;
+                }
+                _ => {}
+            }
+        }
+        let left = state.instances.values().filter(|it| is_covered(it, repository));
+        for instance in left.filter(|it| !self.served.contains(&it.name)) {
+            if n_running < RUNNING_MAX && busy.insert(instance.primary) {
+                n_running += 1;
+                let (instance_name, repository_name) = (instance.name.clone(), name.clone());
+                let op = BackupCreate { instance_name, repository: repository_name, full: false };
+                jobs.push(job(op.into(), repository, self.due));
+            }
+        }
+        if n_running == 0 {
+            let op = BackupPrune { repository: name, instance_name: None, backups: Vec::new() };
+            jobs.push(job(op.into(), repository, self.due));
+        }
+        false
+    }
+}

@@ -1,0 +1,40 @@
+//! Submits the jobs of scheduled backups: a thin shell around [`Rounds`].
+
+use std::time::Duration;
+
+use gantry_engine::state::{Command, Rounds};
+use gantry_model::deltas::ConfigDelta;
+use gantry_runtime::Context;
+use gantry_wire::RequestId;
+
+use super::ClusterActor;
+
+/// Time between two looks, and so between two backups on a node.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+impl ClusterActor {
+    /// The next look is only planned when the jobs of this one are in the state.
+    pub(super) fn run_backup_rounds(&self, mut rounds: Rounds, ctx: &mut Context<Self>) {
+        ctx.after(LOOK_EVERY, move |actor, ctx| {
+            let context = actor.context.clone();
+            let (jobs, ends) = rounds.step(&context.state(), context.now());
+            if !ends.is_empty() {
+                let deltas = ends.into_iter().map(ConfigDelta::Repository).collect();
+                let command = Command::Config { reign: context.reign, deltas };
+                // If it fails, the next look repeats it.
+                ctx.spawn_then(async move { context.commit_asked(command).await }, |_, _, _| {});
+            }
+            if jobs.is_empty() {
+                return actor.run_backup_rounds(rounds, ctx);
+            }
+            let request = RequestId(ctx.system().platform().random_uuid());
+            actor.submit(request, jobs, ctx, |actor, submitted, ctx| {
+                if let Err(fault) = submitted {
+                    tracing::warn!(fault = fault.one_line(), "scheduled backups are delayed");
+                }
+                actor.run_backup_rounds(rounds, ctx);
+            });
+        })
+        .detach();
+    }
+}

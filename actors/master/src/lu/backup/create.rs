@@ -1,0 +1,135 @@
+//! OP_BACKUP_CREATE.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::node_calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
+use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
+use gantry_model::opcodes::BackupCreate;
+use gantry_model::params::HypervisorKind;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::config::{Contents, of_instance};
+use super::export::{check_readable, snapshots};
+use crate::lu::mirror::Replicas;
+use crate::lu::repository::{Task, find, locks_with_instance};
+use crate::lu::{LogicalUnit, guest, need, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    id: BackupId,
+    instance: Instance,
+    reads: BackupSource,
+    task: Task,
+}
+
+/// How the disks of a running guest are read, and what is read.
+fn of_running(
+    (state, facts): (&ClusterState, &Facts),
+    instance: &Instance,
+    node: &Node,
+) -> Result<(BackupSource, Vec<Volume>), Fault> {
+    let (kind, name) = (instance.hypervisor(), &instance.name);
+    // SCSI commands that QEMU passes on write past its bitmaps and filters.
+    let hvparams = guest::cluster(state)?.hvparams_of(instance);
+    let disk_type = hvparams.get("disk_type");
+    let is_passed =
+        disk_type.is_some_and(|it| matches!(&*it.to_text(), "scsi-block" | "scsi-generic"));
+    if kind == HypervisorKind::Kvm && !is_passed {
+        return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
+    }
+    let Some(pairs) = snapshots(instance) else {
+        let kind = if is_passed { "SCSI passthrough".to_owned() } else { kind.to_string() };
+        return Err(wrong_state(format!(
+            "instance {name} is running, and {kind} can only be backed up while it runs with the \
+             templates plain, thin and drbd; shut it down first"
+        )));
+    };
+    // A snapshot reads the volume below DRBD.
+    for disk in Replicas::of(instance, node.uuid).iter() {
+        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
+            let text = format!("disk {} is not up to date on node {}", disk.index, node.name);
+            return Err(wrong_state(text));
+        }
+    }
+    Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
+}
+
+impl LogicalUnit for BackupCreate {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        locks_with_instance(state, self.repository.as_ref(), &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.extend(Replicas::of(instance, instance.primary).queries());
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let (node, id) = (guest::primary(state, instance)?, BackupId(facts.now.0));
+        check_readable(instance)?;
+        if let Some(disk) = instance.disks.iter().find(|disk| disk.size > DISK_SIZE_MAX) {
+            return Err(wrong_state(format!("disk {} is larger than 16 TiB", disk.index)));
+        }
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let (reads, sources) = match guest::running(facts, instance, node)? {
+            Some(report) if !report.state.is_over() => of_running((state, facts), instance, node)?,
+            _ => (BackupSource::Disks, instance.volumes(node.uuid)),
+        };
+        let contents = Contents { raw: true, include_private: true };
+        let new = NewBackup {
+            id,
+            instance: instance.uuid,
+            name: instance.name.clone(),
+            config: of_instance(contents, state, instance, facts.now)?,
+            disks: instance.disks.iter().map(|disk| disk.uuid).zip(sources).collect(),
+            reads,
+            has_padding: reads == BackupSource::Snapshots
+                && instance.disk_template == DiskTemplate::Drbd,
+            full: self.full,
+        };
+        let says = format!("Backing up instance {} to repository {}", new.name, repository.name);
+        let (action, words) =
+            (BackupAction::Create(Box::new(new)), ["back up the disks".into(), says]);
+        let task =
+            Task::new((node.uuid, guest::derived(facts, "work", 0)), repository, action, words);
+        Ok(Plan { id, instance: instance.clone(), reads, task })
+    }
+
+    fn steps(&self, Plan { instance, reads, task, .. }: &Plan, done: &[StepRecord]) -> Vec<Step> {
+        let capture = |take| {
+            let (hypervisor, disks) =
+                (instance.hypervisor(), snapshots(instance).unwrap_or_default());
+            let call = InstanceCapture { instance: instance.uuid, hypervisor, disks, take };
+            Act::call(instance.primary, call)
+        };
+        match reads {
+            BackupSource::Guest(_) => task.steps(done),
+            BackupSource::Disks => {
+                Replicas::of(instance, instance.primary).written(task.steps(done))
+            }
+            BackupSource::Snapshots => {
+                let take = Step::new("take snapshots", capture(true)).undone_by(capture(false));
+                let remove = Step::new("remove the snapshots", capture(false)).may_fail();
+                [vec![take], task.steps(done), vec![remove]].concat()
+            }
+        }
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+        Ok(json!(plan.id.to_string()))
+    }
+}

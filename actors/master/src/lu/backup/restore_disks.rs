@@ -1,0 +1,135 @@
+//! OP_BACKUP_RESTORE_DISKS. The backup is verified first, because the disks are overwritten.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::backups::BackupId;
+use gantry_model::errors::Fault;
+use gantry_model::exports::FoundExport;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::ids::NodeUuid;
+use gantry_model::node_calls::BackupAction;
+use gantry_model::objects::{AdminState, Instance, Volume};
+use gantry_model::opcodes::BackupRestoreDisks;
+use gantry_model::steps::{Step, StepRecord};
+
+use super::export::check_readable;
+use crate::lu::mirror::Replicas;
+use crate::lu::repository::{Task, backup_id, find, locks_with_instance};
+use crate::lu::{LogicalUnit, guest, need, wrong_input, wrong_state};
+
+fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<FoundExport>, Fault> {
+    let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
+    let repository = find(state, op.repository.as_ref())?;
+    Ok(Question::backup(repository, source, backup_id(op.backup.as_ref())?))
+}
+
+/// The disks that are restored, each with its name in the backup.
+fn pairs(
+    op: &BackupRestoreDisks,
+    instance: &Instance,
+    found: &FoundExport,
+) -> Result<Vec<(Volume, String)>, Fault> {
+    let (n_disks, n_stored) = (instance.disks.len(), found.dump_bytes.len());
+    if op.disks.is_empty() && n_disks != n_stored {
+        let text = format!("the instance has {n_disks} disk(s), and the backup {n_stored}");
+        return Err(wrong_input(text + "; choose some with --disks"));
+    } else if let Some(index) = op.disks.iter().find(|it| **it as usize >= n_disks.min(n_stored)) {
+        return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
+    }
+    let chosen =
+        (0..).zip(&instance.disks).filter(|it| op.disks.is_empty() || op.disks.contains(&it.0));
+    let pair = |(index, disk): (u32, &gantry_model::objects::Disk)| {
+        let value = |key: &str| found.config.get("instance", &format!("disk{index}_{key}"));
+        let from = value("dump").unwrap_or_default();
+        // After disks were removed, an index may belong to another disk.
+        let is_other =
+            |it: &&gantry_model::objects::Disk| it.uuid != disk.uuid && it.uuid.to_string() == from;
+        if let Some(other) = instance.disks.iter().find(is_other) {
+            return Err(wrong_input(format!(
+                "disk {index} of the backup is now disk {}; restore it into a new instance",
+                other.index
+            )));
+        }
+        let (own, bytes) = (disk.uuid.to_string(), found.dump_bytes.get(from).copied());
+        if own != from && found.dump_bytes.contains_key(&own) {
+            return Err(wrong_input(format!(
+                "disk {index} had another index in the backup; restore it into a new instance"
+            )));
+        }
+        // A disk never shrinks, but its storage may have rounded it up.
+        if let Some(bytes) = bytes.filter(|bytes| own != from && *bytes > disk.size.bytes()) {
+            let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
+            return Err(wrong_input(text + "; grow it first"));
+        }
+        let stored = gantry_model::opcodes::DiskRequest {
+            name: value("name").map(str::to_owned),
+            ..Default::default()
+        };
+        if (disk.is_firmware() || stored.is_firmware()) && stored.name != disk.name {
+            return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
+        }
+        Ok((instance.volume(disk, instance.primary), from.to_owned()))
+    };
+    chosen.map(pair).collect()
+}
+
+impl LogicalUnit for BackupRestoreDisks {
+    /// The node, the verification, and the restore of each disk.
+    type Plan = (NodeUuid, Task, Vec<(Volume, Task)>);
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        backup_id(self.backup.as_ref()).map(drop)
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        locks_with_instance(state, self.repository.as_ref(), &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let instance = guest::find(state, &self.instance_name)?;
+        let mut queries = guest::all_queries(state, instance)?;
+        queries.push((instance.primary, question(self, state)?.into()));
+        Ok(queries)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Plan, Fault> {
+        let repository = find(state, self.repository.as_ref())?;
+        let instance = guest::find(state, &self.instance_name)?;
+        let (node, name) = (guest::primary(state, instance)?, &instance.name);
+        // The watcher must not start a guest whose restore has failed halfway.
+        if instance.admin_state == AdminState::Up
+            || guest::running(facts, instance, node)?.is_some()
+        {
+            return Err(wrong_state(format!("instance {name} is not stopped; shut it down first")));
+        }
+        check_readable(instance)?;
+        guest::not_elsewhere(state, facts, instance, None)?;
+        let found = need(facts, node, &question(self, state)?)?;
+        let (id, source) = (BackupId(found.stamp), self.source.as_ref().unwrap_or(name));
+        let pairs = pairs(self, instance, found)?;
+        let disks = pairs.iter().map(|(_, from)| from.clone()).collect();
+        let verify = BackupAction::Verify { instance: Some(source.clone()), id: Some(id), disks };
+        let words = ["verify the backup".to_owned(), format!("Verifying backup {id}")];
+        let verify =
+            Task::new((node.uuid, guest::derived(facts, "verify", 0)), repository, verify, words);
+        let restore = |(disk, from): (Volume, String)| {
+            let (instance, index, target) = (source.clone(), disk.index, Box::new(disk.clone()));
+            let action =
+                BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
+            let words = [
+                format!("restore disk {index}"),
+                format!("Restoring disk {index}; if this is interrupted, repeat it before a start"),
+            ];
+            let work = guest::derived(facts, "restore", index);
+            (disk, Task::new((node.uuid, work), repository, action, words))
+        };
+        Ok((node.uuid, verify, pairs.into_iter().map(restore).collect()))
+    }
+
+    fn steps(&self, (node, verify, disks): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
+        let replicas = Replicas::among(disks.iter().map(|it| it.0.clone()).collect(), *node);
+        let writes = disks.iter().flat_map(|(_, task)| task.steps(done)).collect();
+        [verify.steps(done), replicas.written(writes)].concat()
+    }
+}

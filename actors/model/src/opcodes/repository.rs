@@ -1,0 +1,100 @@
+//! Opcodes on repositories and their backups. Ganeti has none. The restore of an instance is an
+//! import.
+//!
+//! A `repository` of `None` is the only one that the cluster has.
+
+use super::declare::opcode;
+use crate::names::{InstanceName, RepositoryName};
+use crate::params::PrivateParams;
+
+opcode! {
+    /// Adds a repository, or changes what is given of one.
+    RepositorySet(name) {
+        name: RepositoryName,
+        /// Adds one here: an absolute path, or `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
+        place: Option<String>,
+        /// `key`, and for S3 `access_key` and `secret_key`.
+        secrets: PrivateParams as Private,
+        /// The region of S3.
+        region: Option<String>,
+        /// How many of the latest backups of each instance are kept.
+        keep_last: Option<u32>,
+        /// For how many days the last backup is kept.
+        keep_daily: Option<u32>,
+        /// For how many weeks.
+        keep_weekly: Option<u32>,
+        /// For how many months.
+        keep_monthly: Option<u32>,
+        /// Times in UTC such as `02:30,14:30`, or `none`.
+        schedule: Option<String>,
+        /// The schedule covers the instances with this tag; an empty one means all.
+        tag: Option<String>,
+    }
+}
+
+opcode! {
+    /// Makes the cluster forget a repository and its key. Its content stays.
+    RepositoryRemove(name) {
+        name: RepositoryName,
+    }
+}
+
+opcode! {
+    /// Lists the repositories, without their secrets.
+    RepositoryQuery {}
+}
+
+opcode! {
+    /// Makes a backup of an instance, running or not, and returns its id.
+    BackupCreate(instance_name) {
+        instance_name: InstanceName as Existing,
+        repository: Option<RepositoryName>,
+        /// Read and send everything, even what the repository has.
+        full: bool,
+    }
+}
+
+opcode! {
+    /// Lists all backups of an instance, or the latest of each.
+    BackupCatalog {
+        repository: Option<RepositoryName>,
+        /// It need not exist any more.
+        instance_name: Option<InstanceName>,
+    }
+}
+
+opcode! {
+    /// Overwrites disks of a stopped instance with those of a backup.
+    BackupRestoreDisks(instance_name) {
+        instance_name: InstanceName as Existing,
+        repository: Option<RepositoryName>,
+        /// The instance whose backup is used; `None` is the same.
+        source: Option<InstanceName>,
+        /// The id of the backup; `None` is the latest.
+        backup: Option<String>,
+        /// Their indexes, the same in the backup and the instance; all if there are none.
+        disks: Vec<u32>,
+    }
+}
+
+opcode! {
+    /// Reads backups completely, and fails if one is damaged.
+    BackupVerify {
+        repository: Option<RepositoryName>,
+        /// Only the backups of this instance.
+        instance_name: Option<InstanceName>,
+        /// Only the backup with this id.
+        backup: Option<String>,
+    }
+}
+
+opcode! {
+    /// Removes the backups that the repository's rules do not keep, and frees their space.
+    BackupPrune {
+        repository: Option<RepositoryName>,
+        /// Remove all backups of this instance instead.
+        instance_name: Option<InstanceName>,
+        /// Remove the backups with these ids instead.
+        backups: Vec<String>,
+    }
+}

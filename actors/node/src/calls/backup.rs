@@ -1,0 +1,196 @@
+//! The call for work on a repository. Between two calls the work rests in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_backup::{Archive, BackupError, Progress, Prune, Restore, Verify, Work};
+use gantry_hv::Left;
+use gantry_model::backups::Repository;
+use gantry_model::errors::Fault;
+use gantry_model::facts::Fact;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::node_calls::{
+    Answered, BackupAction, BackupSource, CallOutcome, NodeBackup, Recovery,
+};
+use gantry_wire::ErrorChain;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::CallHandler;
+use super::backup_sources::{self, check_scratch, open_disk, reads_guest, release};
+use super::disk::{again, refuse_in_use};
+use super::dump::{Canceled, DUMP_TIME, failed};
+use super::transfer::Failure;
+use crate::env::NodeEnv;
+
+/// By [`place`], with the id of the work.
+type Resting = BTreeMap<Uuid, (Uuid, Box<dyn Work>)>;
+
+/// An instance has one work at most, so that new work replaces what a lost job has left.
+fn place(call: &NodeBackup) -> Uuid {
+    call.instance().map_or(call.work, |instance| instance.0)
+}
+
+/// They end with the daemon.
+#[derive(Default)]
+pub(crate) struct BackupWorks(Mutex<Resting>);
+
+impl BackupWorks {
+    /// Closes the disks that a lost job has left open.
+    pub(crate) fn forget(&self, instance: InstanceUuid) {
+        let _lost = self.all().remove(&instance.0);
+    }
+
+    fn all(&self) -> MutexGuard<'_, Resting> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) async fn on_thread<T: Send + 'static>(
+    env: &NodeEnv,
+    work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
+) -> Result<T, Failure> {
+    Ok(env.content.work("use a repository", move || Ok(work())).await??)
+}
+
+/// Answers a question about a repository.
+pub(crate) async fn look(
+    env: &NodeEnv,
+    repository: &Repository,
+    question: impl FnOnce(Archive) -> Result<Fact, BackupError> + Send + 'static,
+) -> Fact {
+    let repository = repository.clone();
+    let answer = on_thread(env, move || question(Archive::open(&repository)?)).await;
+    answer.unwrap_or_else(|error| Fact::No { reason: ErrorChain(&*error).to_string() })
+}
+
+/// `None` if there is nothing more to do.
+async fn begin(
+    env: &NodeEnv,
+    call: &NodeBackup,
+    outcome: &mut CallOutcome,
+) -> Result<Option<Box<dyn Work>>, Failure> {
+    let (repository, keep) = (call.repository.clone(), call.repository.keep);
+    let open = async || {
+        let repository = call.repository.clone();
+        on_thread(env, move || Archive::open(&repository)).await
+    };
+    Ok(Some(match call.action.clone() {
+        BackupAction::Prepare => {
+            let is_new = on_thread(env, move || Archive::create(&repository)).await?;
+            let note =
+                if is_new { "Created a new repository" } else { "The key opens the repository" };
+            outcome.notes.push(note.to_owned());
+            return Ok(None);
+        }
+        BackupAction::Create(new) => {
+            return backup_sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
+        }
+        BackupAction::Restore { instance, id, from, disk, is_blank } => {
+            let (archive, target) = (open().await?, open_disk(env, &disk, true).await?);
+            let new = move || Restore::new(archive, (&instance, id, &from), target, is_blank);
+            Box::new(on_thread(env, new).await?)
+        }
+        BackupAction::Verify { instance, id, disks } => {
+            let archive = open().await?;
+            Box::new(
+                on_thread(env, move || Verify::new(archive, instance.as_ref(), id, disks)).await?,
+            )
+        }
+        BackupAction::Prune(victims) => {
+            let archive = open().await?;
+            Box::new(on_thread(env, move || Prune::new(archive, &victims, keep)).await?)
+        }
+    }))
+}
+
+/// Returns how far it is, unless it has ended. What has not ended is left in [`BackupWorks`].
+async fn advance(
+    env: &NodeEnv,
+    call: &NodeBackup,
+    time: Duration,
+    outcome: &mut CallOutcome,
+) -> Result<Option<u64>, Failure> {
+    let begun = Instant::now();
+    let mut patience = call.instance().map(|it| env.stops.patience(it, DUMP_TIME));
+    if env.backups.all().get(&place(call)).is_none_or(|(id, _)| *id != call.work) {
+        let _replaced = env.backups.all().remove(&place(call));
+        let Some(work) = begin(env, call, outcome).await? else { return Ok(None) };
+        env.backups.all().insert(place(call), (call.work, work));
+    }
+    loop {
+        if patience.as_mut().is_some_and(|it| it.left() == Left::GivenUp) {
+            return Err(Canceled.into());
+        }
+        if reads_guest(&call.action) {
+            check_scratch(env).await?;
+        }
+        let resting = env.backups.all().remove(&place(call));
+        let (id, mut work) = resting.ok_or(Canceled)?;
+        let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
+        env.backups.all().insert(place(call), (id, work));
+        gantry_host::progress::made();
+        match progress? {
+            Progress::Done(summary) => {
+                outcome.notes.push(summary);
+                return Ok(None);
+            }
+            Progress::Part(part) if begun.elapsed() >= time => return Ok(Some(part)),
+            Progress::Part(_) => {}
+        }
+    }
+}
+
+/// Frees all that the work holds, whether it has succeeded or not. Returns warnings.
+async fn end(env: &NodeEnv, call: &NodeBackup) -> Vec<String> {
+    let resting = env.backups.all().remove(&place(call));
+    let abandon = move || resting.map_or(Ok(()), |(_, mut work)| work.abandon());
+    let abandoned = on_thread(env, abandon).await;
+    let mut warnings = release(env, &call.action).await;
+    warnings.extend(abandoned.err().map(|error| ErrorChain(&*error).to_string()));
+    warnings
+}
+
+async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
+    let attempted = format!("use repository {}", call.repository.name);
+    let mut outcome = CallOutcome::default();
+    if let Some(time) = call.report_after {
+        // Each time, because a guest can be started without the master.
+        let idle = match &call.action {
+            BackupAction::Create(new) if new.reads == BackupSource::Disks => {
+                new.disks.iter().map(|(_, disk)| disk).collect()
+            }
+            BackupAction::Restore { disk, .. } => vec![&**disk],
+            _ => Vec::new(),
+        };
+        for disk in idle {
+            refuse_in_use(env, disk, &attempted).await?;
+        }
+        match advance(env, call, time.into(), &mut outcome).await {
+            Ok(Some(part)) => {
+                return Ok(CallOutcome { warnings: outcome.warnings, ..NodeBackup::outcome(part) });
+            }
+            Ok(None) => {}
+            Err(error) => {
+                // The rollback tries again, and reports them.
+                let _warnings = end(env, call).await;
+                return Err(failed(&error, &attempted));
+            }
+        }
+    }
+    outcome.warnings.extend(end(env, call).await);
+    Ok(outcome)
+}
+
+impl CallHandler for NodeBackup {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        act(env, self).boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

@@ -1,0 +1,47 @@
+//! Work on a repository that rests between calls.
+
+use gantry_model::backups::BackupId;
+use gantry_model::node_calls::{BackupAction, BackupSource, NewBackup, NodeBackup};
+use gantry_model::units::Millis;
+use gantry_runtime::simulate;
+use gantry_storage::conformance::new_disk;
+use uuid::Uuid;
+
+use crate::bench::*;
+use crate::every_call::prepare_repository;
+
+#[test]
+fn a_restore_does_not_continue_that_of_a_lost_job() {
+    simulate(async {
+        let bench = Bench::new();
+        let (node, disk) = (bench.boot().await, disk(&bench));
+        let call = |work, action, time| NodeBackup {
+            work: Uuid::from_u128(work),
+            action,
+            report_after: Some(Millis(time)),
+            ..prepare_repository(&bench)
+        };
+        let fill = |byte| std::fs::write(bench.disk_path(), vec![byte; 1 << 20]).expect("written");
+        node.done(&message(1, new_disk(&disk))).await;
+        node.done(&message(2, prepare_repository(&bench))).await;
+        fill(1);
+        let new = NewBackup {
+            id: BackupId(1),
+            instance: WEB1,
+            name: "web1".parse().expect("a name"),
+            config: Default::default(),
+            disks: vec![(disk.uuid, disk.clone())],
+            reads: BackupSource::Disks,
+            has_padding: false,
+            full: false,
+        };
+        let (instance, id, from) = (new.name.clone(), new.id, disk.uuid.to_string());
+        let restore =
+            BackupAction::Restore { instance, id, from, disk: Box::new(disk), is_blank: false };
+        node.done(&message(3, call(1, BackupAction::Create(Box::new(new)), 60_000))).await;
+        node.done(&message(4, call(2, restore.clone(), 0))).await;
+        fill(2);
+        node.done(&message(5, call(3, restore, 60_000))).await;
+        assert!(std::fs::read(bench.disk_path()).expect("read") == vec![1; 1 << 20]);
+    });
+}

@@ -1,0 +1,118 @@
+//! What does a backup cost: the first one beside restic and borg, and the next one after a change?
+//!
+//! The first is of a stopped guest, so that all three read the same cached file and write to the
+//! same disk. The file has the programs and documents of this machine. The next is of a running
+//! guest; QEMU writes to its disk in blocks of 4 KiB, spread evenly, which is the worst case.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use tokio::net::UnixListener;
+
+use crate::child::{children_cpu_us, command};
+use crate::daemon_rig::block_on;
+use crate::guests::{IMAGE, Monitor, Rig};
+use crate::harness::{Budget, Figure, Options};
+use crate::voters_rig::Voters;
+
+const FIRST_MIB: u64 = 1024;
+
+/// MiB for each second of CPU, of the daemon and of the programs that `work` waits for.
+fn rate(rig: &Rig, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
+    let before = rig.0.cpu_us()? + children_cpu_us()?;
+    work()?;
+    Ok(FIRST_MIB as f64 * 1e6 / (rig.0.cpu_us()? + children_cpu_us()? - before))
+}
+
+fn peer(dir: &Path, program: &str, line: &str) -> anyhow::Result<()> {
+    let mut peer = command(&Path::new("/usr/bin").join(program));
+    peer.args(line.split(' ')).current_dir(dir).env("HOME", dir);
+    let ran = peer.env("RESTIC_PASSWORD", "bench").env("BORG_PASSPHRASE", "bench").output();
+    let ran = ran.context("install the Debian packages restic and borgbackup")?;
+    ensure!(ran.status.success(), "{program}: {}", String::from_utf8_lossy(&ran.stderr));
+    Ok(())
+}
+
+fn add_repository(rig: &Rig, dir: &Path) -> anyhow::Result<String> {
+    rig.run(&format!("repository add --key-file {0}/key main {0}/gantry", dir.display()))
+}
+
+fn first(rig: &Rig, n_passes: usize) -> anyhow::Result<Vec<Figure>> {
+    let disk = rig.add("web", "-t file -s 1G")?.context("no disk")?;
+    let mut tar = command(Path::new("/bin/tar"));
+    tar.args(["-c", "--sort=name", "-C", "/", "usr"]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let (mut tar, mut file) = (tar.spawn()?, File::options().write(true).open(&disk)?);
+    let mut content = tar.stdout.take().context("no pipe")?.take(FIRST_MIB << 20);
+    ensure!(std::io::copy(&mut content, &mut file)? == FIRST_MIB << 20, "/usr is too small");
+    drop(content);
+    tar.wait().and(file.sync_all())?;
+    let (mut ours, mut restic, mut borg) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..n_passes {
+        let place = tempfile::tempdir_in(rig.0.dir())?;
+        let (dir, disk) = (place.path(), disk.display());
+        add_repository(rig, dir)?;
+        peer(dir, "restic", "-r restic init")?;
+        peer(dir, "borg", "init -e repokey borg")?;
+        ours.push(rate(rig, || rig.run("backup create web").map(drop))?);
+        restic.push(rate(rig, || peer(dir, "restic", &format!("-r restic backup {disk}")))?);
+        borg.push(rate(rig, || peer(dir, "borg", &format!("create borg::first {disk}")))?);
+        rig.run("repository remove -f main")?;
+    }
+    rig.run("instance remove -f web")?;
+    let figure = |peer| Figure::of_passes("first backup", "MiB per CPU s", &ours, peer);
+    let peers = [("restic", &restic[..]), ("borg", &borg[..])];
+    Ok(peers.map(|peer| figure(peer).budget(Budget::RatioMin(1.5))).into())
+}
+
+async fn next(rig: &Rig, mib: u64) -> anyhow::Result<Vec<Figure>> {
+    let disk = rig.add("web", &format!("-t file -s {mib}M"))?.context("no disk")?;
+    let (mut file, mut piece) = (File::options().write(true).open(disk)?, vec![0; 1 << 20]);
+    let mut dice = fastrand::Rng::with_seed(1);
+    for number in 0..mib {
+        dice.fill(&mut piece);
+        if number == 0 {
+            piece[..IMAGE.len()].copy_from_slice(IMAGE);
+        }
+        file.write_all(&piece)?;
+    }
+    let path = rig.0.dir().join("monitor");
+    let (listener, extra) =
+        (UnixListener::bind(&path)?, format!("kvm_extra=-qmp unix:{}", path.display()));
+    rig.0.gantry(0, &["instance", "modify", "-H", &extra, "web"])?;
+    rig.run("instance startup web")?;
+    let mut monitor = Monitor::accept(&listener).await?;
+    add_repository(rig, rig.0.dir())?;
+    rig.run("backup create web")?;
+    monitor.tell("query-block", json!({})).await?;
+    let devices = monitor.until(|said| said["return"].is_array()).await?;
+    let device = devices["return"][0]["qdev"].as_str().context("no device")?;
+    for block in (99..mib * 256).step_by(100) {
+        let line =
+            format!("qemu-io -d {device} \"write -q -P {} {} 4k\"", dice.u8(1..), block * 4096);
+        monitor.tell("human-monitor-command", json!({ "command-line": line })).await?;
+        ensure!(monitor.until(|said| said["event"].is_null()).await?["return"] == "", "no write");
+    }
+    rig.run("backup create web")?;
+    let rows: Value = serde_json::from_str(&rig.run("backup catalog --json -o read,sent")?)?;
+    let figure = |field| {
+        let percent = rows[0][field].as_f64().context("no size")? * 100.0 / mib as f64;
+        ensure!(percent > 0.5, "the changes are missing");
+        let what = format!("{field} after 1 % of {mib} MiB has changed");
+        Ok(Figure::alone(what, "%", percent).budget(Budget::Max(3.0)))
+    };
+    ["read", "sent"].into_iter().map(figure).collect()
+}
+
+/// It needs 41 GiB of space, or 3 GiB if it is quick.
+pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    block_on(async {
+        let rig = Rig(Voters::start(1).await?);
+        let mut figures = first(&rig, options.passes(3))?;
+        figures.extend(next(&rig, if options.quick { 512 } else { 20 << 10 }).await?);
+        Ok(figures)
+    })
+}

@@ -1,0 +1,88 @@
+//! `gantry backup catalog`
+
+use std::collections::BTreeSet;
+
+use gantry_model::backups::BackupInfo;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::BackupCatalog;
+use gantry_model::query::{Cell, FieldKind, Resource};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::{ListArgs, OpOptions, SubmitArgs, UnitsArgs};
+use crate::records::{items, records};
+use crate::repository::RepositoryArg;
+use crate::rows::{Column, column, show_usual_rows_in};
+
+/// List the latest backup of each instance, or all backups of one
+///
+/// The next prune removes those that have expired.
+///
+/// Example: gantry backup catalog web1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Full name of an instance, which need not exist any more
+    #[arg(value_name = "INSTANCE")]
+    instance_name: Option<InstanceName>,
+    #[command(flatten)]
+    of: RepositoryArg,
+    #[command(flatten)]
+    list: ListArgs,
+    #[command(flatten)]
+    units: UnitsArgs,
+}
+
+/// How many instances without a backup are named.
+const NAMED_MAX: usize = 10;
+
+fn size(bytes: u64) -> Cell {
+    Cell::Value(json!(bytes.div_ceil(1 << 20)))
+}
+
+const COLUMNS: &[Column<BackupInfo>] = &[
+    column!("instance", "Instance", Text, |it| {
+        Cell::Value(json!(it.instance.as_ref().map_or("?", |name| name.as_str())))
+    }),
+    column!("id", "ID", Text, |it| Cell::Value(json!(it.id.to_string()))),
+    column!("time", "Time", Timestamp, |it| Cell::Value(json!(it.id.0))),
+    column!("guest", "Guest", Text, |it| {
+        Cell::Value(it.capture.map_or(json!("unreadable"), |capture| json!(capture)))
+    }),
+    column!("size", "Size", Unit, |it| size(it.disk_bytes)),
+    column!("read", "Read", Unit, |it| size(it.read_bytes)),
+    column!("sent", "Sent", Unit, |it| size(it.sent_bytes)),
+    column!("expired", "Expired", Bool, |it| Cell::Value(json!(it.is_expired))),
+    column!("count", "Backups", Number, |it| Cell::Value(json!(it.n_backups))),
+];
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let is_overview = args.instance_name.is_none();
+    let last = if is_overview { "count" } else { "expired" };
+    let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
+    let request = ctx.request(op, &OpOptions::default());
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let rows: Result<Vec<_>, _> = rows.iter().map(BackupInfo::deserialize).collect();
+    let rows = rows.map_err(|why| CommandError::argument(format!("unreadable catalog: {why}")))?;
+    let usual = ["instance", "id", "time", "guest", "size", "read", "sent", last];
+    show_usual_rows_in(ctx, COLUMNS, &usual, &rows, &args.list, args.units)?;
+    if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }
+}
+
+/// An instance whose backups always fail has no row that could look old.
+async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(), CommandError> {
+    let saved: BTreeSet<_> =
+        rows.iter().filter_map(|it| Some(it.instance.as_ref()?.as_str())).collect();
+    let table = ctx.client().await?.query(Resource::Instance, &["name"], &[]).await?;
+    let names = records(&table).map(|row| row.text("name").to_string());
+    let missing: Vec<_> = names.filter(|name| !saved.contains(name.as_str())).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let more = if missing.len() > NAMED_MAX { ", ..." } else { "" };
+    let some = missing[..missing.len().min(NAMED_MAX)].join(", ");
+    ctx.warn(&format!("{} instance(s) have no backup here: {some}{more}", missing.len()))
+}

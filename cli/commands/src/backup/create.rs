@@ -1,0 +1,42 @@
+//! `gantry backup create`
+
+use std::slice::from_ref;
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::BackupCreate;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::full_names;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::repository::RepositoryArg;
+
+/// Back up an instance to a repository, without stopping it
+///
+/// Only new data are sent. Of a running KVM guest, only the changes since its last backup are
+/// read, unless it was started or migrated since. Without a guest agent that freezes its file
+/// systems, the disks of a running guest are as after a power failure.
+///
+/// Example: gantry backup create web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance name
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    #[command(flatten)]
+    to: RepositoryArg,
+    /// Read and send everything; this also repairs older backups that share the data
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
+    let instance_name = found.pop().unwrap_or(args.instance_name);
+    let op = BackupCreate { instance_name, repository: args.to.repository, full: args.full };
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

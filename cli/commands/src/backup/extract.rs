@@ -1,0 +1,117 @@
+//! `gantry backup extract`
+
+use std::path::PathBuf;
+
+use gantry_model::backups::{BackupId, KEY, Place, Repository};
+use gantry_model::names::{InstanceName, RepositoryName};
+use gantry_model::opcodes::RepositoryQuery;
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::machine::{ExtractArgs, Extraction};
+use crate::options::{OpOptions, SubmitArgs};
+use crate::records::items;
+use crate::repository::{RepositoryArg, read_secret, s3_secrets};
+
+/// Get a file or a directory out of a backup, or list what it contains
+///
+/// Only the blocks that are needed are read. The command runs on this machine and needs guestfish,
+/// which opens the file systems in a virtual machine of its own. Without PATH, it lists the file
+/// systems; without --output, it lists PATH.
+///
+/// Example: gantry backup extract --key-file nas.key --place /mnt/nas -o fstab a.example /etc/fstab
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Full name of the instance, which need not exist any more
+    #[arg(value_name = "INSTANCE")]
+    instance_name: InstanceName,
+    /// Absolute path in the guest
+    #[arg(value_name = "PATH")]
+    path: Option<String>,
+    /// Write the file at PATH to this new file
+    #[arg(short, long, value_name = "FILE", requires = "path")]
+    output: Option<PathBuf>,
+    /// PATH is a directory; write it as a tar archive, with owners, ACLs and extended attributes
+    #[arg(long, requires = "output")]
+    tar: bool,
+    /// Look only in this file system, such as /dev/sdb1; the default is those that the guest mounts
+    #[arg(long, value_name = "DEVICE", requires = "path")]
+    file_system: Option<String>,
+    /// ID of the backup; the default is the latest
+    #[arg(long, value_name = "ID")]
+    backup: Option<BackupId>,
+    #[command(flatten)]
+    of: RepositoryArg,
+    /// Directory or bucket of the repository; then no cluster is needed
+    #[arg(long, value_name = "PLACE", conflicts_with = "repository")]
+    place: Option<String>,
+    /// File with the key of the repository
+    #[arg(long, value_name = "FILE")]
+    key_file: PathBuf,
+    /// File with ACCESS_KEY:SECRET_KEY
+    #[arg(long, value_name = "FILE")]
+    s3_credentials: Option<PathBuf>,
+    /// Region of the bucket of --place; the default is us-east-1
+    #[arg(long, value_name = "REGION", requires = "place")]
+    s3_region: Option<String>,
+}
+
+fn extraction(args: &Args) -> Result<Extraction, CommandError> {
+    let refuse = |text: String| Err(CommandError::argument(text));
+    if let Some(device) = args.file_system.as_ref().filter(|it| !it.starts_with("/dev/")) {
+        return refuse(format!("--file-system: {device} is not a device such as /dev/sda1"));
+    }
+    args.place.as_deref().map(Place::parse).transpose().map_err(CommandError::argument)?;
+    match (args.path.clone(), args.output.clone()) {
+        (None, _) => Ok(Extraction::FileSystems),
+        (Some(path), _) if !path.starts_with('/') => refuse(format!("PATH {path} is not absolute")),
+        (Some(path), None) => Ok(Extraction::List { path }),
+        (_, Some(to)) if to.symlink_metadata().is_ok() => {
+            refuse(format!("--output: {} exists; choose a new name", to.display()))
+        }
+        (Some(path), Some(to)) => Ok(Extraction::Copy { path, to, as_tar: args.tar }),
+    }
+}
+
+/// The place and the region of a repository of the cluster.
+async fn ask_cluster(
+    ctx: &mut Context<'_>,
+    name: Option<&RepositoryName>,
+) -> Result<[Option<String>; 2], CommandError> {
+    let request = ctx.request(RepositoryQuery {}, &OpOptions::default());
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let is_meant = |row: &&Value| name.map_or(rows.len() == 1, |name| row["name"] == name.as_str());
+    let row = rows.iter().find(is_meant);
+    Ok(["place", "region"].map(|field| Some(row?[field].as_str()?.to_owned())))
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let what = extraction(&args)?;
+    let key = [(KEY.to_owned(), read_secret("--key-file", &args.key_file)?)].into_iter().collect();
+    let secrets = s3_secrets(args.s3_credentials.as_deref())?.with(&key);
+    let [place, region] = match args.place {
+        Some(place) => [Some(place), args.s3_region],
+        None => ask_cluster(ctx, args.of.repository.as_ref()).await?,
+    };
+    let choose = "choose one of `gantry repository list` with --repository, or give --place";
+    let place = place.ok_or_else(|| CommandError::argument(choose))?;
+    let name = RepositoryName::new("local").map_err(|it| CommandError::argument(it.to_string()))?;
+    let mut repository = Repository::new(name, place, secrets);
+    repository.region = region.unwrap_or(repository.region);
+    let (instance, id, file_system) = (args.instance_name, args.backup, args.file_system);
+    if ctx.io.stderr_is_terminal && !ctx.json() {
+        ctx.show_status("Opening the file systems of the backup")?;
+    }
+    let asked = ExtractArgs { repository, instance, id, file_system, what };
+    let done = ctx.machine.clone().extract(asked).await;
+    ctx.clear_status()?;
+    let (id, lines) = done?;
+    ctx.set_document(json!({ "backup": id.to_string(), "listing": lines }));
+    match args.output {
+        Some(to) => ctx.say(&format!("Wrote {} from backup {id}", to.display())),
+        None => lines.iter().try_for_each(|line| ctx.say(line)),
+    }
+}

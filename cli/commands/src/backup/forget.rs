@@ -1,0 +1,48 @@
+//! `gantry backup forget`
+
+use gantry_model::backups::BackupId;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::BackupPrune;
+
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::repository::RepositoryArg;
+
+/// Remove certain backups, and free their space
+///
+/// The other backups stay complete, even those that were made incrementally.
+///
+/// Example: gantry backup forget -f --instance web1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// IDs of backups, as in `gantry backup catalog INSTANCE`
+    #[arg(value_name = "ID", required_unless_present = "instance", conflicts_with = "instance")]
+    backups: Vec<BackupId>,
+    /// Remove all backups of the instance with this full name
+    #[arg(long, value_name = "INSTANCE")]
+    instance: Option<InstanceName>,
+    #[command(flatten)]
+    of: RepositoryArg,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    if !args.force && args.job.takes_effect() {
+        let which = match &args.instance {
+            Some(name) => format!("all backups of instance {name}"),
+            None => format!("{} backup(s)", args.backups.len()),
+        };
+        ask(ctx, &format!("This will remove {which}. Continue?"), "Remove the backups").await?;
+    }
+    let backups = args.backups.iter().map(ToString::to_string).collect();
+    let op = BackupPrune { repository: args.of.repository, instance_name: args.instance, backups };
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

@@ -1,0 +1,37 @@
+//! `gantry backup prune`
+
+use gantry_model::opcodes::BackupPrune;
+
+use crate::confirm::ask;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::repository::RepositoryArg;
+
+/// Remove the backups that have expired, and free their space
+///
+/// `gantry repository modify` sets the rules, and `gantry backup catalog INSTANCE` shows their
+/// effect. --plan lists what would be removed. New backups wait meanwhile.
+///
+/// Example: gantry backup prune -f
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    of: RepositoryArg,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    if !args.force && args.job.takes_effect() {
+        ask(ctx, "This will remove all expired backups. Continue?", "Prune the repository").await?;
+    }
+    let op =
+        BackupPrune { repository: args.of.repository, instance_name: None, backups: Vec::new() };
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

@@ -1,0 +1,45 @@
+//! `gantry backup restore`
+
+use gantry_model::backups::BackupId;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::{CreateMode, InstanceCreate};
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::instance::NewInstanceArgs;
+use crate::repository::RepositoryArg;
+
+/// Create an instance from a backup
+///
+/// The instance gets the disks, interfaces, parameters and tags of the backup, unless options say
+/// otherwise. To restore it beside the original, give it other interfaces with --net.
+///
+/// Example: gantry backup restore -t file --from web1.example --net 0:mac=generate old1.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Full name of the instance whose backup is used; the default is the new name
+    #[arg(long, value_name = "INSTANCE")]
+    from: Option<InstanceName>,
+    /// ID of the backup; the default is the latest
+    #[arg(long, value_name = "ID")]
+    backup: Option<BackupId>,
+    #[command(flatten)]
+    of: RepositoryArg,
+    /// Do not store parameters of the backup that equal the cluster's defaults
+    #[arg(long)]
+    identify_defaults: bool,
+    #[command(flatten)]
+    new: NewInstanceArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let op = InstanceCreate {
+        mode: CreateMode::Restore,
+        src_path: args.from.map(|name| name.to_string()),
+        repository: args.of.repository,
+        backup: args.backup.map(|id| id.to_string()),
+        identify_defaults: args.identify_defaults,
+        ..args.new.opcode(ctx, CreateMode::Import).await?
+    };
+    args.new.submit(ctx, op).await
+}

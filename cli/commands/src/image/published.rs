@@ -1,0 +1,54 @@
+//! Debian's cloud images, which `gantry instance add` fetches when it first needs one.
+
+use gantry_model::images::{image_of, is_download};
+use gantry_model::names::ImageName;
+use gantry_model::opcodes::ImageAdd;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+const SITE: &str = "https://cloud.debian.org/images/cloud";
+
+/// The name of each image, and that of its release.
+const RELEASES: [(&str, &str); 2] = [("debian-12", "bookworm"), ("debian-13", "trixie")];
+
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct PublishedArgs {
+    /// Where image:debian-12 or image:debian-13 is fetched if the cluster lacks it
+    ///
+    /// The default is `https://cloud.debian.org/images/cloud`. The checksum comes from there too.
+    #[arg(long, value_name = "URL", value_parser = url)]
+    image_mirror: Option<String>,
+}
+
+fn url(text: &str) -> Result<String, &'static str> {
+    is_download(text).then(|| text.to_owned()).ok_or("it must be an http or https URL")
+}
+
+impl PublishedArgs {
+    fn opcode(&self, os: &str) -> Option<ImageAdd> {
+        let (name, release) = RELEASES.into_iter().find(|it| Some(it.0) == image_of(os))?;
+        let site = self.image_mirror.as_deref().unwrap_or(SITE).trim_end_matches('/');
+        Some(ImageAdd {
+            image_name: ImageName::new(name).ok()?,
+            source: format!("{site}/{release}/latest/{name}-generic-amd64.qcow2"),
+            checksums: Some(format!("{site}/{release}/latest/SHA512SUMS")),
+            node_name: None,
+            checksum: None,
+            signature: None,
+            keyring: None,
+            no_verify: false,
+        })
+    }
+
+    /// What adds the image of this OS, if it is a published one that the cluster lacks.
+    pub(crate) async fn missing(
+        &self,
+        ctx: &mut Context<'_>,
+        os: &str,
+    ) -> Result<Option<ImageAdd>, CommandError> {
+        let Some(add) = self.opcode(os) else { return Ok(None) };
+        let images = ctx.client().await?.cluster().await?.cluster.images;
+        Ok(images.iter().all(|it| it.name != add.image_name).then_some(add))
+    }
+}

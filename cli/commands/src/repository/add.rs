@@ -1,0 +1,84 @@
+//! `gantry repository add`
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use gantry_model::backups::{KEY, Place};
+use gantry_model::names::RepositoryName;
+
+use super::settings::{Settings, read_secret};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Create a repository for backups, or connect the cluster to one that exists
+///
+/// All nodes must reach it: a directory is usually mounted over NFS. Keep a copy of the key outside
+/// the cluster. Without the key, nobody can restore the backups.
+///
+/// Example: gantry repository add --key-file /root/nas.key --schedule 02:30 nas /mnt/nas/gantry
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Its name in this cluster
+    #[arg(value_name = "NAME")]
+    name: RepositoryName,
+    /// Absolute path of a directory, or a bucket such as `s3:https://s3.example/bucket/prefix`
+    #[arg(value_name = "PLACE")]
+    place: String,
+    /// File with the encryption key; a new key is written to it if it does not exist
+    #[arg(long, value_name = "FILE")]
+    key_file: PathBuf,
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn new_key(path: Option<&Path>) -> io::Result<String> {
+    let mut bytes = [0; 32];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    let key = bytes.map(|byte| format!("{byte:02x}")).concat();
+    if let Some(path) = path {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        writeln!(file, "{key}").and_then(|()| file.sync_all())?;
+        File::open(std::path::absolute(path)?.parent().unwrap_or(path))?.sync_all()?;
+    }
+    Ok(key)
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    Place::parse(&args.place).map_err(CommandError::argument)?;
+    let (mut op, path) = (args.settings.opcode(args.name)?, args.key_file.as_path());
+    let is_new = !path.exists();
+    let key = if is_new {
+        new_key(Some(path).filter(|_| args.job.takes_effect())).map_err(|error| {
+            CommandError::argument(format!("--key-file: cannot write {}: {error}", path.display()))
+        })?
+    } else {
+        read_secret("--key-file", path)?
+    };
+    op.secrets = op.secrets.with(&[(KEY.to_owned(), key)].into_iter().collect());
+    op.place = Some(args.place);
+    let request = ctx.request(op, &args.job.op());
+    match run_one(ctx, request, args.job.submit).await {
+        // The cluster has not taken the key, so nothing will be encrypted with it.
+        Err(error) if is_new && args.job.takes_effect() && error.fault().is_some() => {
+            let _unused = std::fs::remove_file(path);
+            let is_typo = error.fault().is_some_and(|it| it.one_line().contains("does not open"));
+            let hint = format!("the key file {} does not exist", path.display());
+            return Err(if is_typo { error.hint(hint) } else { error });
+        }
+        ended => ended?,
+    };
+    // Also for a file that exists: an attempt that failed may have written it.
+    if args.job.takes_effect() {
+        let (what, path) = (if is_new { "The new key" } else { "The key" }, path.display());
+        ctx.prompt(&format!(
+            "{what} is in {path}. Keep a copy outside the cluster: a restore needs it.\n"
+        ))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! The options that `gantry repository add` and `modify` share.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use gantry_model::backups::{ACCESS_KEY, SECRET_KEY};
+use gantry_model::names::RepositoryName;
+use gantry_model::opcodes::RepositorySet;
+use gantry_model::params::PrivateParams;
+
+use crate::error::CommandError;
+
+#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
+pub(super) struct Settings {
+    /// File with ACCESS_KEY:SECRET_KEY
+    #[arg(long, value_name = "FILE")]
+    s3_credentials: Option<PathBuf>,
+    /// Region of the bucket; a new repository has us-east-1
+    #[arg(long, value_name = "REGION")]
+    s3_region: Option<String>,
+    /// Back up every day at these times in UTC, such as 02:30,14:30, and then prune; or none
+    #[arg(long, value_name = "TIMES")]
+    schedule: Option<String>,
+    /// Schedule only the instances with this tag; '' means all
+    #[arg(long, value_name = "TAG")]
+    tag: Option<String>,
+    /// Keep the latest N backups of each instance; if all four rules are 0, everything is kept
+    #[arg(long, value_name = "N")]
+    keep_last: Option<u32>,
+    /// Keep the last backup of each of N days
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    /// Keep the last backup of each of N weeks
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    /// Keep the last backup of each of N months
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+}
+
+/// The text of a small file, without blanks around it.
+pub(crate) fn read_secret(option: &str, path: &Path) -> Result<String, CommandError> {
+    let mut text = String::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(4096).read_to_string(&mut text));
+    read.map(|_| text.trim().to_owned()).map_err(|error| {
+        CommandError::argument(format!("{option}: cannot read {}: {error}", path.display()))
+    })
+}
+
+/// What `--s3-credentials` gives.
+pub(crate) fn s3_secrets(path: Option<&Path>) -> Result<PrivateParams, CommandError> {
+    let Some(path) = path else { return Ok(PrivateParams::default()) };
+    let text = read_secret("--s3-credentials", path)?;
+    let form = "--s3-credentials: the file must contain ACCESS_KEY:SECRET_KEY";
+    let (access, secret) = text.split_once(':').ok_or_else(|| CommandError::argument(form))?;
+    Ok([(ACCESS_KEY.into(), access.into()), (SECRET_KEY.into(), secret.into())]
+        .into_iter()
+        .collect())
+}
+
+impl Settings {
+    pub(super) fn opcode(self, name: RepositoryName) -> Result<RepositorySet, CommandError> {
+        Ok(RepositorySet {
+            name,
+            place: None,
+            secrets: s3_secrets(self.s3_credentials.as_deref())?,
+            region: self.s3_region,
+            keep_last: self.keep_last,
+            keep_daily: self.keep_daily,
+            keep_weekly: self.keep_weekly,
+            keep_monthly: self.keep_monthly,
+            schedule: self.schedule,
+            tag: self.tag,
+        })
+    }
+}

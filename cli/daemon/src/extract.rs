@@ -1,0 +1,160 @@
+//! Files from a backup. Its disks are offered over NBD to `guestfish`, which mounts them in a
+//! virtual machine: a guest's file system must not be parsed by the kernel of a node.
+
+use std::error::Error;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use gantry_backup::{Archive, BackupError, Reader};
+use gantry_commands::machine::{ExtractArgs, Extraction, MachineError, MachineErrorKind};
+use gantry_host::nbd::{self, Export};
+use gantry_host::{Command, CommandError, CommandRunner as _, RealRunner};
+use gantry_model::backups::BackupId;
+use tokio::net::UnixListener;
+
+const GUESTFISH: &str = "/usr/bin/guestfish";
+
+/// For a listing. The first call builds the virtual machine, which may have to be emulated.
+const LIST_TIME: Duration = Duration::from_secs(15 * 60);
+
+/// For a copy: terabytes from S3.
+const COPY_TIME: Duration = Duration::from_secs(48 * 3600);
+
+/// With the first error of the repository. The virtual machine only sees that a read has failed.
+type Shared = Arc<Mutex<(Reader, Option<BackupError>)>>;
+
+#[derive(Clone)]
+struct Disk {
+    shared: Shared,
+    index: usize,
+    length: u64,
+}
+
+impl Export for Disk {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn is_writable(&self) -> bool {
+        false
+    }
+
+    fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        let (reader, first) = &mut *self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        reader.read(self.index, offset, bytes).map_err(|error| {
+            first.get_or_insert(error);
+            ErrorKind::InvalidData.into()
+        })
+    }
+
+    fn write(&self, _: u64, _: &[u8]) -> io::Result<()> {
+        Err(ErrorKind::PermissionDenied.into())
+    }
+
+    fn zero(&self, _: u64, _: u64) -> io::Result<()> {
+        Err(ErrorKind::PermissionDenied.into())
+    }
+}
+
+fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> MachineError {
+    let (kind, message) = (MachineErrorKind::Failed, "read from the backup".to_owned());
+    MachineError { kind, message, source: Some(error.into()), hints: Vec::new() }
+}
+
+/// Names in the guest may contain what a terminal would obey.
+fn printable(line: &str) -> String {
+    line.replace(char::is_control, "?")
+}
+
+fn explained(error: CommandError) -> MachineError {
+    let (mut error, hint) = match error {
+        CommandError::NotFound { .. } => (failed(error), "install the package guestfish"),
+        CommandError::Failed { stderr_tail: said, .. } if said.contains("no operating system") => (
+            failed("it has no operating system that says where its file systems are mounted"),
+            "choose one with --file-system; the command lists them if you leave out PATH",
+        ),
+        CommandError::Failed { stderr_tail: said, .. } => {
+            let hint = if said.contains("is a directory") { "a directory needs --tar" } else { "" };
+            (failed(said.lines().map(printable).collect::<Vec<_>>().join("\n")), hint)
+        }
+        error => return failed(error),
+    };
+    error.hints.extend((!hint.is_empty()).then(|| hint.to_owned()));
+    error
+}
+
+fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Command {
+    // With libvirt, QEMU would run as a user who cannot reach the socket.
+    let mut command = Command::new(GUESTFISH).cwd(dir).env("LIBGUESTFS_BACKEND", "direct");
+    for name in ["LIBGUESTFS_BACKEND_SETTINGS", "LIBGUESTFS_CACHEDIR"] {
+        command = std::env::var_os(name).into_iter().fold(command, |it, value| it.env(name, value));
+    }
+    command = command.args(["--ro", "--format=raw"]).timeout(LIST_TIME);
+    for disk in 0..n_disks {
+        command = command.arg("-a").arg(format!("nbd://?socket={}/{disk}", dir.display()));
+    }
+    let mounted = |command: Command| match &args.file_system {
+        Some(device) => command.args(["-m", device, "--"]),
+        None => command.args(["-i", "--"]),
+    };
+    match &args.what {
+        Extraction::FileSystems => command.args(["run", ":", "list-filesystems"]),
+        Extraction::List { path } => mounted(command).args(["ll", path]),
+        Extraction::Copy { path, as_tar, .. } => {
+            let verb = if *as_tar { "tar-out" } else { "download" };
+            let options = ["numericowner:true", "xattrs:true", "acls:true"];
+            let command = mounted(command).args([verb, path]).arg(output).timeout(COPY_TIME);
+            command.args(options.into_iter().filter(|_| *as_tar))
+        }
+    }
+}
+
+/// Only ends when it fails. A thread ends with its connection.
+async fn accept((listener, disk): (UnixListener, Disk)) -> io::Result<()> {
+    loop {
+        let (stream, disk) = (listener.accept().await?.0.into_std()?, disk.clone());
+        stream.set_nonblocking(false)?;
+        std::thread::Builder::new().spawn(move || nbd::serve(stream, &disk, || ()))?;
+    }
+}
+
+pub(crate) async fn extract(args: ExtractArgs) -> Result<(BackupId, Vec<String>), MachineError> {
+    let archive = Archive::open(&args.repository).map_err(failed)?;
+    let reader = Reader::new(archive, &args.instance, args.id).map_err(failed)?;
+    let (id, lengths) = (reader.id(), reader.lengths());
+    if lengths.is_empty() {
+        return Err(failed(format!("backup {id} has no disks")));
+    }
+    let shared = Arc::new(Mutex::new((reader, None)));
+    let mut private = tempfile::Builder::new();
+    let private = private.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let dir = private.tempdir().map_err(failed)?;
+    let listen = |(index, length): (usize, &u64)| {
+        let listener = UnixListener::bind(dir.path().join(index.to_string())).map_err(failed)?;
+        Ok((listener, Disk { shared: shared.clone(), index, length: *length }))
+    };
+    let disks = lengths.iter().enumerate().map(listen).collect::<Result<Vec<_>, _>>()?;
+    let output = match &args.what {
+        Extraction::Copy { to, .. } => {
+            let to = std::path::absolute(to).map_err(failed)?;
+            Some((tempfile::NamedTempFile::new_in(to.parent().unwrap_or(&to)).map_err(failed)?, to))
+        }
+        Extraction::FileSystems | Extraction::List { .. } => None,
+    };
+    let temporary = output.as_ref().map_or(dir.path(), |(file, _)| file.path());
+    let ran = tokio::select! {
+        biased;
+        ran = RealRunner.run(command(&args, dir.path(), lengths.len(), temporary)) => ran,
+        Err(error) = try_join_all(disks.into_iter().map(accept)) => return Err(failed(error)),
+    };
+    let loss = shared.lock().unwrap_or_else(PoisonError::into_inner).1.take();
+    let said = loss.map_or_else(|| ran.map_err(explained), |loss| Err(failed(loss)))?;
+    if let Some((file, to)) = output {
+        file.as_file().sync_all().map_err(failed)?;
+        file.persist_noclobber(to).map_err(|error| failed(error.error))?;
+    }
+    Ok((id, said.text().lines().map(printable).collect()))
+}

@@ -1,0 +1,173 @@
+//! Backups between real daemons. `tests/lab/backups` has a Linux guest; `tests/lab/s3` a bucket.
+
+use std::os::unix::fs::FileExt as _;
+
+use crate::backup::{content, disk_of, run};
+use crate::console;
+use crate::rig::{Cluster, Launch, eventually, has_qemu, path};
+
+fn add_repository(cluster: &Cluster, name: &str, place: &std::path::Path) {
+    let key = place.with_extension("key");
+    run(cluster, &format!("repository add --key-file {} {name} {}", path(&key), path(place)))
+        .success();
+}
+
+fn write(cluster: &Cluster, text: &str) -> Vec<u8> {
+    let disk = std::fs::File::options().write(true).open(disk_of(cluster, "web1.t"));
+    disk.and_then(|it| it.write_all_at(text.repeat(300_000).as_bytes(), 4096)).expect("written");
+    content(cluster, "web1.t")
+}
+
+/// With the repository `main`, and the stopped instance `web1.t`.
+fn with_instance(n_nodes: usize) -> Cluster {
+    let cluster = Cluster::of(n_nodes);
+    add_repository(&cluster, "main", &cluster.place.join("main"));
+    let add = "instance add -t file -s 4M --no-install --no-nics -H fake -n node1.t -B vcpus=3";
+    run(&cluster, &format!("{add} --os-parameters-private word=sesame -o noop web1.t")).success();
+    cluster
+}
+
+fn listed(cluster: &Cluster, fields: &str) -> Vec<String> {
+    let line = format!("backup catalog --no-headers --separator=: --units m -o {fields} web1.t");
+    run(cluster, &line).success().lines().map(str::to_owned).collect()
+}
+
+fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
+    let data = write(cluster, text);
+    run(cluster, "backup create web1.t").success();
+    data
+}
+
+#[test]
+fn another_cluster_restores_an_instance_with_nothing_but_the_key() {
+    let (cluster, other) = (with_instance(1), Cluster::of(2));
+    let versions = ["first", "second"].map(|text| back_up(&cluster, text));
+    add_repository(&other, "old", &cluster.place.join("main"));
+    let (restore, ids) = ("backup restore -t file -n node2.t --no-start", listed(&other, "id"));
+    run(&other, &format!("{restore} --from web1.t --backup {} web2.t", ids[0])).success();
+    run(&other, &format!("{restore} web1.t")).success();
+    assert!(["web2.t", "web1.t"].map(|name| content(&other, name)) == versions);
+    let export = "backup export -n node1.t --raw --include-private web1.t";
+    run(&other, export).success();
+    let config = std::fs::read_to_string(other.node(1).state_dir.join("export/web1.t/config.ini"));
+    assert!(config.is_ok_and(|it| it.contains("vcpus = 3") && it.contains("word = sesame")));
+}
+
+#[test]
+fn no_job_shows_the_key_or_a_private_parameter() {
+    let cluster = with_instance(1);
+    back_up(&cluster, "first");
+    for line in ["repository list", "backup verify", "backup restore -t file --from web1.t web2.t"]
+    {
+        run(&cluster, line).success();
+    }
+    let key = std::fs::read_to_string(cluster.place.join("main.key")).expect("written");
+    for (id, _) in cluster.jobs() {
+        let job = cluster.job(id).to_string();
+        assert!(!job.contains(key.trim()) && !job.contains("sesame"), "{job}");
+    }
+}
+
+#[test]
+fn a_disk_is_only_overwritten_with_an_intact_backup() {
+    let cluster = with_instance(1);
+    let old = back_up(&cluster, "first");
+    write(&cluster, "a longer text");
+    run(&cluster, "backup restore-disks -f web1.t").success();
+    assert!(content(&cluster, "web1.t") == old);
+    let new = write(&cluster, "second");
+    let directories = std::fs::read_dir(cluster.place.join("main/blobs")).expect("lists").flatten();
+    let blobs = directories.flat_map(|it| std::fs::read_dir(it.path()).expect("lists").flatten());
+    let largest = blobs.max_by_key(|it| it.metadata().expect("exists").len()).expect("a blob");
+    std::fs::write(largest.path(), "damage").expect("written");
+    assert!(run(&cluster, "backup restore-disks -f web1.t").failure(1).contains("is damaged"));
+    assert!(content(&cluster, "web1.t") == new);
+}
+
+#[test]
+fn no_disk_is_overwritten_unless_all_of_them_fit() {
+    let cluster = with_instance(1);
+    let add = "instance add -t file --no-install --no-nics -H fake -n node1.t --disk 0:size=4M";
+    run(&cluster, &format!("{add} --disk 1:size=8M web2.t")).success();
+    run(&cluster, "backup create web2.t").success();
+    run(&cluster, "instance modify --no-hotplug --disk add:size=4M web1.t").success();
+    let refused = run(&cluster, "backup restore-disks -f --from web2.t web1.t");
+    assert!(refused.failure(1).contains("disk 1 has 8 MiB in the backup"), "{refused}");
+}
+
+#[test]
+fn a_disk_whose_index_has_changed_does_not_get_the_data_of_another_one() {
+    let cluster = with_instance(1);
+    run(&cluster, "instance modify --no-hotplug --disk add:size=4M web1.t").success();
+    run(&cluster, "backup create web1.t").success();
+    run(&cluster, "instance modify -f --no-hotplug --disk 0:remove web1.t").success();
+    let refused = run(&cluster, "backup restore-disks -f --disks 0 web1.t");
+    assert!(refused.failure(1).contains("another index"), "{refused}");
+}
+
+#[test]
+fn nothing_is_forgotten_if_a_name_or_an_id_is_mistyped() {
+    let cluster = with_instance(1);
+    back_up(&cluster, "first");
+    let ids = listed(&cluster, "id");
+    for which in ["--instance web1".to_owned(), format!("{} 663a978f5d01d", ids[0])] {
+        assert!(
+            run(&cluster, &format!("backup forget -f {which}")).failure(1).contains("no backup")
+        );
+    }
+    assert_eq!(listed(&cluster, "id"), ids);
+}
+
+#[test]
+fn a_mistyped_key_file_is_not_left_behind() {
+    let cluster = with_instance(1);
+    run(&cluster, "repository remove -f main").success();
+    let [key, place] = ["main.kye", "main"].map(|name| cluster.place.join(name));
+    let add = format!("repository add --key-file {} main {}", path(&key), path(&place));
+    assert!(run(&cluster, &add).failure(1).contains("does not exist") && !key.exists());
+}
+
+#[test]
+fn a_prune_removes_what_the_catalog_shows_as_expired() {
+    let cluster = with_instance(1);
+    let _versions = ["first", "second", "third"].map(|text| back_up(&cluster, text));
+    run(&cluster, "repository modify --keep-last 2 main").success();
+    assert_eq!(listed(&cluster, "expired"), ["Y", "N", "N"]);
+    let ids = listed(&cluster, "id");
+    run(&cluster, "backup prune -f").success();
+    assert_eq!(listed(&cluster, "id"), ids[1..]);
+    run(&cluster, "backup verify").success();
+}
+
+#[test]
+fn a_backup_is_made_once_if_the_daemon_dies_before_it_has_recorded_that() {
+    let mut cluster = with_instance(2);
+    run(&cluster, "instance move -f -n node2.t web1.t").success();
+    cluster.stop(2);
+    cluster.start_as(2, &Launch::crash_at("node.backup", "after-effect"));
+    cluster.wait_for_reports();
+    let backup = cluster.spawn(1, &["backup", "create", "web1.t"]);
+    cluster.wait_end(2);
+    cluster.start(2);
+    backup.finish().success();
+    assert_eq!(listed(&cluster, "guest"), ["stopped"]);
+}
+
+#[test]
+fn of_a_running_guest_only_the_changes_are_read() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = Cluster::of_one();
+    add_repository(&cluster, "main", &cluster.place.join("main"));
+    cluster.add("web1.t", &["--no-nics"]).success();
+    console::wait_says(&console::open(&cluster, 1, "web1.t", ""), "TICK");
+    run(&cluster, "backup create web1.t").success();
+    // The guest counts its boots on its disk.
+    run(&cluster, "instance reboot -t soft web1.t").success();
+    eventually("the guest has written", || (cluster.n_boots() == 2).then_some(()));
+    let second = run(&cluster, "backup create web1.t");
+    assert!(second.success().contains("read 0.0 MiB"), "{second}");
+    run(&cluster, "backup restore -t file --no-start --from web1.t web2.t").success();
+    assert!(content(&cluster, "web2.t") == content(&cluster, "web1.t"));
+}

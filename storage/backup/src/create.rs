@@ -1,0 +1,314 @@
+//! Making a backup.
+//!
+//! A disk that is read completely is cut into aligned blobs, so that equal disks share them. Of a
+//! disk whose changes are known, only those are read; small ones are packed into blobs together.
+
+use std::collections::{HashSet, VecDeque};
+use std::io;
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+
+use gantry_model::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::exports::ExportConfig;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::names::InstanceName;
+use gantry_model::objects::Capture;
+
+use crate::error::{BackupError, failed};
+use crate::map::{BLOB_BYTES, DiskMap, Extent};
+use crate::repository::{Archive, Entry, Header, Pruning, StoredDisk, blob_name};
+use crate::seal::BlobId;
+use crate::source::Source;
+use crate::store::{Buffers, blob_directories, in_parallel};
+use crate::{Progress, Work, in_mib};
+
+/// How many blobs a step makes. Higher delays a cancel; lower leaves the threads idle more often.
+const STEP_BLOBS: usize = 64;
+
+/// Parts are rounded to this, so that a source cannot make a map grow without limit.
+const PART_BYTES_MIN: u64 = 4096;
+
+static ZEROS: [u8; 4096] = [0; 4096];
+
+/// The latest backup of an instance, on which the next one builds.
+pub struct Base {
+    id: Option<BackupId>,
+    disks: Vec<(StoredDisk, DiskMap)>,
+    pruning: Pruning,
+    /// Whether blobs are written even if the repository has them.
+    rewrites: bool,
+    /// Why the latest backup is not used.
+    pub warning: Option<String>,
+}
+
+impl Base {
+    /// Looks for it, for the backup `id`. A `full` backup relies on nothing in the repository.
+    ///
+    /// # Errors
+    /// When the repository is out of reach, or is being pruned.
+    pub fn of(
+        archive: &Archive,
+        (instance, id): (&InstanceName, BackupId),
+        full: bool,
+    ) -> Result<Self, BackupError> {
+        let pruning = Some(archive.pruning()?).filter(|it| !it.is_active);
+        let pruning = pruning.ok_or(BackupError::Pruning)?;
+        let none = Self { id: None, disks: Vec::new(), pruning, rewrites: full, warning: None };
+        let Some(entry) = archive.entries(Some(instance))?.pop() else { return Ok(none) };
+        // It would be restored instead of this one, and make retention remove this one.
+        if entry.id > id {
+            return Err(BackupError::Settings(format!(
+                "backup {} is dated after now; correct the clock of the master, or remove it with \
+                 `gantry backup forget`",
+                entry.id
+            )));
+        } else if full {
+            return Ok(none);
+        } else if archive.store.has(&entry.damage()).map_err(failed("look for", "damage"))? {
+            let warning = "A verification has found damage, so everything is sent".to_owned();
+            return Ok(Self { warning: Some(warning), rewrites: true, ..none });
+        }
+        let with_map = |disk| archive.map(&disk).map(|map| (disk, map));
+        let header = archive.read::<Header>(&entry.name());
+        match header.and_then(|it| it.disks.into_iter().map(with_map).collect()) {
+            Ok(disks) => Ok(Self { id: Some(entry.id), disks, ..none }),
+            Err(error) if error.is_loss() => {
+                let warning = format!("Backup {} cannot be restored: {error}", entry.id);
+                Ok(Self { warning: Some(warning), rewrites: true, ..none })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The id of the backup and the length of this disk in it, if its changes since then would be
+    /// enough for the next backup.
+    #[must_use]
+    pub fn continues(&self, disk: DiskUuid) -> Option<(BackupId, u64)> {
+        let (stored, map) = self.disks.iter().find(|(stored, _)| stored.uuid == disk)?;
+        self.id.filter(|_| !map.is_fragmented(stored.bytes)).zip(Some(stored.bytes))
+    }
+}
+
+/// A disk that is backed up.
+pub struct DiskSource {
+    /// Its id, by which later backups and restores find it.
+    pub uuid: DiskUuid,
+    /// Its content.
+    pub source: Box<dyn Source>,
+    /// Whether the parts of the source are the changes since [`Base::continues`].
+    pub is_incremental: bool,
+}
+
+/// The content of a blob, and where it belongs.
+#[derive(Default)]
+struct Cut {
+    content: Vec<u8>,
+    extents: Vec<Extent>,
+}
+
+/// Reads a disk from its start to its end.
+struct Cutter {
+    disk: DiskSource,
+    length: u64,
+    position: u64,
+    /// The part that is being read.
+    part: Range<u64>,
+    /// What was read of an incremental disk.
+    changed: Vec<Range<u64>>,
+    small: Cut,
+    old: DiskMap,
+    new: DiskMap,
+    read_bytes: u64,
+}
+
+impl Cutter {
+    /// The next piece. It lies within one aligned blob.
+    fn piece(&mut self) -> io::Result<Option<Range<u64>>> {
+        if self.position >= self.part.end && self.position < self.length {
+            let unit = if self.disk.is_incremental { PART_BYTES_MIN } else { BLOB_BYTES };
+            let part = self.disk.source.next_part(self.position)?;
+            let part = part.unwrap_or(self.length..self.length);
+            self.part = part.start..part.end.next_multiple_of(unit).min(self.length);
+            let start = if part.is_empty() { self.length } else { part.start / unit * unit };
+            self.position = self.position.max(start);
+        }
+        let piece = self.position..self.part.end.min((self.position / BLOB_BYTES + 1) * BLOB_BYTES);
+        self.position = self.position.max(piece.end);
+        Ok(Some(piece).filter(|piece| !piece.is_empty()))
+    }
+
+    /// Reads about one blob, which is empty for zeros. `None` at the end of the disk.
+    fn cut(&mut self, mut content: Vec<u8>) -> io::Result<Option<Cut>> {
+        while let Some(piece) = self.piece()? {
+            content.resize((piece.end - piece.start) as usize, 0);
+            self.disk.source.read(piece.start, &mut content)?;
+            self.read_bytes += content.len() as u64;
+            match self.changed.last_mut() {
+                Some(last) if last.end == piece.start => last.end = piece.end,
+                _ => self.changed.push(piece.clone()),
+            }
+            let extent =
+                Extent { start: piece.start, length: content.len() as u32, blob: 0, offset: 0 };
+            if content.chunks(ZEROS.len()).all(|it| it == &ZEROS[..it.len()]) {
+                return Ok(Some(Cut::default()));
+            } else if content.len() as u64 == BLOB_BYTES {
+                return Ok(Some(Cut { content, extents: vec![extent] }));
+            }
+            let is_full = (self.small.content.len() + content.len()) as u64 > BLOB_BYTES;
+            let full = is_full.then(|| std::mem::take(&mut self.small));
+            self.small.extents.push(Extent { offset: self.small.content.len() as u32, ..extent });
+            self.small.content.extend_from_slice(&content);
+            if full.is_some() {
+                return Ok(full);
+            }
+        }
+        Ok(Some(std::mem::take(&mut self.small)).filter(|rest| !rest.content.is_empty()))
+    }
+}
+
+/// A backup that is being made. Until its last step, the repository only gets unused blobs.
+pub struct Create {
+    archive: Archive,
+    entry: Entry,
+    header: Header,
+    pruning: Pruning,
+    rewrites: bool,
+    cutters: VecDeque<Cutter>,
+    /// Blobs that the repository has, or gets in this step.
+    known: Mutex<HashSet<BlobId>>,
+    total_bytes: u64,
+}
+
+impl Create {
+    /// Prepares it. `config` describes the instance, with the disks in the same order.
+    ///
+    /// # Errors
+    /// When a disk cannot be measured, is too large, or does not continue the base.
+    pub fn new(
+        archive: Archive,
+        mut base: Base,
+        (uuid, instance, id, capture): (InstanceUuid, InstanceName, BackupId, Capture),
+        config: ExportConfig,
+        disks: Vec<DiskSource>,
+    ) -> Result<Self, BackupError> {
+        let known = base.disks.iter().flat_map(|(_, map)| map.blobs.iter().copied()).collect();
+        let mut cutters = VecDeque::new();
+        for (index, mut disk) in disks.into_iter().enumerate() {
+            let refuse = |why| Err(BackupError::Settings(format!("disk {index} {why}")));
+            let length = disk.source.length().map_err(failed("measure", "a disk"))?;
+            let is_same =
+                |it: &&mut (StoredDisk, _)| (it.0.uuid, it.0.bytes) == (disk.uuid, length);
+            let old = match base.disks.iter_mut().find(is_same) {
+                _ if length > DISK_SIZE_MAX.bytes() => return refuse("is larger than 16 TiB"),
+                _ if !disk.is_incremental => DiskMap::default(),
+                Some((_, map)) => std::mem::take(map),
+                None => return refuse("has another size than in the previous backup"),
+            };
+            let (changed, small, new) = Default::default();
+            let (position, part, read_bytes) = (0, 0..0, 0);
+            let cutter =
+                Cutter { disk, length, position, part, changed, small, old, new, read_bytes };
+            cutters.push_back(cutter);
+        }
+        Ok(Self {
+            entry: archive.entry(uuid, &instance, id),
+            header: Header {
+                instance,
+                capture,
+                config,
+                disks: vec![],
+                read_bytes: 0,
+                sent_bytes: 0,
+            },
+            total_bytes: cutters.iter().map(|it| it.length).sum(),
+            pruning: base.pruning,
+            rewrites: base.rewrites,
+            known: Mutex::new(known),
+            archive,
+            cutters,
+        })
+    }
+
+    /// Returns the id of the blob, and how many bytes were sent.
+    fn store(&self, content: &[u8]) -> Result<(BlobId, u64), BackupError> {
+        let id = self.archive.keys.id_of(content);
+        let name = blob_name(&id);
+        let is_new = self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        let has = || self.archive.store.has(&name).map_err(failed("look for", &name));
+        let is_needed = is_new && (self.rewrites || !has()?);
+        Ok((id, if is_needed { self.archive.put(&name, content)? } else { 0 }))
+    }
+
+    /// Returns whether the disk has ended.
+    fn advance(&mut self, cutter: &mut Cutter) -> Result<bool, BackupError> {
+        let disk = format!("disk {}", self.header.disks.len());
+        let buffers = Buffers::default();
+        let cuts = std::iter::from_fn(|| cutter.cut(buffers.take()).transpose()).take(STEP_BLOBS);
+        let stored = in_parallel(self.archive.store.n_workers(), cuts, |cut| {
+            let Cut { content, extents } = cut.map_err(failed("read", &disk))?;
+            let blob = (!content.is_empty()).then(|| self.store(&content)).transpose()?;
+            buffers.give(content);
+            Ok::<_, BackupError>(blob.map(|blob| (blob, extents)))
+        })?;
+        let has_ended = stored.len() < STEP_BLOBS;
+        for ((id, sent_bytes), extents) in stored.into_iter().flatten() {
+            let blob = cutter.new.blobs.len() as u32;
+            cutter.new.blobs.push(id);
+            cutter.new.extents.extend(extents.into_iter().map(|it| Extent { blob, ..it }));
+            self.header.sent_bytes += sent_bytes;
+        }
+        Ok(has_ended)
+    }
+
+    /// A map is always written, so that it does not rely on an older copy.
+    fn add_disk(&mut self, cutter: Cutter) -> Result<(), BackupError> {
+        let mut disk = StoredDisk { uuid: cutter.disk.uuid, bytes: cutter.length, map: Vec::new() };
+        let map = cutter.old.patched(&cutter.changed, cutter.new);
+        for part in map.encode().chunks(BLOB_BYTES as usize) {
+            let id = self.archive.keys.id_of(part);
+            self.header.sent_bytes += self.archive.put(&blob_name(&id), part)?;
+            disk.map.push(id);
+        }
+        self.header.read_bytes += cutter.read_bytes;
+        self.header.disks.push(disk);
+        Ok(())
+    }
+
+    fn finish(&self) -> Result<String, BackupError> {
+        let (archive, name) = (&self.archive, self.entry.name());
+        blob_directories()
+            .try_for_each(|it| archive.store.flush(&it).map_err(failed("flush", &it)))?;
+        // The cluster's lock does not hold back another cluster, or a node that was given up.
+        let unpruned = || match archive.pruning()? == self.pruning {
+            true => Ok(()),
+            false => Err(BackupError::Pruning),
+        };
+        unpruned()?;
+        if let Err(error) = archive.write(&name, &self.header).and_then(|()| unpruned()) {
+            archive.store.remove(&name).map_err(failed("remove", &name))?;
+            return Err(error);
+        }
+        if self.rewrites {
+            // If it stays, the next backup is a full one too.
+            let _removed = archive.store.remove(&self.entry.damage());
+        }
+        let Header { read_bytes, sent_bytes, .. } = self.header;
+        let [all, read, sent] = [self.total_bytes, read_bytes, sent_bytes].map(in_mib);
+        Ok(format!("Backup {} is complete: read {read} of {all}, sent {sent}", self.entry.id))
+    }
+}
+
+impl Work for Create {
+    fn step(&mut self) -> Result<Progress, BackupError> {
+        let Some(mut cutter) = self.cutters.pop_front() else {
+            return self.finish().map(Progress::Done);
+        };
+        if self.advance(&mut cutter)? {
+            self.add_disk(cutter)?;
+        } else {
+            self.cutters.push_front(cutter);
+        }
+        let left: u64 = self.cutters.iter().map(|it| it.length.saturating_sub(it.position)).sum();
+        Ok(Progress::of(self.total_bytes - left, self.total_bytes))
+    }
+}

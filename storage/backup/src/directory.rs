@@ -1,0 +1,102 @@
+//! A repository in a directory, which nodes usually share over NFS.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+use gantry_host::{durable, sparse};
+
+use crate::store::{OBJECT_BYTES_MAX, Store, blob_directories};
+
+const TEMPORARY: &str = "tmp";
+
+pub(crate) struct Directory(pub(crate) PathBuf);
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+impl Store for Directory {
+    /// Its parent must exist: a missing one is probably not mounted.
+    fn create(&self) -> io::Result<bool> {
+        let make = |name: &str| match DirBuilder::new().mode(0o700).create(self.0.join(name)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+            made => made,
+        };
+        make("")?;
+        let own = [TEMPORARY, "backups", "blobs"];
+        let is_foreign = |name: &String| name != "lost+found" && !own.contains(&name.as_str());
+        if self.list("", "")?.iter().any(is_foreign) {
+            return Ok(false);
+        }
+        for name in own.map(String::from).into_iter().chain(blob_directories()) {
+            // An interrupted attempt has left only empty directories.
+            let found = unless_missing(self.list(&name, ""))?.unwrap_or_default();
+            if found.iter().any(|it| name != "blobs" || it.len() != 2) {
+                return Ok(false);
+            }
+            make(&name)?;
+        }
+        durable::sync_parent(&self.0).and(self.flush("")).and(self.flush("blobs")).map(|()| true)
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let Some(file) = unless_missing(File::open(self.0.join(name)))? else { return Ok(None) };
+        let about = file.metadata()?;
+        // Like any other damage.
+        if !about.is_file() {
+            return Ok(Some(Vec::new()));
+        }
+        let mut bytes = Vec::with_capacity(about.len().min(OBJECT_BYTES_MAX) as usize);
+        file.take(OBJECT_BYTES_MAX).read_to_end(&mut bytes).map(|_| Some(bytes))
+    }
+
+    /// NFS asks its server when a file is opened, but answers `stat` from its cache.
+    fn has(&self, name: &str) -> io::Result<bool> {
+        unless_missing(File::open(self.0.join(name))).map(|file| file.is_some())
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let temporary = self.0.join(TEMPORARY).join(uuid::Uuid::new_v4().to_string());
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        // Pruning must still be possible when no more blobs fit.
+        let room = if name.starts_with("blobs") { sparse::check_reserve(&file) } else { Ok(()) };
+        let written = room.and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_all());
+        // The cache of a node is for its guests.
+        let written = written.and_then(|()| sparse::drop_cache(&file));
+        written.and_then(|()| fs::rename(&temporary, self.0.join(name))).inspect_err(|_| {
+            let _pruned_later = fs::remove_file(&temporary);
+        })
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        unless_missing(fs::remove_file(self.0.join(name))).map(drop)
+    }
+
+    /// A missing directory is an error: without `backups`, all blobs would look unused.
+    fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(self.0.join(directory))? {
+            names.extend(entry?.file_name().into_string().ok().filter(|it| it.starts_with(prefix)));
+        }
+        Ok(names)
+    }
+
+    fn flush(&self, directory: &str) -> io::Result<()> {
+        File::open(self.0.join(directory))?.sync_all()
+    }
+
+    fn clean(&self) -> io::Result<()> {
+        let mut own = self.list(TEMPORARY, "")?;
+        own.retain(|name| name.parse::<uuid::Uuid>().is_ok());
+        own.iter().try_for_each(|name| self.remove(&format!("{TEMPORARY}/{name}")))
+    }
+
+    fn n_workers(&self) -> usize {
+        4
+    }
+}

@@ -1,0 +1,81 @@
+//! Repositories of deduplicated, encrypted backups of disks.
+//!
+//! ```text
+//! repository          its id; proves the key
+//! pruning             changes whenever blobs are deleted
+//! backups/HASH-ID-S   the header of a backup; HASH and S stand for its instance's name and id
+//! backups/HASH-damage left by a verification: the next backup of this name relies on nothing
+//! blobs/AB/AB…        at most 1 MiB of a disk or of a map, named by a keyed hash of the content
+//! ```
+//!
+//! A header names the map of each disk, and the map says which blob holds which bytes. So a backup
+//! never depends on another one. *Invariant: a header is written after all its blobs are durable,
+//! and removed before any of them.*
+//!
+//! Long operations are [`Work`], which the caller advances step by step. All calls block their
+//! thread. Deliberately absent: guests, volumes and locks of the cluster.
+
+#![warn(missing_docs)]
+
+mod create;
+mod directory;
+mod error;
+mod map;
+mod nbd;
+mod prune;
+mod reader;
+mod repository;
+mod restore;
+mod s3;
+mod seal;
+mod source;
+mod store;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub use create::{Base, Create, DiskSource};
+pub use error::BackupError;
+pub use nbd::NbdSource;
+pub use prune::Prune;
+pub use reader::Reader;
+pub use repository::Archive;
+pub use restore::Restore;
+pub use source::{Head, Source};
+pub use verify::Verify;
+
+/// A long operation. Nothing happens between its steps.
+pub trait Work: Send {
+    /// Handles a few dozen MiB. It must not be called again after an error or its end.
+    ///
+    /// # Errors
+    /// When the repository or a disk fails.
+    fn step(&mut self) -> Result<Progress, BackupError>;
+
+    /// Takes back what would hinder others, after a failure or a cancel.
+    ///
+    /// # Errors
+    /// When the repository fails.
+    fn abandon(&mut self) -> Result<(), BackupError> {
+        Ok(())
+    }
+}
+
+/// How far [`Work`] is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// In hundredths of a percent.
+    Part(u64),
+    /// With a summary for people.
+    Done(String),
+}
+
+impl Progress {
+    fn of(done: u64, all: u64) -> Self {
+        Self::Part((u128::from(done) * 10_000 / u128::from(all.max(1))).min(10_000) as u64)
+    }
+}
+
+fn in_mib(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}

@@ -1,0 +1,265 @@
+//! The client's side of NBD, for reading with block status. The server is a QEMU that its guest may
+//! have taken over, so every length is checked. The numbers are from `doc/proto.md` of nbd.
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Write};
+use std::ops::Range;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::source::Source;
+
+/// How long the server may be silent. Lower fails backups while a storage recovers.
+const SILENCE: Duration = Duration::from_secs(300);
+
+/// Longest reply without data of the disk. QEMU sends at most 1 MiB of extents.
+const REPLY_BYTES_MAX: usize = 2 << 20;
+
+/// How many bytes one question about the status covers.
+const STATUS_BYTES: u64 = 1 << 30;
+
+const OPTION_GO: u32 = 7;
+const OPTION_STRUCTURED: u32 = 8;
+const OPTION_CONTEXT: u32 = 10;
+const REPLY_ACK: u32 = 1;
+const READ: u16 = 0;
+const BLOCK_STATUS: u16 = 7;
+const DO_NOT_FRAGMENT: u16 = 1 << 2;
+const CHUNK_NONE: u16 = 0;
+const CHUNK_DATA: u16 = 1;
+const CHUNK_STATUS: u16 = 5;
+
+/// An export of QEMU.
+pub struct NbdSource<S = UnixStream> {
+    stream: S,
+    length: u64,
+    has_bitmap: bool,
+    piece_bytes: Option<u64>,
+    /// What has to be read before `known_until`.
+    parts: VecDeque<Range<u64>>,
+    known_until: u64,
+}
+
+fn broken() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the hypervisor has broken the NBD protocol")
+}
+
+fn said(text: &[u8]) -> io::Error {
+    let text: String = String::from_utf8_lossy(text).chars().take(200).collect();
+    io::Error::other(format!("the hypervisor says: {}", text.replace(char::is_control, " ")))
+}
+
+fn counted(text: &str) -> Vec<u8> {
+    [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
+}
+
+impl NbdSource {
+    /// Its parts are those that are set in the dirty `bitmap`, or without one those with data.
+    ///
+    /// # Errors
+    /// When the server does not offer that.
+    pub fn connect(socket: &Path, export: &str, bitmap: Option<&str>) -> io::Result<Self> {
+        let stream = UnixStream::connect(socket)?;
+        stream.set_read_timeout(Some(SILENCE)).and(stream.set_write_timeout(Some(SILENCE)))?;
+        let mut source = Self::on(stream, 0, bitmap.is_some());
+        if source.take::<18>()?[..16] != *b"NBDMAGICIHAVEOPT" {
+            return Err(broken());
+        }
+        // The newer form of the handshake, without the zeros at its end.
+        source.stream.write_all(&3_u32.to_be_bytes())?;
+        source.option(OPTION_STRUCTURED, &[])?;
+        let context =
+            bitmap.map_or("base:allocation".into(), |it| format!("qemu:dirty-bitmap:{it}"));
+        let query = [counted(export), 1_u32.to_be_bytes().to_vec(), counted(&context)].concat();
+        if source.option(OPTION_CONTEXT, &query)?.len() != 1 {
+            return Err(io::Error::other(format!("the hypervisor does not offer {context}")));
+        }
+        let infos = source.option(OPTION_GO, &[counted(export), vec![0, 0]].concat())?;
+        let length = infos.iter().find_map(|info| info.strip_prefix(&[0, 0])?.first_chunk());
+        source.length = u64::from_be_bytes(*length.ok_or_else(broken)?);
+        Ok(source)
+    }
+}
+
+impl<S: Read + Write> NbdSource<S> {
+    fn on(stream: S, length: u64, has_bitmap: bool) -> Self {
+        let (piece_bytes, parts) = (None, VecDeque::new());
+        Self { stream, length, has_bitmap, piece_bytes, parts, known_until: 0 }
+    }
+
+    /// For a server that answers correctly only within aligned pieces of this size. It is not asked
+    /// for holes, so they are read too.
+    #[must_use]
+    pub fn in_pieces(self, piece_bytes: Option<u64>) -> Self {
+        Self { piece_bytes, ..self }
+    }
+
+    fn read_piece(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        let part = offset..offset + bytes.len() as u64;
+        let (length, is_done) = self.request([DO_NOT_FRAGMENT, READ], part, CHUNK_DATA)?;
+        if length != 8 + bytes.len() || self.take()? != offset.to_be_bytes() {
+            return Err(broken());
+        }
+        self.stream.read_exact(bytes).and_then(|()| self.end(is_done))
+    }
+
+    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.stream.read_exact(&mut bytes).map(|()| bytes)
+    }
+
+    fn payload(&mut self, length: usize) -> io::Result<Vec<u8>> {
+        if length > REPLY_BYTES_MAX {
+            return Err(broken());
+        }
+        let mut bytes = vec![0; length];
+        self.stream.read_exact(&mut bytes).map(|()| bytes)
+    }
+
+    /// Returns the replies before the acknowledgement.
+    fn option(&mut self, option: u32, data: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let head = [option, data.len() as u32].map(u32::to_be_bytes);
+        self.stream.write_all(&[b"IHAVEOPT", head.as_flattened(), data].concat())?;
+        let mut replies = Vec::new();
+        while replies.len() < 8 {
+            let head = self.take::<20>()?;
+            let [kind, length] = [3, 4].map(|n| u32::from_be_bytes(head.as_chunks().0[n]));
+            match (kind, self.payload(length as usize)?) {
+                (REPLY_ACK, _) => return Ok(replies),
+                (0x8000_0000.., text) => return Err(said(&text)),
+                (_, reply) => replies.push(reply),
+            }
+        }
+        Err(broken())
+    }
+
+    /// Sends a request that has one chunk as its answer. Returns the chunk's length, and whether
+    /// the reply ends with it.
+    fn request(
+        &mut self,
+        command: [u16; 2],
+        part: Range<u64>,
+        kind: u16,
+    ) -> io::Result<(usize, bool)> {
+        let length = u32::try_from(part.end - part.start).map_err(io::Error::other)?;
+        let (command, offset) = (command.map(u16::to_be_bytes), part.start.to_be_bytes());
+        let magic = 0x2560_9513_u32.to_be_bytes();
+        let request = [&magic, command.as_flattened(), &offset, &offset, &length.to_be_bytes()];
+        self.stream.write_all(&request.concat())?;
+        self.chunk(kind)
+    }
+
+    fn chunk(&mut self, expected: u16) -> io::Result<(usize, bool)> {
+        let head = self.take::<20>()?;
+        let [magic, kind, length] = [0, 1, 4].map(|n| u32::from_be_bytes(head.as_chunks().0[n]));
+        match kind as u16 {
+            _ if magic != 0x668e_33ef => Err(broken()),
+            0x8000.. => Err(said(self.payload(length as usize)?.get(6..).unwrap_or_default())),
+            found if found == expected => Ok((length as usize, (kind >> 16) & 1 == 1)),
+            _ => Err(broken()),
+        }
+    }
+
+    fn end(&mut self, is_done: bool) -> io::Result<()> {
+        if is_done || self.chunk(CHUNK_NONE)? == (0, true) { Ok(()) } else { Err(broken()) }
+    }
+
+    fn ask_status(&mut self, from: u64) -> io::Result<()> {
+        let end = self.length.min(from.saturating_add(STATUS_BYTES));
+        let (length, is_done) = self.request([0, BLOCK_STATUS], from..end, CHUNK_STATUS)?;
+        let (payload, mut at) = (self.payload(length)?, from);
+        self.end(is_done)?;
+        for extent in payload.get(4..).unwrap_or_default().as_chunks::<8>().0 {
+            let [length, flags] = [0, 1].map(|n| u32::from_be_bytes(extent.as_chunks().0[n]));
+            let part = at..end.min(at.saturating_add(length.into()));
+            at = part.end;
+            // A bitmap says dirty in bit 0; the allocation says zeros in bit 1.
+            let is_wanted = if self.has_bitmap { flags & 1 != 0 } else { flags & 2 == 0 };
+            self.parts.extend(Some(part).filter(|part| is_wanted && !part.is_empty()));
+        }
+        self.known_until = at;
+        if at == from { Err(broken()) } else { Ok(()) }
+    }
+}
+
+impl<S: Read + Write + Send + Sync> Source for NbdSource<S> {
+    fn length(&mut self) -> io::Result<u64> {
+        Ok(self.length)
+    }
+
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+        if self.piece_bytes.is_some() && !self.has_bitmap {
+            return Ok(Some(from..self.length).filter(|rest| !rest.is_empty()));
+        }
+        loop {
+            match self.parts.front() {
+                Some(part) if part.end > from => return Ok(Some(part.clone())),
+                Some(_) => drop(self.parts.pop_front()),
+                None if self.known_until.max(from) >= self.length => return Ok(None),
+                None => self.ask_status(self.known_until.max(from))?,
+            }
+        }
+    }
+
+    fn read(&mut self, mut offset: u64, mut bytes: &mut [u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let room = self.piece_bytes.map_or(u64::MAX, |unit| unit - offset % unit);
+            let (piece, rest) = bytes.split_at_mut(room.min(bytes.len() as u64) as usize);
+            self.read_piece(offset, piece)?;
+            (offset, bytes) = (offset + piece.len() as u64, rest);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod fuzz {
+    use super::*;
+
+    struct Script<'a>(&'a [u8]);
+
+    impl Read for Script<'_> {
+        fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+            Read::read(&mut self.0, bytes)
+        }
+    }
+
+    impl Write for Script<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_read_in_pieces_crosses_no_boundary() {
+        let data = |(offset, length): (u64, u8)| {
+            let head = [0x668e_33ef, 0x1_0001, 0, 0, 8 + u32::from(length)].map(u32::to_be_bytes);
+            [head.as_flattened(), &offset.to_be_bytes(), &vec![length; length.into()]].concat()
+        };
+        let (reply, mut bytes) = ([(3, 1), (4, 4), (8, 2)].map(data).concat(), [0; 7]);
+        let mut source = NbdSource::on(Script(&reply), 16, true).in_pieces(Some(4));
+        source.read(3, &mut bytes).expect("read");
+        assert_eq!(bytes, [1, 4, 4, 4, 4, 2, 2]);
+    }
+
+    #[test]
+    fn a_server_that_needs_pieces_is_not_asked_for_holes() {
+        let mut source = NbdSource::on(Script(&[]), 16, false).in_pieces(Some(4));
+        assert_eq!(source.next_part(4).expect("no request"), Some(4..16));
+    }
+
+    #[test]
+    fn any_status_stays_inside_the_disk() {
+        bolero::check!().for_each(|bytes: &[u8]| {
+            let head = [0x668e_33ef, 0x1_0005, 0, 0, bytes.len() as u32].map(u32::to_be_bytes);
+            let reply = [head.as_flattened(), bytes].concat();
+            let part = NbdSource::on(Script(&reply), 1 << 28, true).next_part(0);
+            assert!(part.ok().flatten().is_none_or(|it| !it.is_empty() && it.end <= 1 << 28));
+        });
+    }
+}

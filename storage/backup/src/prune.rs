@@ -1,0 +1,194 @@
+//! Removing backups, and then the blobs that no backup needs.
+
+use std::collections::HashSet;
+
+use gantry_model::backups::{BackupId, Retention, Victims};
+use uuid::Uuid;
+
+use crate::error::{BackupError, failed};
+use crate::repository::{Archive, BACKUPS, Entry, Header, Pruning, blob_name};
+use crate::seal::BlobId;
+use crate::store::{blob_directories, in_parallel};
+use crate::{Progress, Work};
+
+/// How many objects a step removes.
+const STEP_OBJECTS: usize = 256;
+
+/// How many removed backups are named. The others are counted.
+const NAMED_MAX: usize = 10;
+
+/// A prune under way. No backup can be made meanwhile.
+pub struct Prune {
+    archive: Archive,
+    mark: Pruning,
+    doomed: Vec<Entry>,
+    /// Whether somebody has named them. Others only go if all that remain can be read.
+    is_chosen: bool,
+    removed: Vec<BackupId>,
+    /// The backups that remain, and whose blobs are not marked yet.
+    unmarked: Vec<Entry>,
+    n_kept: usize,
+    /// To save memory, only the beginnings of the ids: a collision only keeps a blob.
+    used: HashSet<u64>,
+    unswept: Vec<String>,
+    unused: Vec<String>,
+    n_freed: usize,
+}
+
+fn short(id: &BlobId) -> u64 {
+    u64::from_le_bytes(id.as_chunks().0[0])
+}
+
+fn expired(mut all: Vec<Entry>, keep: Retention) -> Vec<Entry> {
+    let of_instance = |own: &[Entry]| {
+        let kept = keep.kept(own.iter().map(|entry| entry.id));
+        own.iter().filter(|entry| !kept.contains(&entry.id)).cloned().collect::<Vec<_>>()
+    };
+    all.sort_by(|a, b| (&a.owner, a.series).cmp(&(&b.owner, b.series)));
+    let series = all.chunk_by(|a, b| (&a.owner, a.series) == (&b.owner, b.series));
+    series.flat_map(of_instance).collect()
+}
+
+impl Archive {
+    /// Sorted.
+    fn doomed(&self, victims: &Victims, keep: Retention) -> Result<Vec<Entry>, BackupError> {
+        let mut doomed = match victims {
+            Victims::Expired => expired(self.entries(None)?, keep),
+            Victims::Instance(name) => self.entries(Some(name))?,
+            Victims::Backups(ids) => {
+                let mut all = self.entries(None)?;
+                all.retain(|entry| ids.contains(&entry.id));
+                let is_ambiguous =
+                    |id: &&BackupId| all.iter().filter(|it| it.id == **id).count() > 1;
+                if let Some(id) = ids.iter().find(is_ambiguous) {
+                    return Err(BackupError::Settings(format!("several backups have the id {id}")));
+                }
+                all
+            }
+        };
+        doomed.sort();
+        Ok(doomed)
+    }
+
+    /// The backups that a [`Prune`] would remove now.
+    ///
+    /// # Errors
+    /// When an id is ambiguous, or the repository is out of reach.
+    pub fn victims(
+        &self,
+        victims: &Victims,
+        keep: Retention,
+    ) -> Result<Vec<BackupId>, BackupError> {
+        Ok(self.doomed(victims, keep)?.into_iter().map(|entry| entry.id).collect())
+    }
+}
+
+impl Prune {
+    /// Chooses the backups, and marks the repository.
+    ///
+    /// # Errors
+    /// When an id is ambiguous, or the repository is out of reach.
+    pub fn new(archive: Archive, victims: &Victims, keep: Retention) -> Result<Self, BackupError> {
+        // A repeated call finds its victims gone.
+        let doomed = archive.doomed(victims, keep)?;
+        let (removed, unmarked, used, unused) = Default::default();
+        let mut prune = Self {
+            mark: Pruning { is_active: true, token: Uuid::new_v4() },
+            unswept: blob_directories().collect(),
+            is_chosen: *victims != Victims::Expired,
+            n_kept: 0,
+            n_freed: 0,
+            archive,
+            doomed,
+            removed,
+            unmarked,
+            used,
+            unused,
+        };
+        // A backup that ends after this listing sees the mark, and removes itself.
+        let all = prune.archive.set_pruning(prune.mark).and_then(|()| prune.archive.entries(None));
+        prune.unmarked = all.inspect_err(|_| drop(prune.abandon()))?;
+        prune.unmarked.retain(|entry| prune.doomed.binary_search(entry).is_err());
+        prune.n_kept = prune.unmarked.len();
+        Ok(prune)
+    }
+
+    fn remove(&self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
+        // Another prune has taken over, and may have let backups begin again.
+        if self.archive.pruning()? != self.mark {
+            return Err(BackupError::Pruning);
+        }
+        let store = &self.archive.store;
+        let remove = |name: String| store.remove(&name).map_err(failed("remove", &name));
+        in_parallel(store.n_workers(), names, remove).map(drop)
+    }
+
+    fn mark_blobs(&mut self, entry: &Entry) -> Result<(), BackupError> {
+        for disk in self.archive.read::<Header>(&entry.name())?.disks {
+            self.used.extend(self.archive.map(&disk)?.blobs.iter().chain(&disk.map).map(short));
+        }
+        Ok(())
+    }
+
+    fn find_unused(&mut self, directory: &str) -> Result<(), BackupError> {
+        let names = self.archive.store.list(directory, "").map_err(failed("list", directory))?;
+        let ids = names.iter().filter_map(|name| blake3::Hash::from_hex(name).ok());
+        let unused = ids.map(BlobId::from).filter(|id| !self.used.contains(&short(id)));
+        self.unused = unused.map(|id| blob_name(&id)).collect();
+        Ok(())
+    }
+
+    fn summary(&self) -> String {
+        let named: String =
+            self.removed.iter().take(NAMED_MAX).map(|id| format!(" {id}")).collect();
+        let (n_removed, Self { n_kept, n_freed, .. }) = (self.removed.len(), self);
+        let more = if n_removed > NAMED_MAX { " ..." } else { "" };
+        let colon = if n_removed > 0 { ":" } else { "" };
+        format!(
+            "Kept {n_kept} backup(s); removed {n_freed} unused blob(s) and {n_removed} \
+             backup(s){colon}{named}{more}"
+        )
+    }
+}
+
+impl Work for Prune {
+    fn step(&mut self) -> Result<Progress, BackupError> {
+        if !self.doomed.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
+            let next = self.doomed.split_off(self.doomed.len().saturating_sub(STEP_OBJECTS));
+            self.remove(next.iter().map(Entry::name))?;
+            self.removed.extend(next.iter().map(|entry| entry.id));
+        } else if let Some(entry) = self.unmarked.pop() {
+            match self.mark_blobs(&entry) {
+                Err(error) if error.is_loss() && self.is_chosen => {
+                    let why =
+                        format!(". No space is freed while backup {} is unreadable", entry.id);
+                    return self.abandon().map(|()| Progress::Done(self.summary() + &why));
+                }
+                Err(error) if error.is_loss() => {
+                    return Err(BackupError::Unreadable(entry.id, Box::new(error)));
+                }
+                marked => marked?,
+            }
+        } else if !self.unused.is_empty() {
+            let next = self.unused.split_off(self.unused.len().saturating_sub(STEP_OBJECTS));
+            self.n_freed += next.len();
+            // Otherwise a crash could bring a header back without its blobs.
+            self.archive.store.flush(BACKUPS).map_err(failed("flush", BACKUPS))?;
+            self.remove(next.into_iter())?;
+        } else if let Some(directory) = self.unswept.pop() {
+            self.find_unused(&directory)?;
+        } else {
+            self.archive.store.clean().map_err(failed("remove", "temporary files"))?;
+            return self.abandon().map(|()| Progress::Done(self.summary()));
+        }
+        let all = self.n_kept + 256;
+        Ok(Progress::of((all - self.unmarked.len() - self.unswept.len()) as u64, all as u64))
+    }
+
+    fn abandon(&mut self) -> Result<(), BackupError> {
+        if self.archive.pruning()? != self.mark {
+            return Ok(());
+        }
+        self.archive.set_pruning(Pruning { is_active: false, ..self.mark })
+    }
+}

@@ -1,0 +1,87 @@
+//! Reading any part of the disks of a backup, without restoring them.
+
+use std::collections::VecDeque;
+
+use gantry_model::backups::BackupId;
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::DiskRequest;
+
+use crate::error::BackupError;
+use crate::map::DiskMap;
+use crate::repository::{Archive, blob_name};
+use crate::seal::BlobId;
+
+/// How many blobs stay in memory. A file system reads its directories again and again.
+const CACHED_BLOBS: usize = 64;
+
+/// The disks that the guest of a backup saw, numbered from 0.
+pub struct Reader {
+    archive: Archive,
+    id: BackupId,
+    /// With their lengths.
+    disks: Vec<(u64, DiskMap)>,
+    /// The one that was used last is at the back.
+    cache: VecDeque<(BlobId, Vec<u8>)>,
+}
+
+impl Reader {
+    /// Of the backup with this id, by default the latest.
+    ///
+    /// # Errors
+    /// When there is none, or its header or a map cannot be read.
+    pub fn new(
+        archive: Archive,
+        name: &InstanceName,
+        id: Option<BackupId>,
+    ) -> Result<Self, BackupError> {
+        let ((id, header), mut disks) = (archive.header(name, id)?, Vec::new());
+        for (index, disk) in header.disks.iter().enumerate() {
+            let name = header.config.get("instance", &format!("disk{index}_name"));
+            if !(DiskRequest { name: name.map(str::to_owned), ..Default::default() }).is_firmware()
+            {
+                disks.push((disk.bytes, archive.map(disk)?));
+            }
+        }
+        Ok(Self { archive, id, disks, cache: VecDeque::new() })
+    }
+
+    /// Which backup it is.
+    #[must_use]
+    pub fn id(&self) -> BackupId {
+        self.id
+    }
+
+    /// The bytes of each disk.
+    #[must_use]
+    pub fn lengths(&self) -> Vec<u64> {
+        self.disks.iter().map(|(length, _)| *length).collect()
+    }
+
+    /// Fills the buffer. What the backup does not cover is zeros.
+    ///
+    /// # Errors
+    /// When a blob cannot be read.
+    pub fn read(&mut self, disk: usize, start: u64, bytes: &mut [u8]) -> Result<(), BackupError> {
+        bytes.fill(0);
+        let Some((_, map)) = self.disks.get(disk) else { return Ok(()) };
+        let first = map.extents.partition_point(|extent| extent.end() <= start);
+        let wanted = start..start.saturating_add(bytes.len() as u64);
+        for part in map.extents[first..].iter().map_while(|extent| extent.part(wanted.clone())) {
+            let id = map.blobs[part.blob as usize];
+            let cached = self.cache.iter().position(|(cached, _)| *cached == id);
+            let content = match cached.and_then(|place| self.cache.remove(place)) {
+                Some((_, content)) => content,
+                None => self.archive.blob(&id)?,
+            };
+            let length = part.length as usize;
+            let found = content.get(part.offset as usize..).and_then(|rest| rest.get(..length));
+            let found = found.ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
+            bytes[(part.start - start) as usize..][..length].copy_from_slice(found);
+            self.cache.push_back((id, content));
+            if self.cache.len() > CACHED_BLOBS {
+                self.cache.pop_front();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,304 @@
+//! An open repository: its headers, maps and blobs.
+
+use std::collections::BTreeMap;
+
+use gantry_model::backups::{
+    ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, Place, Repository, SECRET_KEY,
+};
+use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::names::InstanceName;
+use gantry_model::objects::Capture;
+use gantry_model::units::MiB;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::directory::Directory;
+use crate::error::{BackupError, failed};
+use crate::map::DiskMap;
+use crate::s3::S3;
+use crate::seal::{BlobId, Keys};
+use crate::store::{Buffers, Store, in_parallel};
+
+type Done<T = ()> = Result<T, BackupError>;
+
+const FIRST: &str = "repository";
+const PRUNING: &str = "pruning";
+pub(crate) const BACKUPS: &str = "backups";
+
+/// What a backup consists of. It is stored as JSON.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Header {
+    pub(crate) instance: InstanceName,
+    pub(crate) capture: Capture,
+    pub(crate) config: ExportConfig,
+    pub(crate) disks: Vec<StoredDisk>,
+    pub(crate) read_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StoredDisk {
+    pub(crate) uuid: DiskUuid,
+    /// As its guest saw it: a storage may have rounded it up.
+    pub(crate) bytes: u64,
+    /// The blobs that contain its map.
+    pub(crate) map: Vec<BlobId>,
+}
+
+/// A backup is only valid if this was the same, and not active, from its start to its end.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pruning {
+    pub(crate) is_active: bool,
+    pub(crate) token: Uuid,
+}
+
+/// The name of a header.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Entry {
+    pub(crate) owner: String,
+    pub(crate) id: BackupId,
+    /// As in [`BackupInfo::series`].
+    pub(crate) series: u64,
+}
+
+impl Entry {
+    pub(crate) fn name(&self) -> String {
+        format!("{BACKUPS}/{}-{}-{:x}", self.owner, self.id, self.series)
+    }
+
+    /// The object that says that a backup of this name was found damaged.
+    pub(crate) fn damage(&self) -> String {
+        format!("{BACKUPS}/{}-damage", self.owner)
+    }
+}
+
+pub(crate) fn blob_name(id: &BlobId) -> String {
+    format!("blobs/{:02x}/{}", id[0], blake3::Hash::from(*id).to_hex())
+}
+
+/// A repository whose key has been checked.
+pub struct Archive {
+    pub(crate) store: Box<dyn Store>,
+    pub(crate) keys: Keys,
+    pub(crate) id: Uuid,
+    sealing: Buffers,
+}
+
+impl Archive {
+    fn unchecked(repository: &Repository) -> Done<Self> {
+        let secret = |name| {
+            let missing = || BackupError::Settings(format!("the repository has no {name}"));
+            repository.secrets.reveal(name).ok_or_else(missing)
+        };
+        let store: Box<dyn Store> = match Place::parse(&repository.place) {
+            Ok(Place::Directory(path)) => Box::new(Directory(path.into())),
+            Ok(Place::S3(place)) => {
+                let keys = [secret(ACCESS_KEY)?, secret(SECRET_KEY)?];
+                let made = S3::new(&place, &repository.region, keys);
+                Box::new(made.map_err(failed("use", &repository.place))?)
+            }
+            Err(why) => return Err(BackupError::Settings(why)),
+        };
+        Ok(Self {
+            store,
+            keys: Keys::new(secret(KEY)?),
+            id: Uuid::nil(),
+            sealing: Buffers::default(),
+        })
+    }
+
+    /// Opens a repository that exists.
+    ///
+    /// # Errors
+    /// When it is out of reach or does not exist, or has another key.
+    pub fn open(repository: &Repository) -> Done<Self> {
+        let (archive, place) = (Self::unchecked(repository)?, repository.place.clone());
+        match archive.read(FIRST) {
+            Ok(id) => Ok(Self { id, ..archive }),
+            Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(place)),
+            Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(place)),
+            Err(BackupError::Io { source, .. }) => Err(failed("open", &place)(source)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates a repository, and returns true; or checks the key of one that exists.
+    ///
+    /// # Errors
+    /// Those of [`Archive::open`], or when its place contains something else.
+    pub fn create(repository: &Repository) -> Done<bool> {
+        let Err(BackupError::NoRepository(place)) = Self::open(repository) else {
+            return Self::open(repository).map(|_| false);
+        };
+        let archive = Self::unchecked(repository)?;
+        if !archive.store.create().map_err(failed("create", &place))? {
+            return Err(BackupError::NotEmpty(place));
+        }
+        archive.write(FIRST, &Uuid::new_v4()).map(|()| true)
+    }
+
+    /// Tells it from other repositories, whatever their names are.
+    #[must_use]
+    pub fn id(&self) -> Uuid {
+        self.id
+    }
+
+    fn get(&self, name: &str) -> Done<Vec<u8>> {
+        let object = self.store.get(name).map_err(failed("read", name))?;
+        let object = object.ok_or_else(|| BackupError::Missing(name.to_owned()))?;
+        self.keys.open(name, object).ok_or_else(|| BackupError::Damaged(name.to_owned()))
+    }
+
+    /// Returns how many bytes were sent.
+    pub(crate) fn put(&self, name: &str, content: &[u8]) -> Done<u64> {
+        let mut buffer = self.sealing.take();
+        let object = self.keys.seal(name, content, &mut buffer).map_err(failed("write", name))?;
+        let sent = self.store.put(name, object).map(|()| object.len() as u64);
+        self.sealing.give(buffer);
+        sent.map_err(failed("write", name))
+    }
+
+    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> Done<T> {
+        serde_json::from_slice(&self.get(name)?).map_err(|_| BackupError::Damaged(name.to_owned()))
+    }
+
+    /// Writes an object durably.
+    pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> Done {
+        let text = serde_json::to_vec(value).map_err(|it| failed("write", name)(it.into()))?;
+        self.put(name, &text)?;
+        self.store.flush(name.rsplit_once('/').unwrap_or_default().0).map_err(failed("flush", name))
+    }
+
+    pub(crate) fn blob(&self, id: &BlobId) -> Done<Vec<u8>> {
+        let name = blob_name(id);
+        let content = self.get(&name)?;
+        if self.keys.id_of(&content) == *id { Ok(content) } else { Err(BackupError::Damaged(name)) }
+    }
+
+    pub(crate) fn map(&self, disk: &StoredDisk) -> Done<DiskMap> {
+        let parts = disk.map.iter().map(|id| self.blob(id)).collect::<Done<Vec<_>>>()?;
+        let damaged = || BackupError::Damaged(format!("the map of disk {}", disk.uuid));
+        DiskMap::decode(&parts.concat(), disk.bytes).ok_or_else(damaged)
+    }
+
+    /// A damaged marker counts as active, and is replaced by the next prune.
+    pub(crate) fn pruning(&self) -> Done<Pruning> {
+        match self.read(PRUNING) {
+            Err(BackupError::Missing(_)) => Ok(Pruning::default()),
+            Err(BackupError::Damaged(_)) => Ok(Pruning { is_active: true, token: Uuid::nil() }),
+            other => other,
+        }
+    }
+
+    pub(crate) fn set_pruning(&self, pruning: Pruning) -> Done {
+        self.write(PRUNING, &pruning)
+    }
+
+    pub(crate) fn entry(&self, uuid: InstanceUuid, name: &InstanceName, id: BackupId) -> Entry {
+        let series = u64::from_le_bytes(self.keys.id_of(uuid.0.as_bytes()).as_chunks().0[0]);
+        // JSON has numbers of 53 bits.
+        Entry { owner: self.keys.hide(name.as_str()), id, series: series >> 16 }
+    }
+
+    /// The backup with this id, by default the latest.
+    pub(crate) fn header(
+        &self,
+        name: &InstanceName,
+        id: Option<BackupId>,
+    ) -> Done<(BackupId, Header)> {
+        let entry = self.chosen(Some(name), id)?.pop();
+        let entry = entry.ok_or_else(|| BackupError::NoBackup(name.to_string()))?;
+        Ok((entry.id, self.read(&entry.name())?))
+    }
+
+    /// The backups of an instance or of all, sorted by instance and time.
+    pub(crate) fn entries(&self, instance: Option<&InstanceName>) -> Done<Vec<Entry>> {
+        let prefix = instance.map(|name| self.keys.hide(name.as_str())).unwrap_or_default();
+        let names = self.store.list(BACKUPS, &prefix).map_err(failed("list", BACKUPS))?;
+        let parse = |name: &String| {
+            let [owner, id, series] = name.split('-').collect::<Vec<_>>()[..] else { return None };
+            let (id, series) = (id.parse().ok()?, u64::from_str_radix(series, 16).ok()?);
+            (owner.len() == 32).then(|| Entry { owner: owner.to_owned(), id, series })
+        };
+        let mut all: Vec<_> = names.iter().filter_map(parse).collect();
+        all.sort();
+        Ok(all)
+    }
+
+    /// The same, or only the one with this id. It is an error if a choice matches nothing.
+    pub(crate) fn chosen(
+        &self,
+        instance: Option<&InstanceName>,
+        id: Option<BackupId>,
+    ) -> Done<Vec<Entry>> {
+        let mut all = self.entries(instance)?;
+        all.retain(|entry| id.is_none_or(|id| id == entry.id));
+        if all.is_empty() && (id.is_some() || instance.is_some()) {
+            let id = id.map(|id| format!(" {id}")).unwrap_or_default();
+            let of = instance
+                .map(|name| format!(" of an instance with the full name {name}"))
+                .unwrap_or_default();
+            return Err(BackupError::NoBackup(format!("backup{id}{of}")));
+        }
+        Ok(all)
+    }
+
+    /// Whether a backup is complete.
+    ///
+    /// # Errors
+    /// When the repository is out of reach.
+    pub fn has(&self, instance: &InstanceName, id: BackupId) -> Done<bool> {
+        Ok(self.entries(Some(instance))?.iter().any(|entry| entry.id == id))
+    }
+
+    /// Describes a backup, by default the latest, like an export of whole disks. Its stamp is the
+    /// id, and its dumps are named after the disks.
+    ///
+    /// # Errors
+    /// When there is none, or its header cannot be read.
+    pub fn find(&self, instance: &InstanceName, id: Option<BackupId>) -> Done<FoundExport> {
+        let (id, Header { mut config, disks, .. }) = self.header(instance, id)?;
+        let mut dump_bytes = BTreeMap::new();
+        for (index, disk) in disks.iter().enumerate() {
+            let key = format!("disk{index}_size");
+            let configured = config.get("instance", &key).and_then(|it| it.parse().ok());
+            let size = MiB(disk.bytes.div_ceil(1 << 20).max(configured.unwrap_or_default()));
+            config.set("instance", key, size.0);
+            dump_bytes.insert(disk.uuid.to_string(), size.bytes());
+        }
+        Ok(FoundExport { path: id.to_string(), stamp: id.0, dump_bytes, config })
+    }
+
+    /// All backups of an instance, or the latest of each instance.
+    ///
+    /// # Errors
+    /// When the repository is out of reach, or there are too many.
+    pub fn catalog(&self, instance: Option<&InstanceName>) -> Done<Vec<BackupInfo>> {
+        let all = self.entries(instance)?;
+        let groups = all.chunk_by(|a, b| instance.is_none() && a.owner == b.owner);
+        let rows: Vec<_> = groups.filter_map(|it| Some((it.last()?, it.len()))).collect();
+        if rows.len() > CATALOG_ROWS_MAX {
+            let text = format!("the catalog has more than {CATALOG_ROWS_MAX} rows");
+            return Err(BackupError::Settings(text));
+        }
+        let describe = |(entry, n_backups): (&Entry, usize)| {
+            let mut info = BackupInfo::unreadable(entry.id, instance.cloned(), n_backups as u32);
+            info.series = entry.series;
+            match self.read::<Header>(&entry.name()) {
+                Ok(header) => {
+                    (info.instance, info.capture) = (Some(header.instance), Some(header.capture));
+                    info.disk_bytes = header.disks.iter().map(|disk| disk.bytes).sum();
+                    (info.read_bytes, info.sent_bytes) = (header.read_bytes, header.sent_bytes);
+                    Ok(info)
+                }
+                Err(error) if error.is_loss() => Ok(info),
+                Err(error) => Err(error),
+            }
+        };
+        let mut rows = in_parallel(self.store.n_workers(), rows.into_iter(), describe)?;
+        rows.sort_by(|a, b| (&a.instance, a.id).cmp(&(&b.instance, b.id)));
+        Ok(rows)
+    }
+}

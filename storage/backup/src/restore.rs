@@ -1,0 +1,106 @@
+//! Writing one disk of a backup to a device. Each blob is fetched once.
+
+use std::fs::File;
+use std::ops::Range;
+
+use gantry_host::BulkWriter;
+use gantry_model::backups::BackupId;
+use gantry_model::names::InstanceName;
+
+use crate::error::{BackupError, failed};
+use crate::map::DiskMap;
+use crate::repository::{Archive, blob_name};
+use crate::source::Source;
+use crate::store::in_parallel;
+use crate::{Progress, Work, in_mib};
+
+/// How many blobs a step keeps in memory.
+const STEP_BLOBS: usize = 32;
+
+/// How many bytes a step clears. A storage may have to write them.
+const STEP_ZERO_BYTES: u64 = 256 << 20;
+
+/// A restore under way.
+pub struct Restore {
+    archive: Archive,
+    target: File,
+    /// Its extents are sorted by blob.
+    map: DiskMap,
+    n_done: usize,
+    zeros: Vec<Range<u64>>,
+}
+
+impl Restore {
+    /// `disk` is the id that the disk had. Unless `target` is blank, all the rest of it is cleared.
+    ///
+    /// # Errors
+    /// When the backup cannot be read, or does not fit. Nothing is written then.
+    pub fn new(
+        archive: Archive,
+        (instance, id, disk): (&InstanceName, BackupId, &str),
+        mut target: File,
+        is_blank: bool,
+    ) -> Result<Self, BackupError> {
+        let (_, header) = archive.header(instance, Some(id))?;
+        let stored = header.disks.iter().find(|it| it.uuid.to_string() == disk);
+        let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
+        let present = target.length().map_err(failed("measure", "the disk"))?;
+        if present < stored.bytes {
+            return Err(BackupError::TooSmall { needed: stored.bytes, present });
+        }
+        let mut map = archive.map(stored)?;
+        let ends = [0].into_iter().chain(map.extents.iter().map(|it| it.end()));
+        let starts = map.extents.iter().map(|it| it.start).chain([present]);
+        let gaps = ends.zip(starts).map(|(end, start)| end..start);
+        let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
+        map.extents.sort_by_key(|extent| extent.blob);
+        Ok(Self { archive, target, map, n_done: 0, zeros })
+    }
+
+    fn write_blobs(&mut self) -> Result<(), BackupError> {
+        let next = self.map.extents[self.n_done..].chunk_by(|a, b| a.blob == b.blob);
+        let fetched = in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |same| {
+            let id = &self.map.blobs[same[0].blob as usize];
+            self.archive.blob(id).map(|content| (id, content, same))
+        })?;
+        // On this thread, which stops writing when its job has given up.
+        let writer = BulkWriter::new(&self.target);
+        for (id, content, extents) in fetched {
+            for extent in extents {
+                let part = content.get(extent.offset as usize..).unwrap_or_default();
+                let part = part.get(..extent.length as usize);
+                let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
+                writer.write(extent.start, part).map_err(failed("write", "the disk"))?;
+            }
+            self.n_done += extents.len();
+        }
+        Ok(())
+    }
+
+    fn write_zeros(&mut self) -> Result<(), BackupError> {
+        let (writer, mut left) = (BulkWriter::new(&self.target), STEP_ZERO_BYTES);
+        while let Some(gap) = self.zeros.pop_if(|_| left > 0) {
+            let end = gap.end.min(gap.start + left);
+            left -= end - gap.start;
+            writer.zero(gap.start..end).map_err(failed("clear", "the disk"))?;
+            self.zeros.extend(Some(end..gap.end).filter(|rest| !rest.is_empty()));
+        }
+        Ok(())
+    }
+}
+
+impl Work for Restore {
+    fn step(&mut self) -> Result<Progress, BackupError> {
+        if self.n_done < self.map.extents.len() {
+            self.write_blobs()?;
+        } else if !self.zeros.is_empty() {
+            self.write_zeros()?;
+        } else {
+            self.target.sync_all().map_err(failed("flush", "the disk"))?;
+            let bytes = self.map.extents.iter().map(|it| u64::from(it.length)).sum();
+            return Ok(Progress::Done(format!("Restored {} of data", in_mib(bytes))));
+        }
+        self.target.sync_data().map_err(failed("flush", "the disk"))?;
+        Ok(Progress::of(self.n_done as u64, self.map.extents.len() as u64))
+    }
+}

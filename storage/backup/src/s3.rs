@@ -1,0 +1,189 @@
+//! A repository below a prefix of an S3 bucket. Listings must be strongly consistent, as those of
+//! AWS and Ceph are.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_model::backups::S3Place;
+use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use ureq::http::{Response, StatusCode};
+use ureq::tls::{PemItem, RootCerts, TlsConfig};
+use ureq::{Agent, Body};
+
+use crate::store::{OBJECT_BYTES_MAX, Store};
+
+/// How long a signed address is valid. Lower fails with a clock that is slightly off.
+const SIGNED_FOR: Duration = Duration::from_secs(900);
+
+/// For one object: lower fails on links below 1 Mbit/s.
+const REQUEST_TIME: Duration = Duration::from_secs(90);
+const CONNECT_TIME: Duration = Duration::from_secs(10);
+
+/// Before each repetition. Together they outlast the restart of a gateway.
+const PAUSES_MS: [u64; 4] = [200, 1_000, 4_000, 10_000];
+
+const N_WORKERS: usize = 8;
+
+/// Where Debian and Red Hat keep the authorities that they trust.
+const AUTHORITIES: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+pub(crate) struct S3 {
+    agent: Agent,
+    bucket: Bucket,
+    credentials: Credentials,
+    /// Empty, or with a slash at its end.
+    prefix: String,
+}
+
+fn authorities() -> io::Result<RootCerts> {
+    let pem = AUTHORITIES.iter().find_map(|path| std::fs::read(path).ok());
+    let pem = pem.ok_or_else(|| io::Error::other("this node lacks the package ca-certificates"))?;
+    let all = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
+        Ok(PemItem::Certificate(certificate)) => Some(certificate),
+        _ => None,
+    });
+    Ok(RootCerts::from(all))
+}
+
+/// The rest of an error document may repeat the signed request.
+fn code_of(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    let code = text.split_once("<Code>").unwrap_or_default().1;
+    code.chars().take_while(char::is_ascii_alphanumeric).take(64).collect()
+}
+
+impl S3 {
+    pub(crate) fn new(place: &S3Place<'_>, region: &str, keys: [&str; 2]) -> io::Result<Self> {
+        let endpoint = place.endpoint.parse().map_err(io::Error::other)?;
+        let bucket =
+            Bucket::new(endpoint, UrlStyle::Path, place.bucket.to_owned(), region.to_owned());
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
+        if place.endpoint.starts_with("https:") {
+            tls = tls.root_certs(authorities()?);
+        }
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .max_idle_connections_per_host(N_WORKERS)
+            .timeout_connect(Some(CONNECT_TIME))
+            .timeout_global(Some(REQUEST_TIME));
+        Ok(Self {
+            agent: Agent::new_with_config(config.build()),
+            bucket: bucket.map_err(io::Error::other)?,
+            credentials: Credentials::new(keys[0], keys[1]),
+            prefix: place.prefix.split_terminator('/').flat_map(|part| [part, "/"]).collect(),
+        })
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// The body of the answer; `None` if there is no such object.
+    #[expect(clippy::disallowed_methods, reason = "all calls of this crate block their thread")]
+    fn ask(send: &dyn Fn() -> Result<Response<Body>, ureq::Error>) -> io::Result<Option<Vec<u8>>> {
+        let mut pauses = PAUSES_MS.into_iter();
+        loop {
+            let answer = send().and_then(|mut it| {
+                let body = it.body_mut().with_config().limit(OBJECT_BYTES_MAX).read_to_vec()?;
+                Ok((it.status(), body))
+            });
+            let (error, may_pass) = match answer {
+                Ok((status, body)) if status.is_success() => return Ok(Some(body)),
+                Ok((StatusCode::NOT_FOUND, body)) if code_of(&body) != "NoSuchBucket" => {
+                    return Ok(None);
+                }
+                Ok((status, body)) => (
+                    io::Error::other(format!("the server says {status} {}", code_of(&body))),
+                    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
+                ),
+                Err(error) => {
+                    let error = error.into_io();
+                    let is_certificate = error.kind() == io::ErrorKind::InvalidData;
+                    (error, !is_certificate)
+                }
+            };
+            let pause = pauses.next().filter(|_| may_pass).ok_or(error)?;
+            std::thread::sleep(Duration::from_millis(pause));
+        }
+    }
+
+    fn page(&self, prefix: &str, token: Option<&str>) -> io::Result<(Vec<String>, Option<String>)> {
+        let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
+        action.with_prefix(prefix);
+        token.into_iter().for_each(|token| action.with_continuation_token(token));
+        let body = Self::ask(&|| self.agent.get(action.sign(SIGNED_FOR).as_str()).call())?;
+        let body = body.ok_or_else(|| io::Error::other("the server has no such bucket"))?;
+        let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
+        let page = page.map_err(io::Error::other)?;
+        Ok((page.contents.into_iter().map(|it| it.key).collect(), page.next_continuation_token))
+    }
+}
+
+impl Store for S3 {
+    fn create(&self) -> io::Result<bool> {
+        self.page(&self.prefix, None).map(|(keys, _)| keys.iter().all(|key| *key == self.prefix))
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let key = self.key(name);
+        let action = self.bucket.get_object(Some(&self.credentials), &key);
+        Self::ask(&|| self.agent.get(action.sign(SIGNED_FOR).as_str()).call())
+    }
+
+    fn has(&self, name: &str) -> io::Result<bool> {
+        let key = self.key(name);
+        let action = self.bucket.head_object(Some(&self.credentials), &key);
+        let found = Self::ask(&|| self.agent.head(action.sign(SIGNED_FOR).as_str()).call());
+        found.map(|it| it.is_some())
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let key = self.key(name);
+        let action = self.bucket.put_object(Some(&self.credentials), &key);
+        let stored = Self::ask(&|| self.agent.put(action.sign(SIGNED_FOR).as_str()).send(bytes))?;
+        stored.map(drop).ok_or_else(|| io::Error::other("the server has no such bucket"))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        let key = self.key(name);
+        let action = self.bucket.delete_object(Some(&self.credentials), &key);
+        Self::ask(&|| self.agent.delete(action.sign(SIGNED_FOR).as_str()).call()).map(drop)
+    }
+
+    fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>> {
+        let (directory, mut names, mut token) = (self.key(directory) + "/", Vec::new(), None);
+        loop {
+            let (keys, next) = self.page(&format!("{directory}{prefix}"), token.as_deref())?;
+            for key in keys {
+                // To skip it could make a backup look forgotten.
+                let name = key.strip_prefix(&directory);
+                let strange = || io::Error::other("the server lists keys that were not asked for");
+                names.push(name.ok_or_else(strange)?.to_owned());
+            }
+            match next {
+                None => return Ok(names),
+                Some(_) if next == token => return Err(io::Error::other("the list has no end")),
+                Some(_) => token = next,
+            }
+        }
+    }
+
+    /// S3 confirms only what is durable.
+    fn flush(&self, _directory: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn clean(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn n_workers(&self) -> usize {
+        N_WORKERS
+    }
+}

@@ -1,0 +1,97 @@
+//! How objects are named, compressed and encrypted.
+//!
+//! An object is a version byte, 24 random bytes, and the AES-256-GCM of a codec byte and the data,
+//! with its tag. Its key is derived from the random bytes, so no key is used twice; its name is
+//! authenticated, so objects cannot be exchanged.
+
+use std::io;
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::rand::{SecureRandom, SystemRandom};
+
+use crate::store::OBJECT_BYTES_MAX;
+
+const VERSION: u8 = 1;
+const HEAD_BYTES: usize = 25;
+const TAG_BYTES: usize = 16;
+const PLAIN: u8 = 0;
+/// Followed by the length as a little-endian `u32`, and a block of LZ4.
+const LZ4: u8 = 1;
+
+/// The keyed hash of a blob's content.
+pub(crate) type BlobId = [u8; 32];
+
+pub(crate) struct Keys {
+    blobs: [u8; 32],
+    instances: [u8; 32],
+    objects: [u8; 32],
+}
+
+impl Keys {
+    /// `key` must be random: nothing slows down guessing.
+    pub(crate) fn new(key: &str) -> Self {
+        let derive = |context| blake3::derive_key(context, key.to_ascii_lowercase().as_bytes());
+        Self {
+            blobs: derive("gantry backup 1: names of blobs"),
+            instances: derive("gantry backup 1: names of instances"),
+            objects: derive("gantry backup 1: encryption"),
+        }
+    }
+
+    pub(crate) fn id_of(&self, content: &[u8]) -> BlobId {
+        blake3::keyed_hash(&self.blobs, content).into()
+    }
+
+    pub(crate) fn hide(&self, instance: &str) -> String {
+        blake3::keyed_hash(&self.instances, instance.as_bytes()).to_hex()[..32].to_owned()
+    }
+
+    fn cipher(&self, head: &[u8]) -> Option<(LessSafeKey, Nonce)> {
+        let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(&self.objects, head).as_bytes());
+        Some((LessSafeKey::new(key.ok()?), Nonce::assume_unique_for_key([0; 12])))
+    }
+
+    /// The object is made in `buffer`, whose old content does not matter.
+    pub(crate) fn seal<'a>(
+        &self,
+        name: &str,
+        content: &[u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> io::Result<&'a [u8]> {
+        let unable = || io::Error::other("encryption has failed");
+        let room = lz4_flex::block::get_maximum_output_size(content.len());
+        buffer.resize(buffer.len().max(HEAD_BYTES + 5 + room + TAG_BYTES), 0);
+        let (head, rest) = buffer.split_at_mut(HEAD_BYTES);
+        head[0] = VERSION;
+        SystemRandom::new().fill(&mut head[1..]).map_err(|_| unable())?;
+        let packed = lz4_flex::block::compress_into(content, &mut rest[5..]);
+        let length = if let Some(n_bytes) = packed.ok().filter(|it| it + 4 < content.len()) {
+            rest[0] = LZ4;
+            rest[1..5].copy_from_slice(&(content.len() as u32).to_le_bytes());
+            5 + n_bytes
+        } else {
+            rest[0] = PLAIN;
+            rest[1..=content.len()].copy_from_slice(content);
+            1 + content.len()
+        };
+        let (key, nonce) = self.cipher(head).ok_or_else(unable)?;
+        let tag = key.seal_in_place_separate_tag(nonce, Aad::from(name), &mut rest[..length]);
+        rest[length..][..TAG_BYTES].copy_from_slice(tag.map_err(|_| unable())?.as_ref());
+        Ok(&buffer[..HEAD_BYTES + length + TAG_BYTES])
+    }
+
+    /// `None` if the object is damaged, or belongs to another name or key.
+    pub(crate) fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Vec<u8>> {
+        let (head, body) = object.split_at_mut_checked(HEAD_BYTES)?;
+        let (key, nonce) = self.cipher(head)?;
+        match key.open_in_place(nonce, Aad::from(name), body).ok()?.split_first()? {
+            (&PLAIN, content) => Some(content.to_vec()),
+            (&LZ4, rest) => {
+                let (length, block) = rest.split_first_chunk()?;
+                let length = u64::from(u32::from_le_bytes(*length)).min(OBJECT_BYTES_MAX);
+                lz4_flex::block::decompress(block, length as usize).ok()
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! What a backup reads.
+
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+/// A disk that does not change while it is read.
+pub trait Source: Send + Sync {
+    /// Its length in bytes.
+    fn length(&mut self) -> io::Result<u64>;
+
+    /// The first part that ends after `from` and has to be read: one that may contain data, or
+    /// for an incremental backup one that has changed. `from` never decreases.
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>>;
+
+    /// Fills the buffer from this offset on.
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
+}
+
+impl Source for File {
+    fn length(&mut self) -> io::Result<u64> {
+        self.seek(SeekFrom::End(0))
+    }
+
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+        gantry_host::sparse::next_data(self, from)
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(bytes, offset)
+    }
+}
+
+/// A file, up to this length.
+pub struct Head(pub File, pub u64);
+
+impl Source for Head {
+    fn length(&mut self) -> io::Result<u64> {
+        self.0.length().map(|length| length.min(self.1))
+    }
+
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+        Ok(self.0.next_part(from)?.filter(|part| part.start < self.1))
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, bytes)
+    }
+}
+
+impl Source for Vec<u8> {
+    fn length(&mut self) -> io::Result<u64> {
+        Ok(self.len() as u64)
+    }
+
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+        Ok(Some(from..self.len() as u64).filter(|rest| !rest.is_empty()))
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        io::Read::read_exact(&mut self.get(offset as usize..).unwrap_or_default(), bytes)
+    }
+}

@@ -1,0 +1,131 @@
+//! Reading everything that backups need, each blob once. Of damage it leaves a note for the next
+//! backup.
+
+use std::collections::HashMap;
+
+use gantry_model::backups::BackupId;
+use gantry_model::names::InstanceName;
+
+use crate::error::BackupError;
+use crate::repository::{Archive, Entry, Header};
+use crate::seal::BlobId;
+use crate::store::in_parallel;
+use crate::{Progress, Work, in_mib};
+
+const STEP_BLOBS: usize = 64;
+
+/// How many damaged backups are named. The others are counted.
+const NAMED_MAX: usize = 20;
+
+/// A verification under way.
+pub struct Verify {
+    archive: Archive,
+    waiting: Vec<Entry>,
+    n_backups: usize,
+    /// Only these are read, unless there are none.
+    disks: Vec<String>,
+    entry: Option<Entry>,
+    /// The name of the backup that is being read, its number of blobs, and those that are left.
+    current: (String, usize, Vec<BlobId>),
+    /// With what is wrong with each.
+    checked: HashMap<BlobId, Option<Box<str>>>,
+    read_bytes: u64,
+    findings: Vec<String>,
+}
+
+impl Verify {
+    /// Of all backups, or only those of this instance or with this id. If there are `disks`, only
+    /// the disks that had these ids are read.
+    ///
+    /// # Errors
+    /// When the choice matches nothing, or the repository is out of reach.
+    pub fn new(
+        archive: Archive,
+        instance: Option<&InstanceName>,
+        id: Option<BackupId>,
+        disks: Vec<String>,
+    ) -> Result<Self, BackupError> {
+        let waiting = archive.chosen(instance, id)?;
+        let (current, checked, findings, entry) = Default::default();
+        let n_backups = waiting.len();
+        Ok(Self {
+            archive,
+            waiting,
+            n_backups,
+            disks,
+            entry,
+            current,
+            checked,
+            read_bytes: 0,
+            findings,
+        })
+    }
+
+    fn begin(&mut self, entry: &Entry) -> Result<(), BackupError> {
+        self.current = (format!("backup {}", entry.id), 0, Vec::new());
+        self.entry = Some(entry.clone());
+        let header: Header = self.archive.read(&entry.name())?;
+        self.current.0 = format!("backup {} of instance {}", entry.id, header.instance);
+        for disk in &header.disks {
+            if self.disks.is_empty() || self.disks.contains(&disk.uuid.to_string()) {
+                self.current.2.extend(self.archive.map(disk)?.blobs);
+            }
+        }
+        self.current.2.retain(|id| self.checked.get(id) != Some(&None));
+        self.current.1 = self.current.2.len();
+        Ok(())
+    }
+
+    /// Returns the first damage.
+    fn check_blobs(&mut self) -> Result<Option<Box<str>>, BackupError> {
+        let left = &mut self.current.2;
+        let next = left.split_off(left.len().saturating_sub(STEP_BLOBS));
+        let new = next.iter().filter(|id| !self.checked.contains_key(*id));
+        let check = |id: &BlobId| match self.archive.blob(id) {
+            Ok(content) => Ok((*id, content.len() as u64, None)),
+            Err(error) if error.is_loss() => Ok((*id, 0, Some(error.to_string().into()))),
+            Err(error) => Err(error),
+        };
+        for (id, bytes, damage) in in_parallel(self.archive.store.n_workers(), new, check)? {
+            self.read_bytes += bytes;
+            self.checked.insert(id, damage);
+        }
+        Ok(next.iter().find_map(|id| self.checked.get(id)?.clone()))
+    }
+
+    fn verdict(&mut self) -> Result<Progress, BackupError> {
+        let (n_backups, n_damaged) = (self.n_backups, self.findings.len());
+        if n_damaged == 0 {
+            let read = in_mib(self.read_bytes);
+            return Ok(Progress::Done(format!("{n_backups} backup(s) are intact; read {read}")));
+        }
+        let first = format!("{n_damaged} of {n_backups} backup(s) cannot be restored");
+        let named = self.findings.drain(..).take(NAMED_MAX);
+        Err(BackupError::Unsound([first].into_iter().chain(named).collect()))
+    }
+}
+
+impl Work for Verify {
+    fn step(&mut self) -> Result<Progress, BackupError> {
+        let damage = if !self.current.2.is_empty() {
+            self.check_blobs()?
+        } else if let Some(entry) = self.waiting.pop() {
+            match self.begin(&entry) {
+                Err(error) if error.is_loss() => Some(error.to_string().into()),
+                begun => begun.map(|()| None)?,
+            }
+        } else {
+            return self.verdict();
+        };
+        if let Some(damage) = damage {
+            let noted = self.entry.iter().try_for_each(|it| self.archive.write(&it.damage(), &()));
+            let note =
+                noted.err().map(|_| "; it could not be noted, so use --full for the next backup");
+            self.findings.push(format!("{}: {damage}{}", self.current.0, note.unwrap_or_default()));
+            self.current.2.clear();
+        }
+        let (each, all) = (self.current.1.max(1) as u64, self.n_backups as u64);
+        let left = self.waiting.len() as u64 * each + self.current.2.len() as u64;
+        Ok(Progress::of(all * each - left, all * each))
+    }
+}
