@@ -4,6 +4,7 @@ import os
 import time
 
 import verdict
+from load import History
 from cluster import Trouble, eventually
 
 # The slowest jobs wait 10 seconds for each node that does not answer, one after the other.
@@ -34,6 +35,7 @@ class Inspection:
             self.await_jobs(history)
             findings += verdict.judge_jobs(self.expected, history, self.jobs(history))
             findings += self.check_objects()
+            findings += self.check_late_jobs()
             findings += self.check_hooks()
         except Trouble as trouble:
             findings.append(str(trouble))
@@ -111,6 +113,12 @@ class Inspection:
 
         # What nodes report of their guests arrives a moment later.
         return self.settle("no lock is left", locks, 30) + self.settle("objects are right", differences, 30)
+
+    def check_late_jobs(self):
+        """The watcher may have started a guest while we waited for the objects. Its job runs hooks too."""
+        self.settle("the watcher's jobs have ended", self.open_jobs, CALM_SECONDS)
+        unasked = History()
+        return verdict.judge_jobs(self.expected, unasked, self.jobs(unasked))
 
     def check_hooks(self):
         """Reads the notes of the scripts for hooks."""
