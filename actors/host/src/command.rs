@@ -80,6 +80,13 @@ impl Command {
         self
     }
 
+    /// Passes on these variables of our own environment, if they are set.
+    #[must_use]
+    pub fn inherit_env(self, names: &[&str]) -> Self {
+        let set = names.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
+        set.fold(self, |command, (name, value)| command.env(name, value))
+    }
+
     /// How long it may take; then it is killed.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {

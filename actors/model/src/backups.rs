@@ -216,7 +216,7 @@ pub struct BackupInfo {
     pub instance: Option<InstanceName>,
     /// What the guest was doing; `None` if the backup is damaged.
     pub capture: Option<Capture>,
-    /// Differs between instances that have had the same name. Retention counts each by itself.
+    /// Identifies the instance even if its name was reused. Retention applies to each series.
     pub series: u64,
     /// How many backups the row stands for.
     pub n_backups: u32,

@@ -89,9 +89,7 @@ fn explained(error: CommandError) -> MachineError {
 fn command(args: &ExtractArgs, dir: &Path, n_disks: usize, output: &Path) -> Command {
     // With libvirt, QEMU would run as a user who cannot reach the socket.
     let mut command = Command::new(GUESTFISH).cwd(dir).env("LIBGUESTFS_BACKEND", "direct");
-    for name in ["LIBGUESTFS_BACKEND_SETTINGS", "LIBGUESTFS_CACHEDIR"] {
-        command = std::env::var_os(name).into_iter().fold(command, |it, value| it.env(name, value));
-    }
+    command = command.inherit_env(&["LIBGUESTFS_BACKEND_SETTINGS", "LIBGUESTFS_CACHEDIR"]);
     command = command.args(["--ro", "--format=raw"]).timeout(LIST_TIME);
     for disk in 0..n_disks {
         command = command.arg("-a").arg(format!("nbd://?socket={}/{disk}", dir.display()));

@@ -30,6 +30,11 @@ impl Extent {
         self.start + u64::from(self.length)
     }
 
+    /// Its bytes in the content of its blob; `None` if that is too short.
+    pub(crate) fn within<'a>(&self, content: &'a [u8]) -> Option<&'a [u8]> {
+        content.get(self.offset as usize..)?.get(..self.length as usize)
+    }
+
     pub(crate) fn part(&self, part: Range<u64>) -> Option<Self> {
         let (start, end) = (part.start.max(self.start), part.end.min(self.end()));
         (start < end).then(|| Self {

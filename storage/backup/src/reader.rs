@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use gantry_model::backups::BackupId;
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::DiskRequest;
+use gantry_model::objects::FirmwareDisk;
 
 use crate::error::BackupError;
 use crate::map::DiskMap;
@@ -37,8 +37,7 @@ impl Reader {
         let ((id, header), mut disks) = (archive.header(name, id)?, Vec::new());
         for (index, disk) in header.disks.iter().enumerate() {
             let name = header.config.get("instance", &format!("disk{index}_name"));
-            if !(DiskRequest { name: name.map(str::to_owned), ..Default::default() }).is_firmware()
-            {
+            if FirmwareDisk::named(name).is_none() {
                 disks.push((disk.bytes, archive.map(disk)?));
             }
         }
@@ -73,10 +72,9 @@ impl Reader {
                 Some((_, content)) => content,
                 None => self.archive.blob(&id)?,
             };
-            let length = part.length as usize;
-            let found = content.get(part.offset as usize..).and_then(|rest| rest.get(..length));
-            let found = found.ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
-            bytes[(part.start - start) as usize..][..length].copy_from_slice(found);
+            let found =
+                part.within(&content).ok_or_else(|| BackupError::Damaged(blob_name(&id)))?;
+            bytes[(part.start - start) as usize..][..found.len()].copy_from_slice(found);
             self.cache.push_back((id, content));
             if self.cache.len() > CACHED_BLOBS {
                 self.cache.pop_front();

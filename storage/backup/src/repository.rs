@@ -129,8 +129,9 @@ impl Archive {
     /// # Errors
     /// Those of [`Archive::open`], or when its place contains something else.
     pub fn create(repository: &Repository) -> Done<bool> {
-        let Err(BackupError::NoRepository(place)) = Self::open(repository) else {
-            return Self::open(repository).map(|_| false);
+        let place = match Self::open(repository) {
+            Err(BackupError::NoRepository(place)) => place,
+            opened => return opened.map(|_| false),
         };
         let archive = Self::unchecked(repository)?;
         if !archive.store.create().map_err(failed("create", &place))? {

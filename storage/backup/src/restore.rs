@@ -67,8 +67,7 @@ impl Restore {
         let writer = BulkWriter::new(&self.target);
         for (id, content, extents) in fetched {
             for extent in extents {
-                let part = content.get(extent.offset as usize..).unwrap_or_default();
-                let part = part.get(..extent.length as usize);
+                let part = extent.within(&content);
                 let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
                 writer.write(extent.start, part).map_err(failed("write", "the disk"))?;
             }

@@ -24,7 +24,7 @@ pub(crate) trait Store: Send + Sync {
     /// The names in a directory that begin like this, without the directory.
     fn list(&self, directory: &str, prefix: &str) -> io::Result<Vec<String>>;
 
-    /// Makes all changes in a directory durable, whoever has made them.
+    /// Makes all changes in a directory durable, including those of other processes.
     fn flush(&self, directory: &str) -> io::Result<()>;
 
     /// Removes what interrupted writers have left.

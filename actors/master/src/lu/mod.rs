@@ -399,6 +399,11 @@ pub(crate) fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Opti
     (!names.is_empty()).then(|| names[..names.len() - n_more].join(", ") + &more)
 }
 
+fn master(state: &ClusterState) -> Result<&std::sync::Arc<gantry_model::objects::Node>, Fault> {
+    let node = state.master.and_then(|uuid| state.nodes.get(&uuid));
+    node.ok_or_else(|| wrong_state("there is no master"))
+}
+
 /// The lines as one entry of the job's log; `None` if there are none.
 fn log_entry(lines: &[String]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -1,5 +1,5 @@
 //! Changes of the node and disk parameters that the cluster and node groups set (rows P12, P15,
-//! P18).
+//! P18), and of the hypervisor parameters of an OS or an instance.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,20 @@ use gantry_model::objects::{
     disk_parameters_of,
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides};
 
 use super::{some_names, wrong_input};
 
 type Plain = BTreeMap<String, String>;
+
+/// The value `default` removes it. The error is a text for people.
+pub(super) fn change_hvparam(own: &mut HvOverrides, name: &str, value: &str) -> Result<(), String> {
+    if CLUSTER_ONLY.contains(&name) {
+        return Err(format!("parameter {name} can only be set for the whole cluster"));
+    }
+    let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
+    set.map_err(|error| error.to_string())
+}
 
 fn change(field: &str, known: &[PlainParam], own: &mut Plain, given: &Plain) -> Result<(), Fault> {
     for (name, text) in given {

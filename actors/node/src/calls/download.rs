@@ -67,10 +67,7 @@ fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
         IMAGE => command.arg("--dump-header").arg(files.path(HEADERS)),
         _ => command.args(["--max-filesize".to_owned(), TEXT_BYTES_MAX.to_string()]),
     };
-    for name in PROXY_VARIABLES {
-        command = std::env::var_os(name).into_iter().fold(command, |it, value| it.env(name, value));
-    }
-    command.args(["--url", url])
+    command.inherit_env(&PROXY_VARIABLES).args(["--url", url])
 }
 
 /// The program's own words, without its long command line.

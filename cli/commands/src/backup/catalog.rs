@@ -11,9 +11,9 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{ListArgs, OpOptions, SubmitArgs, UnitsArgs};
-use crate::records::{items, records};
+use crate::jobs::run_query;
+use crate::options::{ListArgs, OpOptions, UnitsArgs};
+use crate::records::records;
 use crate::repository::RepositoryArg;
 use crate::rows::{Column, column, show_usual_rows_in};
 
@@ -63,8 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let last = if is_overview { "count" } else { "expired" };
     let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
     let request = ctx.request(op, &OpOptions::default());
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let rows = run_query(ctx, request).await?;
     let rows: Result<Vec<_>, _> = rows.iter().map(BackupInfo::deserialize).collect();
     let rows = rows.map_err(|why| CommandError::argument(format!("unreadable catalog: {why}")))?;
     let usual = ["instance", "id", "time", "guest", "size", "read", "sent", last];

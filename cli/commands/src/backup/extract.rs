@@ -9,10 +9,9 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_query;
 use crate::machine::{ExtractArgs, Extraction};
-use crate::options::{OpOptions, SubmitArgs};
-use crate::records::items;
+use crate::options::OpOptions;
 use crate::repository::{RepositoryArg, read_secret, s3_secrets};
 
 /// Get a file or a directory out of a backup, or list what it contains
@@ -81,8 +80,7 @@ async fn ask_cluster(
     name: Option<&RepositoryName>,
 ) -> Result<[Option<String>; 2], CommandError> {
     let request = ctx.request(RepositoryQuery {}, &OpOptions::default());
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let rows = run_query(ctx, request).await?;
     let is_meant = |row: &&Value| name.map_or(rows.len() == 1, |name| row["name"] == name.as_str());
     let row = rows.iter().find(is_meant);
     Ok(["place", "region"].map(|field| Some(row?[field].as_str()?.to_owned())))

@@ -7,9 +7,8 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{ListArgs, OpOptions, SubmitArgs, UnitsArgs};
-use crate::records::items;
+use crate::jobs::run_query;
+use crate::options::{ListArgs, OpOptions, UnitsArgs};
 use crate::rows::{Column, column, show_rows_in};
 
 /// List the exports on all nodes
@@ -36,7 +35,6 @@ const COLUMNS: &[Column<Value>] = &[
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.typed(Resource::Node, &args.node.iter().map(ToString::to_string).collect::<Vec<_>>());
     let request = ctx.request(BackupQuery { nodes: args.node }, &OpOptions::default());
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
-    show_rows_in(ctx, COLUMNS, rows, &args.list, args.units)
+    let rows = run_query(ctx, request).await?;
+    show_rows_in(ctx, COLUMNS, &rows, &args.list, args.units)
 }

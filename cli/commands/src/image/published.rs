@@ -9,7 +9,7 @@ use crate::error::CommandError;
 
 const SITE: &str = "https://cloud.debian.org/images/cloud";
 
-/// The name of each image, and that of its release.
+/// Image names with their Debian code names.
 const RELEASES: [(&str, &str); 2] = [("debian-12", "bookworm"), ("debian-13", "trixie")];
 
 #[derive(Clone, Debug, clap::Args)]

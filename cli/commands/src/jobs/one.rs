@@ -11,6 +11,21 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::SubmitArgs;
 
+/// Runs an opcode whose result is a list, and returns its rows.
+///
+/// # Errors
+/// When the job is refused or fails.
+pub(crate) async fn run_query(
+    ctx: &mut Context<'_>,
+    request: OpRequest,
+) -> Result<Vec<Value>, CommandError> {
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    Ok(match end.and_then(|mut end| end.results.pop()) {
+        Some(Value::Array(rows)) => rows,
+        _ => Vec::new(),
+    })
+}
+
 /// Submits a job of one opcode and follows it. `None` when it was only submitted.
 ///
 /// # Errors

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+use crate::jobs::run_query;
+use crate::options::{OpOptions, PriorityArgs};
 use crate::records::{items, leaf};
 
 /// Commands on OS definitions.
@@ -50,8 +50,7 @@ async fn ask(
     let output_fields: Vec<_> = fields.iter().map(ToString::to_string).collect();
     let op = OsDiagnose { output_fields: output_fields.clone(), names: Vec::new() };
     let request = ctx.request(op, &options);
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let rows = run_query(ctx, request).await?;
     let object = |row| output_fields.iter().cloned().zip(items(row).iter().cloned()).collect();
     Ok(rows.iter().map(|row| Value::Object(object(row))).collect())
 }

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{ListArgs, OpOptions, SubmitArgs};
+use crate::jobs::run_query;
+use crate::options::{ListArgs, OpOptions};
 use crate::records::items;
 use crate::rows::{Column, column, show_rows};
 
@@ -42,7 +42,6 @@ const COLUMNS: &[Column<Value>] = &[
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let request = ctx.request(RepositoryQuery {}, &OpOptions::default());
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
-    show_rows(ctx, COLUMNS, rows, &args.list)
+    let rows = run_query(ctx, request).await?;
+    show_rows(ctx, COLUMNS, &rows, &args.list)
 }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{OpOptions, PriorityArgs, SubmitArgs};
+use crate::jobs::run_query;
+use crate::options::{OpOptions, PriorityArgs};
 use crate::records::{entries, items};
 
 const FIELDS: [&str; 4] = ["name", "node_status", "nodegroup_status", "parameters"];
@@ -44,8 +44,7 @@ async fn show_providers(
         names: names.clone(),
     };
     let request = ctx.request(op, &options);
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let rows = end.as_ref().and_then(|end| end.results.last()).map_or(&[][..], items);
+    let rows = run_query(ctx, request).await?;
     if ctx.json() {
         let object = |row| json!(FIELDS.iter().zip(items(row)).collect::<BTreeMap<_, _>>());
         ctx.set_document(rows.iter().map(object).collect());

@@ -12,8 +12,8 @@ use gantry_model::opcodes::BackupCatalog;
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::{Value, json};
 
-use crate::lu::repository::{find, master, none_of};
-use crate::lu::{LogicalUnit, need, one_stage};
+use crate::lu::repository::{find, none_of};
+use crate::lu::{LogicalUnit, master, need, one_stage};
 
 impl LogicalUnit for BackupCatalog {
     type Plan = Vec<BackupInfo>;

@@ -4,7 +4,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
 use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::config::{Contents, of_instance};
-use super::export::{check_readable, snapshots};
+use super::export::{check_readable, outdated, snapshots};
 use crate::lu::mirror::Replicas;
 use crate::lu::repository::{Task, find, locks_with_instance};
-use crate::lu::{LogicalUnit, guest, need, wrong_state};
+use crate::lu::{LogicalUnit, guest, wrong_state};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -51,12 +51,8 @@ fn of_running(
              templates plain, thin and drbd; shut it down first"
         )));
     };
-    // A snapshot reads the volume below DRBD.
-    for disk in Replicas::of(instance, node.uuid).iter() {
-        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
-            let text = format!("disk {} is not up to date on node {}", disk.index, node.name);
-            return Err(wrong_state(text));
-        }
+    if let Some(why) = outdated(facts, instance, node)?.into_iter().next() {
+        return Err(wrong_state(why));
     }
     Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
 }

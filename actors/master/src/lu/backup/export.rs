@@ -83,21 +83,30 @@ pub(super) fn snapshots(instance: &Instance) -> Option<Vec<(Volume, Volume)>> {
     instance.volumes(instance.primary).into_iter().map(pair).collect()
 }
 
+/// A sentence for each disk whose snapshot would have old data: it reads the volume below DRBD.
+pub(super) fn outdated(
+    facts: &Facts,
+    instance: &Instance,
+    node: &Node,
+) -> Result<Vec<String>, Fault> {
+    let mut all = Vec::new();
+    for disk in Replicas::of(instance, node.uuid).iter() {
+        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
+            all.push(format!("disk {} is not up to date on node {}", disk.index, node.name));
+        }
+    }
+    Ok(all)
+}
+
 /// Whether a guest that runs during the export has its disks captured.
 fn captures(
     op: &BackupExport,
     facts: &Facts,
     (instance, node): (&Instance, &Node),
 ) -> Result<bool, Fault> {
-    let mut lacks = (snapshots(instance).is_none())
+    let lacks = (snapshots(instance).is_none())
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
-    // A snapshot reads the volume below DRBD.
-    for disk in Replicas::of(instance, node.uuid).iter() {
-        if !need(facts, node, &Question::mirror(disk.clone()))?.in_sync {
-            lacks = Some(format!("disk {} is not up to date on node {}", disk.index, node.name));
-        }
-    }
-    match lacks {
+    match outdated(facts, instance, node)?.pop().or(lacks) {
         None => Ok(true),
         Some(_) if op.long_sleep => Ok(false),
         Some(why) => Err(wrong_state(format!(

@@ -11,8 +11,8 @@ use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::BackupPrune;
 use gantry_model::steps::{Step, StepRecord};
 
-use crate::lu::repository::{Task, backup_id, find, master, no_backup, none_of};
-use crate::lu::{LogicalUnit, guest, need, one_stage, some_names, wrong_input};
+use crate::lu::repository::{Task, backup_id, find, no_backup, none_of};
+use crate::lu::{LogicalUnit, guest, master, need, one_stage, some_names, wrong_input};
 
 /// Most ids of one opcode. Each step repeats them.
 const IDS_MAX: usize = 1_000;

@@ -8,7 +8,7 @@ use gantry_model::exports::FoundExport;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::BackupAction;
-use gantry_model::objects::{AdminState, Instance, Volume};
+use gantry_model::objects::{AdminState, Disk, FirmwareDisk, Instance, Volume};
 use gantry_model::opcodes::BackupRestoreDisks;
 use gantry_model::steps::{Step, StepRecord};
 
@@ -38,12 +38,11 @@ fn pairs(
     }
     let chosen =
         (0..).zip(&instance.disks).filter(|it| op.disks.is_empty() || op.disks.contains(&it.0));
-    let pair = |(index, disk): (u32, &gantry_model::objects::Disk)| {
+    let pair = |(index, disk): (u32, &Disk)| {
         let value = |key: &str| found.config.get("instance", &format!("disk{index}_{key}"));
         let from = value("dump").unwrap_or_default();
         // After disks were removed, an index may belong to another disk.
-        let is_other =
-            |it: &&gantry_model::objects::Disk| it.uuid != disk.uuid && it.uuid.to_string() == from;
+        let is_other = |it: &&Disk| it.uuid != disk.uuid && it.uuid.to_string() == from;
         if let Some(other) = instance.disks.iter().find(is_other) {
             return Err(wrong_input(format!(
                 "disk {index} of the backup is now disk {}; restore it into a new instance",
@@ -61,11 +60,7 @@ fn pairs(
             let text = format!("disk {index} has {} MiB in the backup", bytes >> 20);
             return Err(wrong_input(text + "; grow it first"));
         }
-        let stored = gantry_model::opcodes::DiskRequest {
-            name: value("name").map(str::to_owned),
-            ..Default::default()
-        };
-        if (disk.is_firmware() || stored.is_firmware()) && stored.name != disk.name {
+        if FirmwareDisk::named(value("name")) != disk.firmware() {
             return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
         }
         Ok((instance.volume(disk, instance.primary), from.to_owned()))

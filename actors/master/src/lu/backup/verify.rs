@@ -9,8 +9,8 @@ use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::BackupVerify;
 use gantry_model::steps::{Step, StepRecord};
 
-use crate::lu::repository::{Task, backup_id, find, master};
-use crate::lu::{LogicalUnit, guest, one_stage};
+use crate::lu::repository::{Task, backup_id, find};
+use crate::lu::{LogicalUnit, guest, master, one_stage};
 
 impl LogicalUnit for BackupVerify {
     type Plan = Task;

@@ -75,13 +75,13 @@ impl LogicalUnit for ClusterRenewCrypto {
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
-        let master = master_of(state)?.uuid;
+        let master = crate::lu::master(state)?.uuid;
         let wanted = self.cluster_certificate.then_some((master, FactQuery::NewAuthority));
         Ok(wanted.into_iter().collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let master = master_of(state)?;
+        let master = crate::lu::master(state)?;
         let Some(signing) = state.trust.signing.clone() else {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has no authority"));
         };
@@ -137,11 +137,6 @@ fn believe(plan: &Plan, node: &Member, bundle: &str, what: &str) -> Step {
         .undone_by(call(&plan.signing.certificate))
         .may_fail_if(node.uuid != plan.master.uuid)
         .says_if(line)
-}
-
-fn master_of(state: &ClusterState) -> Result<&Arc<Node>, Fault> {
-    let node = state.master.and_then(|master| state.nodes.get(&master));
-    node.ok_or_else(|| Fault::new(FaultCode::WrongState, "there is no master"))
 }
 
 fn member(node: &Arc<Node>) -> Member {

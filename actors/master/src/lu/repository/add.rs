@@ -14,8 +14,8 @@ use gantry_model::opcodes::RepositorySet;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::check_tag;
 
-use super::{Task, find, master};
-use crate::lu::{LogicalUnit, guest, one_stage, wrong_input};
+use super::{Task, find};
+use crate::lu::{LogicalUnit, guest, master, one_stage, wrong_input};
 
 fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     let minute = |time: &str| {

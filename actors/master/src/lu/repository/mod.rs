@@ -1,7 +1,7 @@
 //! Repositories of backups, which Ganeti does not have: their opcodes, and the work on them.
 //!
-//! Whoever adds blobs or relies on them holds the repository's lock shared, and a prune holds it
-//! alone. The master's node does what concerns no disk.
+//! A backup, a verification and a restore of disks share the repository's lock; a prune holds it
+//! exclusively. Work that needs no disk runs on the master's node.
 
 mod add;
 mod list;
@@ -15,13 +15,12 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::node_calls::{BackupAction, NodeBackup, NodeCall};
-use gantry_model::objects::Node;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{guest, one_stage, some_names, wrong_input, wrong_state};
+use super::{guest, one_stage, some_names, wrong_input};
 
 /// The one with this name, or the only one.
 pub(super) fn find<'a>(
@@ -52,11 +51,6 @@ pub(super) fn no_backup(what: &str) -> Fault {
 
 pub(super) fn none_of(instance: &InstanceName) -> Fault {
     no_backup(&format!("of an instance with the full name {instance}"))
-}
-
-pub(super) fn master(state: &ClusterState) -> Result<&Node, Fault> {
-    let node = state.master.and_then(|uuid| state.nodes.get(&uuid));
-    node.map(AsRef::as_ref).ok_or_else(|| wrong_state("there is no master"))
 }
 
 pub(super) fn locks_with_instance(

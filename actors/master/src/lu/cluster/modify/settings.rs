@@ -9,11 +9,10 @@ use gantry_model::images::image_of;
 use gantry_model::objects::Cluster;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::os::{ListChange, OsSettings, split_variant};
-use gantry_model::params::is_plain_path;
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::params::{HvOverrides, HypervisorKind, is_plain_path};
 
 use crate::lu::instance::OS_IMAGE;
-use crate::lu::parameters::{change_diskparams, change_ndparams, change_states};
+use crate::lu::parameters::{change_diskparams, change_hvparam, change_ndparams, change_states};
 use crate::lu::wrong_input;
 
 fn set<T: Clone>(own: &mut T, given: &Option<T>) {
@@ -76,11 +75,7 @@ fn change_os_hvp(
     let place = all.iter().position(|it| it.kind() == kind);
     let mut own = place.map_or_else(|| HvOverrides::none(kind), |place| all.remove(place));
     for (name, value) in changes {
-        if CLUSTER_ONLY.contains(&name.as_str()) {
-            return Err(refuse(format!("parameter {name} can only be set for the whole cluster")));
-        }
-        let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
-        set.map_err(|error| refuse(error.to_string()))?;
+        change_hvparam(&mut own, name, value).map_err(refuse)?;
     }
     all.extend(Some(own).filter(|own| !own.rows().is_empty()));
     all.sort_by_key(|it| it.kind().as_str());

@@ -112,7 +112,7 @@ pub(super) fn queries(
     state: &ClusterState,
 ) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
     if let Some(question) = backup_question(op, state)? {
-        return Ok(vec![(repository::master(state)?.uuid, question.into())]);
+        return Ok(vec![(crate::lu::master(state)?.uuid, question.into())]);
     }
     Ok(Asked::of(op.src_node.as_slice(), state)?.queries(Question::export(path(op)).query()))
 }
@@ -123,8 +123,8 @@ fn find<'a>(
     facts: &'a Facts,
 ) -> Result<(&'a Node, &'a FoundExport), Fault> {
     if let Some(question) = backup_question(op, state)? {
-        let master = repository::master(state)?;
-        return need(facts, master, &question).map(|found| (master, found));
+        let master = crate::lu::master(state)?;
+        return need(facts, master, &question).map(|found| (master.as_ref(), found));
     }
     let (path, question) = (path(op), Question::export(path(op)));
     if let Some(name) = &op.src_node {

@@ -3,11 +3,12 @@
 use gantry_model::errors::Fault;
 use gantry_model::objects::{AdminState, Cluster, Disk, DiskMode};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
-use gantry_model::params::{CLUSTER_ONLY, HypervisorKind, SecretParams};
+use gantry_model::params::{HypervisorKind, SecretParams};
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
 use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
+use crate::lu::parameters::change_hvparam;
 use crate::lu::{firmware, guest, wrong_input, wrong_state};
 
 pub(super) fn change(
@@ -16,14 +17,7 @@ pub(super) fn change(
     plan: &mut Plan,
 ) -> Result<(), Fault> {
     for (name, value) in op.hvparams.iter().flatten() {
-        if CLUSTER_ONLY.contains(&name.as_str()) {
-            return Err(wrong_input(format!(
-                "parameter {name} can only be set for the whole cluster"
-            )));
-        }
-        let own = &mut plan.new.hvparams;
-        let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
-        set.map_err(|error| guest::refused(&error))?;
+        change_hvparam(&mut plan.new.hvparams, name, value).map_err(wrong_input)?;
         plan.note(format!("hv/{name}"), value);
     }
     for (name, value) in op.beparams.iter().flatten() {
