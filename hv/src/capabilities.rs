@@ -41,6 +41,8 @@ pub struct Capabilities<'a> {
     pub live_copy: Option<&'a dyn LiveCopy>,
     /// The disks of a running guest can be read as they were at one moment.
     pub views: Option<&'a dyn Views>,
+    /// A guest can run before its disks have their content.
+    pub overlays: Option<&'a dyn crate::Overlays>,
     /// A running guest can get more CPUs and memory than it was started with.
     pub enlarge: Option<&'a dyn Enlarge>,
     /// Displays can have one-time passwords.
@@ -87,6 +89,11 @@ impl dyn Hypervisor {
             self.capabilities().views,
             "back up a running guest; shut the instance down first",
         )
+    }
+
+    /// See [`Overlays`](crate::Overlays).
+    pub fn overlays(&self) -> Result<&dyn crate::Overlays, HvError> {
+        self.needs(self.capabilities().overlays, "start a guest during its restore")
     }
 
     /// See [`Hotplug`].

@@ -25,6 +25,7 @@ pub mod kvm;
 mod live_copy;
 mod managed;
 mod migration;
+mod overlays;
 mod password;
 mod patience;
 mod quiet;
@@ -49,6 +50,7 @@ pub use managed::{Managed, ManagedConfig};
 pub use migration::{
     Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
 };
+pub use overlays::Overlays;
 pub use patience::{Left, Patience, Urge};
 pub use quiet::read_quietly;
 pub use registry::HypervisorRegistry;

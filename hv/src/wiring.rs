@@ -8,6 +8,7 @@ use gantry_host::{Command, CommandError, CommandRunner, may_execute};
 use gantry_model::objects::{GuestSpec, Nic, NicMode};
 
 use crate::error::{HvError, invalid};
+use crate::managed::on_path;
 
 /// Places of iproute2.
 pub(crate) const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin/ip"];
@@ -76,6 +77,9 @@ impl Wiring<'_> {
         spec: &GuestSpec,
         (nic_idx, nic): (usize, &Nic),
     ) -> Result<(), HvError> {
+        if nic.is_for_communication() {
+            isolate(tap).await?;
+        }
         match self.script {
             Some(script) => self.run_script(script, tap, spec, nic_idx, nic).await,
             None => self.join_link(tap, nic).await,
@@ -152,6 +156,15 @@ impl Wiring<'_> {
             Command::new(program(&IP_PROGRAMS, "iproute2")?).args(words).timeout(NETWORK_TIME_MAX);
         Ok(self.runner.run(command).await.map(|_| ()))
     }
+}
+
+/// Keeps the node from routing what comes from this interface.
+async fn isolate(tap: &str) -> Result<(), HvError> {
+    let setting = |family, name| PathBuf::from(format!("/proc/sys/net/{family}/conf/{tap}/{name}"));
+    on_path("write", setting("ipv4", "forwarding"), |path| std::fs::write(path, "0")).await?;
+    // A kernel without IPv6 has no such file.
+    let disable = |path: &Path| if path.exists() { std::fs::write(path, "1") } else { Ok(()) };
+    on_path("write", setting("ipv6", "disable_ipv6"), disable).await
 }
 
 /// The environment of a network script, with Ganeti's names.

@@ -68,6 +68,7 @@ impl Bench for FakeBench {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         };
         (spec, vec![Device::Record])
     }

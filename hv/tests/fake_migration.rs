@@ -38,6 +38,7 @@ fn spec(epoch: u64) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     }
 }
 

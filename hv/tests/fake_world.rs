@@ -34,6 +34,7 @@ fn guest(epoch: u64) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     }
 }
 

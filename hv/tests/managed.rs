@@ -76,6 +76,7 @@ impl Bench for Lab {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         };
         (spec, vec![Device::Path(path)])
     }

@@ -92,6 +92,8 @@ pub struct Capabilities<'a> {
     pub snapshot: Option<&'a dyn Snapshot>,
     /// A disk can have snapshots that last, and return to them.
     pub kept: Option<&'a dyn KeptSnapshots>,
+    /// The storage knows what has changed on a disk.
+    pub marks: Option<&'a dyn crate::Marks>,
     /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
     /// Disks are in volume groups, which can be managed.

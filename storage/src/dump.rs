@@ -45,13 +45,20 @@ pub struct DumpReader {
     /// `None` after the last frame.
     sum: Option<Hasher>,
     compression: u8,
+    n_bytes: u64,
 }
 
 impl DumpReader {
     /// Reads to the end, but at most `bytes_max`. `compression` is a level of deflate, or 0.
     #[must_use]
     pub fn new(source: File, bytes_max: u64, compression: u8) -> Self {
-        Self { source: source.take(bytes_max), sum: Some(Hasher::new()), compression }
+        Self { source: source.take(bytes_max), sum: Some(Hasher::new()), compression, n_bytes: 0 }
+    }
+
+    /// How many bytes of the dump it has read.
+    #[must_use]
+    pub fn n_bytes(&self) -> u64 {
+        self.n_bytes
     }
 
     /// The next frame; `None` after the last.
@@ -61,6 +68,7 @@ impl DumpReader {
         frame.resize(HEADER_BYTES, 0);
         let length = self.source.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut frame)?;
         progress::made();
+        self.n_bytes += length as u64;
         if length == 0 {
             return Ok(Some(header(0, sum.finalize()).into()));
         }
@@ -115,6 +123,12 @@ impl DumpWriter {
     pub fn new(file: File, target: DumpTarget) -> Self {
         let (pending, sum) = (Vec::new(), Some(Hasher::new()));
         Self { file, target, pending, n_bytes: 0, n_unflushed: 0, sum }
+    }
+
+    /// How many bytes of the dump it has stored.
+    #[must_use]
+    pub fn n_bytes(&self) -> u64 {
+        self.n_bytes
     }
 
     /// Takes the next bytes of the stream, wherever they end.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, RbdImage, run_blocking};
+use gantry_model::ids::DiskUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
@@ -29,6 +30,7 @@ use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::lvm::OWNER_TAG;
 use crate::rename::Rename;
+use crate::snapshot::Snapshot;
 
 const REQUIRED: [&str; 8] =
     ["attach", "create", "detach", "grow", "remove", "setinfo", "verify", "parameters.list"];
@@ -111,6 +113,7 @@ fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storage
                     path,
                     problem,
                     parameters: found.unwrap_or_default(),
+                    has_snapshots: gantry_host::may_execute(&directory.join("snapshot")),
                 });
             }
         }
@@ -178,7 +181,9 @@ impl Scripts<'_> {
         let command = all.fold(command, |command, (key, value)| command.env(key, value));
         match self.storage.runner.run(command).await {
             Ok(output) => Ok(output.text()),
-            Err(CommandError::NotFound { .. }) if !REQUIRED.contains(&script) => Ok(String::new()),
+            Err(CommandError::NotFound { .. }) if matches!(script, "open" | "close") => {
+                Ok(String::new())
+            }
             Err(source) => Err(StorageError::Tool {
                 program: format!("provider {}", self.provider),
                 attempt: script,
@@ -312,6 +317,7 @@ impl Storage for ExtStorage {
             grow: Some(self),
             rename: Some(self),
             providers: Some(self),
+            snapshot: Some(self),
             ..Capabilities::default()
         }
     }
@@ -396,6 +402,27 @@ impl Grow for ExtStorage {
             }
             let size_bytes = check_holds(disk, scripts.size().await?)?;
             Ok(Allocated { size_bytes, reads_as_zeros: false })
+        })
+    }
+}
+
+impl Snapshot for ExtStorage {
+    fn snapshot<'a>(
+        &'a self,
+        disk: &'a Volume,
+        id: DiskUuid,
+    ) -> BoxFuture<'a, Result<Volume, StorageError>> {
+        Box::pin(async move {
+            let snapshot = disk.snapshot(id).ok_or(StorageError::NoSnapshots(disk.template()))?;
+            let DiskLocation::Ext { name, .. } = &snapshot.location else {
+                return Err(StorageError::not_of(DiskTemplate::Ext, disk));
+            };
+            if self.find(&snapshot).await?.is_none() {
+                let size = disk.size.0.to_string();
+                let more = [("VOL_SNAPSHOT_NAME", name.clone()), ("VOL_SNAPSHOT_SIZE", size)];
+                self.scripts(disk).await?.run("snapshot", &more).await?;
+            }
+            Ok(snapshot)
         })
     }
 }

@@ -21,6 +21,7 @@ use crate::contract::{
 use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::kept::KeptSnapshots;
+use crate::marks::{MARK_PREFIX, Marks};
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
@@ -70,6 +71,12 @@ struct Info {
 #[derive(Deserialize)]
 struct Snap {
     name: String,
+}
+
+#[derive(Deserialize)]
+struct Change {
+    offset: u64,
+    length: u64,
 }
 
 #[derive(Deserialize)]
@@ -158,21 +165,27 @@ impl Image<'_> {
         }
     }
 
-    /// Mapping an image again would make a second device.
-    async fn device(&self) -> Result<Option<PathBuf>, StorageError> {
+    /// Those of the image, whose `snap` is `-`, and of its snapshots.
+    async fn mappings(&self) -> Result<Vec<Mapping>, StorageError> {
         let all = self.read::<Vec<Mapping>>(self.command(&["device", "list"])).await;
-        let is_it = |it: &Mapping| {
-            (&*it.pool, &*it.namespace, &*it.name, &*it.snap)
-                == (self.pool, self.namespace, self.name, "-")
-        };
-        Ok(all
-            .map_err(self.failed("find the device of"))?
-            .into_iter()
-            .find(is_it)
-            .map(|it| it.device))
+        let mut all = all.map_err(self.failed("find the device of"))?;
+        all.retain(|it| {
+            (&*it.pool, &*it.namespace, &*it.name) == (self.pool, self.namespace, self.name)
+        });
+        Ok(all)
     }
 
-    fn on_snapshot(&self, verb: &str, id: SnapshotUuid) -> Command {
+    /// Mapping an image again would make a second device.
+    async fn device(&self, snapshot: Option<&str>) -> Result<PathBuf, StorageError> {
+        let is_it = |it: &Mapping| it.snap == snapshot.unwrap_or("-");
+        if let Some(found) = self.mappings().await?.into_iter().find(is_it) {
+            return Ok(found.device);
+        }
+        let map = self.on_it(&["device", "map"]).args(snapshot.map(|it| format!("--snap={it}")));
+        Ok(self.runner.run(map).await.map_err(self.failed("map"))?.text().trim().into())
+    }
+
+    fn on_snapshot(&self, verb: &str, id: impl std::fmt::Display) -> Command {
         self.on_it(&["snap", verb]).arg(format!("--snap={id}"))
     }
 
@@ -185,8 +198,14 @@ impl Image<'_> {
     }
 
     async fn unmap(&self) -> Result<(), StorageError> {
-        let Some(device) = self.device().await? else { return Ok(()) };
-        self.change("unmap", self.command(&["device", "unmap"]).arg(device)).await
+        self.unmap_if(|snapshot| snapshot == "-").await
+    }
+
+    async fn unmap_if(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
+        for it in self.mappings().await?.into_iter().filter(|it| is_meant(&it.snap)) {
+            self.change("unmap", self.command(&["device", "unmap"]).arg(it.device)).await?;
+        }
+        Ok(())
     }
 }
 
@@ -218,7 +237,12 @@ impl Storage for RbdStorage {
     }
 
     fn capabilities(&self) -> Capabilities<'_> {
-        Capabilities { grow: Some(self), kept: Some(self), ..Capabilities::default() }
+        Capabilities {
+            grow: Some(self),
+            kept: Some(self),
+            marks: Some(self),
+            ..Capabilities::default()
+        }
     }
 
     fn pools(&self) -> BoxFuture<'_, Result<Vec<(String, Room)>, StorageError>> {
@@ -244,7 +268,7 @@ impl Storage for RbdStorage {
     fn remove<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async {
             let image = self.image(disk)?;
-            image.unmap().await?;
+            image.unmap_if(|_| true).await?;
             let remove = || image.change("remove", image.on_it(&["rm", "--no-progress"]));
             match remove().await {
                 Err(StorageError::Tool { source, .. })
@@ -276,11 +300,7 @@ impl Storage for RbdStorage {
         Box::pin(async {
             let image = self.image(disk)?;
             check_holds(disk, image.size().await?)?;
-            if let Some(device) = image.device().await? {
-                return Ok(Device::Path(device));
-            }
-            let mapped = self.0.run(image.on_it(&["device", "map"])).await;
-            Ok(Device::Path(mapped.map_err(image.failed("map"))?.text().trim().into()))
+            image.device(None).await.map(Device::Path)
         })
     }
 
@@ -372,6 +392,64 @@ impl KeptSnapshots for RbdStorage {
                 return Ok(());
             }
             let remove = image.on_snapshot("rm", id).arg("--no-progress");
+            image.change("remove a snapshot of", remove).await
+        })
+    }
+}
+
+fn snapshot_of(mark: &str) -> String {
+    format!("{MARK_PREFIX}{mark}")
+}
+
+impl Marks for RbdStorage {
+    fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            let all = image.read::<Vec<Snap>>(image.on_it(&["snap", "ls"])).await;
+            let all = all.map_err(image.failed("list the snapshots of"))?;
+            Ok(all
+                .iter()
+                .filter_map(|it| Some(it.name.strip_prefix(MARK_PREFIX)?.into()))
+                .collect())
+        })
+    }
+
+    fn mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            image.change("take a snapshot of", image.on_snapshot("create", snapshot_of(name))).await
+        })
+    }
+
+    fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, PathBuf> {
+        Box::pin(async { self.image(disk)?.device(Some(&snapshot_of(name))).await })
+    }
+
+    fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async { self.image(disk)?.unmap_if(|it| it == snapshot_of(name)).await })
+    }
+
+    /// `--whole-object` would be faster, but reports 4 MiB for each small write.
+    fn changes<'a>(
+        &'a self,
+        disk: &'a Volume,
+        marks: [&'a str; 2],
+    ) -> Done<'a, Vec<std::ops::Range<u64>>> {
+        Box::pin(async move {
+            let (image, [old, new]) = (self.image(disk)?, marks.map(snapshot_of));
+            let diff = image.on_it(&["diff", &format!("--from-snap={old}")]);
+            let all = image.read::<Vec<Change>>(diff.arg(format!("--snap={new}"))).await;
+            let mut all = all.map_err(image.failed("compare two snapshots of"))?;
+            all.sort_by_key(|it| it.offset);
+            Ok(all.iter().map(|it| it.offset..it.offset.saturating_add(it.length)).collect())
+        })
+    }
+
+    fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async {
+            self.close_mark(disk, name).await?;
+            let image = self.image(disk)?;
+            let remove = image.on_snapshot("rm", snapshot_of(name)).arg("--no-progress");
             image.change("remove a snapshot of", remove).await
         })
     }

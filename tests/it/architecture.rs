@@ -50,7 +50,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
-    ("gantry-commands", &["gantry-model", "gantry-client", "gantry-placement", "gantry-wire"]),
+    ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
+    (
+        "gantry-commands",
+        &["gantry-model", "gantry-client", "gantry-ovf", "gantry-placement", "gantry-wire"],
+    ),
 ];
 
 /// Crates that put everything together, and so may import everything.

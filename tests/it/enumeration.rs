@@ -30,6 +30,7 @@ fn command_stem(stem: &str) -> &str {
         "instance/create" => "instance/add",
         "instance/relocate" => "instance/move",
         "instance/take_snapshot" => "instance/snapshot",
+        "backup/prepare" => "backup/move",
         "test/delay" => "debug/delay",
         "test/allocator" => "debug/iallocator",
         "tags/set" => "tags/add",

@@ -9,6 +9,7 @@
 mod away;
 mod haste;
 mod nodes;
+mod remarks;
 mod side;
 
 use std::cell::Cell;
@@ -428,7 +429,7 @@ impl JobActor {
 
     fn call(&mut self, step: StepId, node: NodeUuid, call: NodeCall, ctx: &mut Context<Self>) {
         let context = self.context.clone();
-        let state = context.state();
+        let (state, speaker) = (context.state(), call.remarks_on());
         let message = CallNode {
             step,
             reign: context.reign,
@@ -438,6 +439,10 @@ impl JobActor {
             call,
         };
         let call = call_node(context, node, message, self.trace);
+        let call = match speaker {
+            Some(instance) => self.with_remarks((node, instance, step.op_idx), call),
+            None => Box::pin(call),
+        };
         self.later(ctx, call, |_, end| JobEvent::CallEnded(end));
     }
 

@@ -193,7 +193,7 @@ impl Fact {
                 guest.machine.iter_mut().for_each(|machine| room.text(machine));
             }
             Self::Guests(guests) => shorten_guests(guests),
-            Self::CanRun { warnings } => room.texts(warnings),
+            Self::CanRun { warnings: lines } | Self::Remarks(lines) => room.texts(lines),
             Self::StorageUnits(units) => {
                 units.truncate(VOLUMES_MAX);
                 units.iter_mut().for_each(|unit| cut(&mut unit.name, DETAIL_BYTES_MAX));

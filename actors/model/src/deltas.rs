@@ -77,6 +77,8 @@ pub enum ConfigDelta {
     FilterRemove { filter: FilterUuid },
     /// The repositories of backups change.
     Repository(RepositoryChange),
+    /// All private defaults of an OS or a variant.
+    OsPrivate { os: String, parameters: PrivateParams },
     /// The images change.
     Image(crate::images::ImageChange),
     /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
@@ -144,6 +146,9 @@ impl ConfigDelta {
                 let mut shown = repository.clone();
                 shown.secrets = shown.secrets.redacted();
                 Self::Repository(RepositoryChange::Set(shown))
+            }
+            Self::OsPrivate { os, parameters } => {
+                Self::OsPrivate { os: os.clone(), parameters: parameters.redacted() }
             }
             Self::InstanceAdd(instance) => Self::InstanceAdd(Box::new(instance.redacted())),
             Self::InstanceChange { instance, expected, change } => Self::InstanceChange {

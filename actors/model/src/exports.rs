@@ -11,6 +11,38 @@ use crate::params::PrivateParams;
 /// Largest `config.ini`. That of an instance with the most disks and interfaces has 6 KiB.
 pub const CONFIG_BYTES_MAX: usize = 256 * 1024;
 
+/// What a node needs to read an instance of another cluster (X206): the id and the address of its
+/// node, the fingerprint of that cluster's authority, and the secret of the offer.
+pub const HANDSHAKE: [&str; 4] = ["node", "address", "authority", SECRET];
+
+/// The key of the secret.
+pub const SECRET: &str = "secret";
+
+/// Shortest secret. Anybody who reaches the node can guess.
+pub const SECRET_CHARS_MIN: usize = 32;
+
+/// The names of the sections.
+pub mod section {
+    /// About the export itself.
+    pub const EXPORT: &str = "export";
+    /// The instance with its devices.
+    pub const INSTANCE: &str = "instance";
+    /// Hypervisor parameters that somebody has set.
+    pub const HYPERVISOR: &str = "hypervisor";
+    /// The others, which Ganeti would refuse if it did not know them.
+    pub const UNCHANGED: &str = "gantry_hypervisor_defaults";
+    /// Backend parameters.
+    pub const BACKEND: &str = "backend";
+    /// Public OS parameters. Also the key of the OS in [`EXPORT`].
+    pub const OS: &str = "os";
+}
+
+/// This key marks an export of whole disks, and has the OS of its instance, which may be empty.
+pub const LABEL: &str = "os_label";
+
+/// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
+pub const RAW_OS: &str = "noop";
+
 const PRIVATE: &str = "os_private";
 
 /// Whether blanks at the end of a line belong to its value.

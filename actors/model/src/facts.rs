@@ -81,6 +81,10 @@ pub enum FactQuery {
     Victims { repository: Box<Repository>, victims: Victims },
     /// A backup, by default the latest, as an export whose stamp is its id.
     Backup { repository: Box<Repository>, instance: InstanceName, id: Option<BackupId> },
+    /// An instance that another cluster offers, as an export of whole disks.
+    Offered { handshake: crate::params::PrivateParams },
+    /// What the running call on this instance has said since the last such question.
+    Remarks { instance: InstanceUuid },
     /// Size of an image file that is to be copied onto a disk.
     Image {
         /// Absolute path on that node.
@@ -170,6 +174,8 @@ pub enum Fact {
         /// Where, absolute.
         path: String,
     },
+    /// Lines for the job's log.
+    Remarks(Vec<String>),
     /// These scripts are there.
     Hooks(HookScripts),
     /// The program is there.
@@ -282,6 +288,10 @@ questions! {
     /// [`FactQuery::Backup`].
     backup(repository: &Repository, instance: InstanceName, id: Option<BackupId>) -> FoundExport
         = FactQuery::Backup { repository: Box::new(repository.clone()), instance, id },
+        Fact::Export(Some(found)) => &**found;
+    /// [`FactQuery::Offered`].
+    offered(handshake: &crate::params::PrivateParams) -> FoundExport
+        = FactQuery::Offered { handshake: handshake.clone() },
         Fact::Export(Some(found)) => &**found;
     /// [`FactQuery::Image`]; the answer is its size.
     image(path: &str) -> MiB

@@ -80,7 +80,20 @@ pub struct ImageSource {
 /// Whether a place has to be downloaded.
 #[must_use]
 pub fn is_download(place: &str) -> bool {
-    place.starts_with("https://") || place.starts_with("http://")
+    ["https://", "http://", "ftp://"].iter().any(|scheme| place.starts_with(scheme))
+}
+
+/// Checks the path or URL of an image. The error is what it must be.
+pub fn check_place(place: &str) -> Result<(), &'static str> {
+    let has_user = || place.split('/').nth(2).is_some_and(|host| host.contains('@'));
+    Err(match is_download(place) {
+        // The configuration keeps it.
+        _ if place.len() > 2048 => "at most 2048 bytes long",
+        _ if place.contains(char::is_control) => "free of control characters",
+        true if has_user() => "a URL without a password, because jobs and lists show it",
+        false if !place.starts_with('/') => "an absolute path, or an http, https or ftp URL",
+        _ => return Ok(()),
+    })
 }
 
 /// A place as lists and logs show it: the query of a URL may contain a token.

@@ -24,6 +24,7 @@ pub mod jobs;
 pub mod levels;
 pub mod locks;
 pub mod messages;
+pub mod metadata;
 pub mod names;
 pub mod node_calls;
 pub mod objects;

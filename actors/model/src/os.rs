@@ -118,7 +118,8 @@ pub struct OsSettings {
 }
 
 /// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
-fn whole(os: &str) -> &str {
+#[must_use]
+pub fn whole(os: &str) -> &str {
     image_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
 }
 

@@ -108,7 +108,9 @@ impl Act {
             NodeCall::InstanceRunOsScript(it) if it.script != crate::os::OsScript::Rename => {
                 Some((*node, it.instance))
             }
+            NodeCall::InstanceRunHelper(it) => Some((*node, it.spec.instance)),
             NodeCall::InstanceDump(it) => Some((*node, it.disk.instance)),
+            NodeCall::DiskWriteImage(it) => Some((*node, it.downloads_for()?)),
             NodeCall::NodeImage(it) => Some((*node, it.copies_for()?)),
             NodeCall::NodeBackup(it) => Some((*node, it.instance()?)),
             NodeCall::InstanceSnapshot(it) if it.action == SnapshotAction::Take => {

@@ -86,6 +86,8 @@ pub struct ProviderReport {
     pub problem: Option<String>,
     /// The names of its parameters, with their descriptions.
     pub parameters: Vec<(String, String)>,
+    /// Whether it has the optional script `snapshot`.
+    pub has_snapshots: bool,
 }
 
 /// A storage unit of a node (rows D110, D111).

@@ -59,6 +59,7 @@ pub(crate) struct NodeEnv {
     pub(crate) resources_changed: Notify,
     /// Sockets at which delays wait.
     pub(crate) delays: DelaySockets,
+    pub(crate) remarks: crate::remarks::Remarks,
     /// Guests that are being stopped.
     pub(crate) stops: Stops,
     /// Guests that other nodes send here.
@@ -71,6 +72,12 @@ pub(crate) struct NodeEnv {
     pub(crate) grants: crate::calls::Grants,
     /// Work on repositories between two of its calls.
     pub(crate) backups: crate::calls::BackupWorks,
+    /// Instances that other clusters may read.
+    pub(crate) abroad: crate::calls::OffersAbroad,
+    /// The backups from which guests run.
+    pub(crate) loans: crate::calls::Loans,
+    /// Guests that have the metadata service.
+    pub(crate) metadata: crate::metadata::Services,
     /// Images that are being downloaded.
     pub(crate) downloads: crate::calls::Downloads,
     /// For what goes to other nodes beside the messages. Weak, because it holds this.
@@ -107,6 +114,7 @@ impl NodeEnv {
             reported: watch::Sender::new(false),
             resources_changed: Notify::new(),
             delays: DelaySockets::default(),
+            remarks: Default::default(),
             stops: Stops::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),
@@ -114,6 +122,9 @@ impl NodeEnv {
             grants: crate::calls::Grants::default(),
             backups: crate::calls::BackupWorks::default(),
             downloads: crate::calls::Downloads::default(),
+            abroad: crate::calls::OffersAbroad::default(),
+            loans: crate::calls::Loans::default(),
+            metadata: crate::metadata::Services::default(),
             link: OnceLock::new(),
             journal,
             platform: system.platform().clone(),

@@ -57,6 +57,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         }
         FactQuery::Exports => crate::calls::look_at_exports(&env, None).await,
         FactQuery::Export { path } => crate::calls::look_at_exports(&env, Some(path.clone())).await,
+        FactQuery::Offered { handshake } => Ok(crate::calls::look_abroad(handshake).await),
         FactQuery::Catalog { repository, instance } => {
             let instance = instance.clone();
             let list = move |it: Archive| it.catalog(instance.as_ref()).map(Fact::Catalog);
@@ -72,6 +73,7 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
             let find = move |it: Archive| Ok(Fact::Export(Some(Box::new(it.find(&instance, id)?))));
             Ok(look_at_repository(&env, repository, find).await)
         }
+        FactQuery::Remarks { instance } => Ok(Fact::Remarks(env.remarks.take(*instance))),
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {

@@ -116,6 +116,7 @@ impl NodeSide {
         let address = move || MasterIpActor::new(Arc::clone(&address_env));
         let place = master_ip_path(env.node);
         system.spawn(place, options(), address).map_err(StartError::Spawn)?;
+        crate::metadata::resume(&env).await;
         Ok(Self { system: system.clone(), env })
     }
 
@@ -144,6 +145,7 @@ impl NodeSide {
         self.offer_disks()?;
         self.serve_dumps()?;
         self.serve_images()?;
+        self.serve_abroad()?;
         self.receive_disks()?;
         self.receive_pages()?;
         if let Some(link) = self.system.link() {
@@ -199,6 +201,23 @@ impl NodeSide {
                 let Some(actor) = env.node_actor.get().cloned() else { return };
                 let serve = serve_dump(env, peer.node.into(), dump, stream);
                 // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn serve_abroad(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<crate::calls::Wanted>(
+            move |_, wanted| match check.upgrade() {
+                Some(env) => env.abroad.check(wanted).map(drop),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |_, wanted, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = crate::calls::serve_abroad(env, wanted, stream);
+                // The other cluster sees its stream end, and its job fails.
                 let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
             },
         )

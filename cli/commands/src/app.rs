@@ -24,6 +24,7 @@ use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::options::GlobalArgs;
 use crate::os::OsCommand;
+use crate::ovf::OvfCommand;
 use crate::parse::words::split_words;
 use crate::placement::{PlacementCommand, as_clap_reads_it, completions};
 use crate::program::{GANTRY, Program};
@@ -35,17 +36,21 @@ use crate::top::{
 use crate::usage_list::usage_list;
 
 /// The names of links that make this program behave as a Ganeti command.
-pub const LINKS: [Program; 18] = [
+pub const LINKS: [Program; 22] = [
     Program::Cluster,
     Program::Node,
     Program::Group,
     Program::Network,
     Program::Filter,
+    Program::Backup,
+    Program::Image,
+    Program::Os,
     Program::Storage,
     Program::Instance,
     Program::Job,
     Program::Debug,
     Program::Lvmstrap,
+    Program::Ovf,
     Program::Hbal,
     Program::Hail,
     Program::Hspace,
@@ -107,6 +112,9 @@ pub(crate) enum GantryCommand {
     /// Create an LVM volume group on this machine
     #[command(subcommand)]
     Lvmstrap(LvmstrapCommand),
+    /// Convert between OVF packages and exports
+    #[command(subcommand)]
+    Ovf(OvfCommand),
     /// Balance instances and plan capacity
     #[command(subcommand)]
     Placement(PlacementCommand),
@@ -150,6 +158,7 @@ impl GantryCommand {
             Self::Job(command) => command.run(ctx).await,
             Self::Debug(command) => command.run(ctx).await,
             Self::Lvmstrap(command) => command.run(ctx).await,
+            Self::Ovf(command) => crate::ovf::run(ctx, command).await,
             Self::Placement(command) => command.run(ctx).await,
             Self::Local(command) => command.run(ctx).await,
             Self::State(command) => command.run(ctx).await,
@@ -197,6 +206,7 @@ impl GantryCommand {
             Self::Job(_) => "job",
             Self::Debug(_) => "debug",
             Self::Lvmstrap(_) => "lvmstrap",
+            Self::Ovf(_) => "ovf",
             Self::Placement(_) => PLACEMENT,
             Self::Local(_) => "local",
             Self::State(_) => "state",
@@ -304,6 +314,9 @@ pub fn command_of(program: Program) -> Command {
             LvmstrapCommand::augment_subcommands(base),
             "Create an LVM volume group on this machine",
         ),
+        Program::Ovf => {
+            (OvfCommand::augment_subcommands(base), "Convert between OVF packages and exports")
+        }
         _ => (DebugCommand::augment_subcommands(base), "Debugging tools"),
     };
     // Last, because the definitions above bring descriptions of their own.
@@ -428,6 +441,7 @@ fn command_from(program: Program, matches: &ArgMatches) -> Result<GantryCommand,
         Program::Instance => GantryCommand::Instance(InstanceCommand::from_arg_matches(matches)?),
         Program::Job => GantryCommand::Job(JobCommand::from_arg_matches(matches)?),
         Program::Lvmstrap => GantryCommand::Lvmstrap(LvmstrapCommand::from_arg_matches(matches)?),
+        Program::Ovf => GantryCommand::Ovf(OvfCommand::from_arg_matches(matches)?),
         _ => GantryCommand::Debug(DebugCommand::from_arg_matches(matches)?),
     })
 }

@@ -54,6 +54,25 @@ impl Connect for ByStateDir {
     }
 }
 
+/// A second cluster, or the first one while a command talks to the second.
+pub(crate) struct Destination {
+    state_dir: Option<PathBuf>,
+    endpoint: Option<String>,
+    client: Option<Client>,
+}
+
+impl Destination {
+    pub(crate) fn new(state_dir: PathBuf, endpoint: Option<String>) -> Self {
+        Self { state_dir: Some(state_dir), endpoint, client: None }
+    }
+
+    pub(crate) async fn close(self) {
+        if let Some(client) = self.client {
+            client.close(crate::run::GOODBYE_GRACE).await;
+        }
+    }
+}
+
 /// What every command is given.
 pub(crate) struct Context<'a> {
     /// Its surroundings.
@@ -72,6 +91,8 @@ pub(crate) struct Context<'a> {
     status_is_shown: bool,
     /// Names that the user typed, to be compared with those that exist when one does not.
     typed: Option<(Resource, Vec<String>)>,
+    /// What Ctrl-C would leave half done, and what to do then.
+    pub(crate) hint_if_interrupted: Option<String>,
 }
 
 impl<'a> Context<'a> {
@@ -93,6 +114,7 @@ impl<'a> Context<'a> {
             document: None,
             status_is_shown: false,
             typed: None,
+            hint_if_interrupted: None,
         }
     }
 
@@ -126,6 +148,13 @@ impl<'a> Context<'a> {
         let (daemon, trace) = (client.describe(), client.trace());
         tracing::debug!(%trace, %daemon, noun = self.noun, verb = self.verb, "connected");
         Ok(self.client.insert(client).clone())
+    }
+
+    /// Talks to the other cluster until it is called again.
+    pub(crate) fn swap_cluster(&mut self, other: &mut Destination) {
+        std::mem::swap(&mut self.globals.state_dir, &mut other.state_dir);
+        std::mem::swap(&mut self.globals.endpoint, &mut other.endpoint);
+        std::mem::swap(&mut self.client, &mut other.client);
     }
 
     /// From now on the cluster is shown as it was before this change.

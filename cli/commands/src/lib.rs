@@ -39,6 +39,7 @@ mod node;
 mod options;
 mod os;
 pub mod output;
+mod ovf;
 pub mod parse;
 mod past;
 mod placement;

@@ -37,6 +37,8 @@ pub enum Program {
     Debug,
     /// `lvmstrap`.
     Lvmstrap,
+    /// `ovfconverter`.
+    Ovf,
     /// `hbal`.
     Hbal,
     /// `hail`.
@@ -57,7 +59,7 @@ pub enum Program {
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -72,6 +74,7 @@ impl Program {
         Self::Job,
         Self::Debug,
         Self::Lvmstrap,
+        Self::Ovf,
         Self::Hbal,
         Self::Hail,
         Self::Hspace,
@@ -100,6 +103,7 @@ impl Program {
             Self::Job => "gnt-job",
             Self::Debug => "gnt-debug",
             Self::Lvmstrap => "lvmstrap",
+            Self::Ovf => "ovfconverter",
             Self::Hbal => "hbal",
             Self::Hail => "hail",
             Self::Hspace => "hspace",
@@ -122,6 +126,7 @@ impl Program {
     pub fn noun(self) -> Option<&'static str> {
         match self {
             Self::Lvmstrap => Some(self.name()),
+            Self::Ovf => Some("ovf"),
             _ => self.name().strip_prefix("gnt-"),
         }
     }

@@ -23,7 +23,7 @@ use crate::suggest::suggest_names;
 
 /// How long a goodbye to the daemon may take. Without it the daemon holds the connection until it
 /// is silent for long; higher delays the end of commands when the daemon is gone.
-const GOODBYE_GRACE: Duration = Duration::from_millis(200);
+pub(crate) const GOODBYE_GRACE: Duration = Duration::from_millis(200);
 
 /// Runs the command that `args` name; the first is the name of the program.
 pub async fn run(
@@ -72,6 +72,10 @@ async fn finish(
 ) -> ExitCode {
     let mut result = match result {
         Ok(()) => Ok(()),
+        Err(mut error) if error.kind == CommandErrorKind::Interrupted => {
+            error.hints.extend(ctx.hint_if_interrupted.take());
+            Err(error)
+        }
         Err(error) => Err(suggest_names(ctx.open_client(), ctx.typed_names(), error).await),
     };
     let state_dir = ctx.globals.state_dir.clone();

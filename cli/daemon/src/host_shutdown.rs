@@ -108,6 +108,7 @@ mod tests {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         }
     }
 

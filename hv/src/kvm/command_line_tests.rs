@@ -56,6 +56,7 @@ fn spec(n_disks: u32, params: KvmParams) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     }
 }
 

@@ -56,20 +56,20 @@ pub(super) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, Hv
     Ok(disk_node(known.ok_or(missing)?.0))
 }
 
-fn failure(why: impl Into<String>) -> HvError {
+pub(super) fn failure(why: impl Into<String>) -> HvError {
     HvError::NotCopied { why: why.into() }
 }
 
-/// What QEMU says of the job of a copy, if it has one.
-async fn job(guest: &Attached, id: Uuid) -> Result<Option<Value>, HvError> {
-    let (all, name) = (guest.tell_slow("query-jobs", None).await?, copy_node(id));
+/// What QEMU says of a job, if it has it.
+pub(super) async fn job(guest: &Attached, name: &str) -> Result<Option<Value>, HvError> {
+    let all = guest.tell_slow("query-jobs", None).await?;
     Ok(all.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
 }
 
-/// Sends a job the command that ends it, waits, and dismisses it. Returns its error.
-async fn end_job(
+/// Sends the command after which a job ends, waits, and dismisses the job. Returns its error.
+pub(super) async fn end_job(
     guest: &Attached,
-    id: Uuid,
+    id: &str,
     (command, arguments): (&'static str, Value),
 ) -> Result<Option<String>, HvError> {
     // A job that has ended refuses. Its state says what became of it.
@@ -90,7 +90,7 @@ async fn end_job(
 }
 
 /// Whether a device of the guest uses this image.
-async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
+pub(super) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
     let devices = guest.tell_slow("query-block", None).await?;
     Ok(devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node))
 }
@@ -99,7 +99,7 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     let gone = || failure("the guest's disks are not being copied any more");
     let (record, mut sum, mut are_current) = (guest.record(), Progress::default(), true);
     for id in record.work.copies.values() {
-        let job = job(guest, *id).await?.ok_or_else(gone)?;
+        let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
         if job["status"] == "concluded" {
             let said = job["error"].as_str().ok_or_else(gone)?;
             return Err(failure(format!("QEMU could not read a disk or write its copy: {said}")));
@@ -148,11 +148,11 @@ pub(super) async fn finish(guest: &Attached) -> Result<(), HvError> {
     progress(guest).await?;
     for id in guest.record().work.copies.values() {
         // QEMU would cancel a job that is not ready without an error.
-        if job(guest, *id).await?.is_none_or(|job| job["status"] != "ready") {
+        if job(guest, &copy_node(*id)).await?.is_none_or(|job| job["status"] != "ready") {
             return Err(failure("a copy is not current"));
         }
         let end = ("block-job-cancel", json!({ "device": copy_node(*id) }));
-        if let Some(said) = end_job(guest, *id, end).await? {
+        if let Some(said) = end_job(guest, &copy_node(*id), end).await? {
             return Err(failure(format!("QEMU could not finish a copy: {said}")));
         }
         close_image(guest, &copy_node(*id)).await?;
@@ -229,7 +229,7 @@ impl KvmHypervisor {
         }
         for id in record.work.copies.values() {
             let end = ("block-job-cancel", json!({ "device": copy_node(*id), "force": true }));
-            end_job(guest, *id, end).await?;
+            end_job(guest, &copy_node(*id), end).await?;
             close_image(guest, &copy_node(*id)).await?;
         }
         self.remember(guest, |it| (it.work.copies, it.work.is_switching) = Default::default()).await
@@ -243,7 +243,7 @@ impl KvmHypervisor {
             self.remember(guest, |record| record.work.copies = wanted).await?;
         }
         for copy in all {
-            if job(guest, copy.id).await?.is_none() {
+            if job(guest, &copy_node(copy.id)).await?.is_none() {
                 begin_one(self, guest, copy).await?;
             }
         }
@@ -257,7 +257,7 @@ impl KvmHypervisor {
         to: &Volume,
     ) -> Result<(), HvError> {
         let (old, new) = (node_of(&guest.record(), from)?, copy_node(to.uuid.0));
-        let said = end_job(guest, to.uuid.0, ("job-complete", json!({ "id": new }))).await?;
+        let said = end_job(guest, &new, ("job-complete", json!({ "id": new }))).await?;
         // An earlier attempt may have completed the job, so only the device tells.
         if !is_in_use(guest, &new).await? {
             let said = said.unwrap_or_default();

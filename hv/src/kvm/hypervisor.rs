@@ -504,6 +504,7 @@ impl Hypervisor for KvmHypervisor {
             hold: Some(self),
             live_copy: Some(self),
             views: Some(self),
+            overlays: Some(self),
         }
     }
 

@@ -28,6 +28,7 @@ fn record(n: u128) -> GuestRecord {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     };
     GuestRecord {
         spec,

@@ -34,7 +34,8 @@ pub enum Cable {
 }
 
 /// Name of the tap of an interface: of the longest that Linux takes, and the same for ever.
-pub(super) fn tap_name(nic: &Nic) -> String {
+#[must_use]
+pub fn tap_name(nic: &Nic) -> String {
     let digits = nic.uuid.0.simple().to_string();
     format!("tap{}", &digits[..12])
 }

@@ -151,6 +151,7 @@ mod tests {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         };
         let record = GuestRecord {
             spec,

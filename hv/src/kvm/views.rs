@@ -43,11 +43,11 @@ const FIRST_SOUND_VERSION: u64 = 9;
 const CHANGES: &str = "changes";
 
 /// Such a name has at most 31 characters.
-fn node(role: &str, disk: DiskUuid) -> String {
+pub(super) fn node(role: &str, disk: DiskUuid) -> String {
     format!("{role}-{:.25}", disk.0.simple().to_string())
 }
 
-async fn nodes(guest: &Attached) -> Result<Value, HvError> {
+pub(super) async fn nodes(guest: &Attached) -> Result<Value, HvError> {
     guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await
 }
 
@@ -63,7 +63,7 @@ async fn remove_bitmap(guest: &Attached, node: &str, name: &str) -> Result<(), H
 }
 
 /// Gives the device that uses one node another one. False if there is no such device.
-async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<bool, HvError> {
+pub(super) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<bool, HvError> {
     let devices = guest.tell_slow("query-block", None).await?;
     let mut all = devices.as_array().into_iter().flatten();
     let Some(device) = all.find(|it| it["inserted"]["node-name"] == from) else { return Ok(false) };
@@ -102,7 +102,7 @@ async fn mark(
 
 impl KvmHypervisor {
     /// The file has no name afterwards, so it cannot outlast QEMU.
-    async fn add_scratch(
+    pub(super) async fn add_scratch(
         &self,
         guest: &Attached,
         (path, name): (&std::path::Path, &str),

@@ -99,6 +99,7 @@ impl Bench for KvmBench {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         };
         (spec, vec![Device::Path(path)])
     }

@@ -20,6 +20,7 @@
 mod create;
 mod directory;
 mod error;
+mod lend;
 mod map;
 mod nbd;
 mod prune;
@@ -36,12 +37,13 @@ mod verify;
 
 pub use create::{Base, Create, DiskSource};
 pub use error::BackupError;
+pub use lend::Lender;
 pub use nbd::NbdSource;
 pub use prune::Prune;
 pub use reader::Reader;
 pub use repository::Archive;
 pub use restore::Restore;
-pub use source::{Head, Source};
+pub use source::{Head, Parts, Source};
 pub use verify::Verify;
 
 /// A long operation. Nothing happens between its steps.

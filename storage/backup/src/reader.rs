@@ -44,6 +44,18 @@ impl Reader {
         Ok(Self { archive, id, disks, cache: VecDeque::new() })
     }
 
+    /// Of a single disk, by the id that it had.
+    pub(crate) fn of_disk(
+        archive: Archive,
+        (name, id, disk): (&InstanceName, BackupId, &str),
+    ) -> Result<Self, BackupError> {
+        let (_, header) = archive.header(name, Some(id))?;
+        let stored = header.disks.iter().find(|it| it.uuid.to_string() == disk);
+        let stored = stored.ok_or_else(|| BackupError::NoBackup(format!("disk {disk}")))?;
+        let disks = vec![(stored.bytes, archive.map(stored)?)];
+        Ok(Self { archive, id, disks, cache: VecDeque::new() })
+    }
+
     /// Which backup it is.
     #[must_use]
     pub fn id(&self) -> BackupId {

@@ -49,6 +49,24 @@ impl Source for Head {
     }
 }
 
+/// A file of which only these parts are read. They are sorted by their starts.
+pub struct Parts(pub File, pub std::collections::VecDeque<Range<u64>>);
+
+impl Source for Parts {
+    fn length(&mut self) -> io::Result<u64> {
+        self.0.length()
+    }
+
+    fn next_part(&mut self, from: u64) -> io::Result<Option<Range<u64>>> {
+        while self.1.pop_front_if(|part| part.end <= from || part.start == part.end).is_some() {}
+        Ok(self.1.front().cloned())
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, bytes)
+    }
+}
+
 impl Source for Vec<u8> {
     fn length(&mut self) -> io::Result<u64> {
         Ok(self.len() as u64)

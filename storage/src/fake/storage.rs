@@ -410,6 +410,7 @@ impl Storage for FakeStorage {
         Capabilities {
             snapshot: None,
             kept: None,
+            marks: None,
             providers: None,
             grow: Some(self),
             mirror,

@@ -3,6 +3,7 @@
 //! Volumes stay active, as in Ganeti: a node that has just started activates them when they are
 //! attached. Each has a tag with the name of its instance, for the administrator.
 
+mod delta;
 mod exclusive;
 mod groups;
 mod health;

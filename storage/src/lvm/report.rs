@@ -65,6 +65,9 @@ pub(crate) struct LogicalVolume {
     pub(crate) devices: Vec<String>,
     #[serde(deserialize_with = "number")]
     pub(crate) lv_size: u64,
+    /// Of a thin volume: its number in its pool.
+    #[serde(deserialize_with = "number")]
+    pub(crate) thin_id: u64,
     /// Whether its device exists.
     #[serde(deserialize_with = "flag")]
     pub(crate) lv_active: bool,
@@ -94,7 +97,7 @@ pub(crate) const HEALTH_FIELDS: &str =
 pub(crate) const PHYSICAL_FIELDS: &str =
     "pv_name,vg_name,pv_size,pv_free,pv_used,pv_allocatable,pv_missing";
 pub(crate) const LOGICAL_FIELDS: &str = "lv_size,lv_active,lv_device_open,lv_tags,vg_extent_size,\
-     origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent";
+     origin,lv_health_status,lv_attr,lv_when_full,zero,data_percent,metadata_percent,thin_id";
 /// With a row for each segment.
 pub(crate) const SEGMENT_FIELDS: &str = "vg_name,lv_name,lv_size,lv_health_status,devices,pool_lv";
 

@@ -22,6 +22,7 @@ use crate::contract::{
 use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::kept::KeptSnapshots;
+use crate::marks::{MARK_PREFIX, Marks};
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 
@@ -88,6 +89,7 @@ impl Storage for ThinStorage {
             rename: Some(&*self.0),
             snapshot: Some(self),
             kept: Some(self),
+            marks: Some(self),
             ..Capabilities::default()
         }
     }
@@ -241,6 +243,64 @@ impl KeptSnapshots for ThinStorage {
     fn discard<'a>(&'a self, disk: &'a Volume, id: SnapshotUuid) -> Done<'a> {
         Box::pin(async move {
             self.0.tools.remove(Name { volume: &beside(disk, id), ..name_of(disk)? }).await
+        })
+    }
+}
+
+fn volume_of(disk: &Volume, mark: &str) -> String {
+    beside(disk, format!("{MARK_PREFIX}{mark}"))
+}
+
+impl Marks for ThinStorage {
+    fn marks<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
+        Box::pin(async {
+            let (group, prefix) = (name_of(disk)?.group, volume_of(disk, ""));
+            let own = self.0.tools.health().await?.into_iter().filter(|it| it.vg_name == group);
+            Ok(own.filter_map(|it| Some(it.lv_name.strip_prefix(&prefix)?.to_owned())).collect())
+        })
+    }
+
+    fn mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async {
+            self.check_room(name_of(disk)?, MiB(1)).await?;
+            self.0.tools.clone_thin(name_of(disk)?, &volume_of(disk, name), None).await
+        })
+    }
+
+    fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, std::path::PathBuf> {
+        Box::pin(async {
+            let name = Name { volume: &volume_of(disk, name), ..name_of(disk)? };
+            self.0.tools.set_active(name, true).await.map(|()| format!("/dev/{name}").into())
+        })
+    }
+
+    fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async {
+            let name = Name { volume: &volume_of(disk, name), ..name_of(disk)? };
+            self.0.tools.set_active(name, false).await
+        })
+    }
+
+    fn changes<'a>(
+        &'a self,
+        disk: &'a Volume,
+        marks: [&'a str; 2],
+    ) -> Done<'a, Vec<std::ops::Range<u64>>> {
+        Box::pin(async move {
+            let (own, mut ids) = (name_of(disk)?, [0; 2]);
+            for (id, mark) in ids.iter_mut().zip(marks) {
+                let name = Name { volume: &volume_of(disk, mark), ..own };
+                let (index, place) = (disk.index, format!("volume {name}"));
+                let found = self.0.tools.find(name).await?;
+                *id = found.ok_or(StorageError::SnapshotMissing { index, place })?.thin_id;
+            }
+            self.0.tools.delta(own.group, ids).await
+        })
+    }
+
+    fn unmark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
+        Box::pin(async {
+            self.0.tools.remove(Name { volume: &volume_of(disk, name), ..name_of(disk)? }).await
         })
     }
 }

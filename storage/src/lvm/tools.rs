@@ -53,10 +53,10 @@ pub(crate) struct Group {
 /// LVM's commands.
 #[derive(Clone)]
 pub(crate) struct Tools {
-    runner: Arc<dyn CommandRunner>,
+    pub(super) runner: Arc<dyn CommandRunner>,
 }
 
-fn failed(
+pub(super) fn failed(
     attempt: &'static str,
     name: &dyn std::fmt::Display,
 ) -> impl Fn(CommandError) -> StorageError {
@@ -318,6 +318,13 @@ impl Tools {
     pub(crate) async fn activate(&self, name: Name<'_>) -> Result<(), StorageError> {
         let activated = self.run("lvchange", ["-y", "-ay", &name.to_string()]).await;
         activated.map(drop).map_err(failed("activate", &name))
+    }
+
+    /// For a volume that is usually inactive.
+    pub(crate) async fn set_active(&self, name: Name<'_>, is: bool) -> Result<(), StorageError> {
+        let (option, attempt) = if is { ("-ay", "activate") } else { ("-an", "deactivate") };
+        let changed = self.run("lvchange", ["-y", "-K", option, &name.to_string()]).await;
+        changed.map(drop).map_err(failed(attempt, &name))
     }
 
     /// Removes a volume. One that is not there is removed.

@@ -332,6 +332,7 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("INSTANCE_DEACTIVATE_DISKS", json!({ "instance_name": "web1" })),
         ("INSTANCE_MOVE", json!({ "instance_name": "web1", "target_node": "node2" })),
         ("BACKUP_EXPORT", json!({ "instance_name": "web1", "target_node": "node1" })),
+        ("BACKUP_PREPARE", json!({ "instance_name": "web1" })),
         ("BACKUP_REMOVE", json!({ "instance_name": "web1" })),
         ("BACKUP_QUERY", json!({})),
         ("BACKUP_CREATE", json!({ "instance_name": "web1" })),

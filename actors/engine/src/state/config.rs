@@ -72,6 +72,12 @@ impl ClusterState {
                 .ok_or_else(|| not_known("Filter", &filter.to_string())),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::Repository(change) => self.change_repositories(change),
+            ConfigDelta::OsPrivate { os, parameters } => {
+                self.os_private.remove(os);
+                let kept = parameters.names().next().map(|_| (os.clone(), parameters.clone()));
+                self.os_private.extend(kept);
+                Ok(())
+            }
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
                 self.change_cluster(Some(*expected), at, |present| replace(present, cluster))

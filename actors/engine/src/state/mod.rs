@@ -38,6 +38,7 @@ mod watcher;
 pub use self::networks::NO_NETWORK;
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
+use gantry_model::params::PrivateParams;
 pub use repositories::Rounds;
 
 pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
@@ -137,6 +138,9 @@ pub struct ClusterState {
     /// Repositories of backups, with their keys.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, Repository>"))]
     pub repositories: OrdMap<RepositoryName, Arc<Repository>>,
+    /// Private defaults of OS parameters. They are not in the cluster, which readers are shown.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, PrivateParams>"))]
+    pub os_private: OrdMap<String, PrivateParams>,
     /// Rules for the queue.
     #[cfg_attr(feature = "schema", schemars(with = "Map<FilterUuid, JobFilter>"))]
     pub filters: OrdMap<FilterUuid, Arc<JobFilter>>,

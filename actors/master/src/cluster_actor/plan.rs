@@ -236,6 +236,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         FactQuery::Host { .. } => Some("a name check"),
         FactQuery::Image { .. } => Some("an image"),
         FactQuery::Export { .. } => Some("an export"),
+        FactQuery::Offered { .. } => Some("another cluster"),
         FactQuery::Catalog { .. } | FactQuery::Victims { .. } | FactQuery::Backup { .. } => {
             Some("a repository")
         }
@@ -244,6 +245,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         }
         FactQuery::NewAuthority => Some("a new authority"),
         FactQuery::DelaySocket => Some("a socket"),
+        FactQuery::Remarks { .. } => Some("a running call"),
     }
 }
 

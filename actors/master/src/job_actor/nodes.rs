@@ -192,9 +192,10 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
 fn patience(queries: &[FactQuery]) -> Duration {
     let work = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
-        FactQuery::Catalog { .. } | FactQuery::Victims { .. } | FactQuery::Backup { .. } => {
-            REPOSITORY_TIME
-        }
+        FactQuery::Catalog { .. }
+        | FactQuery::Victims { .. }
+        | FactQuery::Backup { .. }
+        | FactQuery::Offered { .. } => REPOSITORY_TIME,
         _ => Duration::ZERO,
     };
     NODE_ANSWER + queries.iter().map(work).max().unwrap_or_default()

@@ -8,7 +8,9 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::node_calls::{CallOutcome, CallTarget, ImageAction, NodeCall, NodeExport};
+use gantry_model::node_calls::{
+    CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
+};
 use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::OpCode;
 use gantry_model::report::GuestState;
@@ -243,14 +245,23 @@ fn what_is_done_to_an_instance_is_done_under_its_lock() {
     }
 }
 
+fn starts_anew(op: &OpCode, paused: bool) -> bool {
+    match op {
+        // The guest ran before the export, and keeps running if that fails.
+        OpCode::BackupExport(_) => false,
+        // It only resumes the guest that an earlier step has started paused.
+        OpCode::InstanceCreate(op) if op.live => paused,
+        _ => true,
+    }
+}
+
 #[test]
 fn every_call_that_makes_something_can_be_taken_back() {
     for sample in samples::all() {
         for step in all_steps(&sample.op, &plan_of(&sample)) {
             let Act::Call { call, .. } = &step.act else { continue };
             let makes = match call.as_ref() {
-                // The guest ran before the export, and keeps running if that fails.
-                NodeCall::InstanceStart(_) if matches!(sample.op, OpCode::BackupExport(_)) => false,
+                NodeCall::InstanceStart(call) => starts_anew(&sample.op, call.paused),
                 NodeCall::InstanceCapture(call) => call.take,
                 NodeCall::NodeBackup(_) => true,
                 NodeCall::NodeImage(call) => matches!(
@@ -260,12 +271,12 @@ fn every_call_that_makes_something_can_be_taken_back() {
                         | ImageAction::Capture { .. }
                 ),
                 NodeCall::NodeExport(call) => {
-                    matches!(call, NodeExport::Begin { .. } | NodeExport::Offer { .. })
+                    use NodeExport::{Begin, Offer, OfferAbroad};
+                    matches!(call, Begin { .. } | Offer { .. } | OfferAbroad { .. })
                 }
-                NodeCall::DiskCreate(_)
-                | NodeCall::DiskRename(_)
-                | NodeCall::InstanceStart(_)
-                | NodeCall::InstanceAccept(_) => true,
+                NodeCall::DiskCreate(_) | NodeCall::DiskRename(_) | NodeCall::InstanceAccept(_) => {
+                    true
+                }
                 // Taken back until the old authority is retired; its own tests say so.
                 NodeCall::NodeTrust(_) => continue,
                 // Taken back as long as the instance has not left its node: see the test of that.
@@ -276,9 +287,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 }
                 // The first offer of a disk is withdrawn; the samples need no second one.
                 NodeCall::DiskOffer(call) => call.to.is_some(),
-                NodeCall::InstanceCopyDisks(call) => {
-                    matches!(call.stage, gantry_model::node_calls::CopyStage::Run { .. })
-                }
+                NodeCall::InstanceCopyDisks(call) => matches!(call.stage, CopyStage::Run { .. }),
                 NodeCall::InstanceSnapshot(call) => {
                     call.action == gantry_model::node_calls::SnapshotAction::Take
                 }
@@ -298,6 +307,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::InstanceMigrate(_)
                 | NodeCall::InstanceResizeDisk(_)
                 | NodeCall::InstanceRunOsScript(_)
+                | NodeCall::InstanceRunHelper(_)
                 | NodeCall::InstanceDump(_)
                 | NodeCall::NodeRunRestricted(_)
                 | NodeCall::NodePowerCycle(_)

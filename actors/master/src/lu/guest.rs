@@ -181,6 +181,7 @@ fn spec_at(
         dimms: Vec::new(),
         balloon: None,
         cloud_init: super::image::cloud_init(cluster, instance)?,
+        metadata: super::os::metadata(state, instance)?,
         cpu_level: super::processors::common_cpu_level(state, node),
         epoch,
         network_port: instance.network_port,
@@ -464,7 +465,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
     let hvparams = cluster.hvparams_of(instance);
     hvparams.check(beparams.vcpus).map_err(|error| refused(&error))?;
     hvparams.kind().check_disks(instance.disks.len()).map_err(|error| refused(&error))?;
-    firmware::check(instance, &hvparams)?;
+    firmware::check(instance, &hvparams).and_then(|()| super::parameters::check_modes(instance))?;
     if beparams.minmem <= beparams.maxmem {
         return Ok(());
     }

@@ -5,15 +5,26 @@ use std::collections::BTreeMap;
 
 use gantry_model::errors::Fault;
 use gantry_model::objects::{
-    Cluster, DISK_PARAMETERS, DiskTemplate, NODE_PARAMETERS, PlainParam, States, check_states,
-    disk_parameters_of,
+    Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NODE_PARAMETERS, PlainParam,
+    States, check_states, disk_parameters_of,
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides};
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
 
 use super::{some_names, wrong_input};
 
 type Plain = BTreeMap<String, String>;
+
+/// The hypervisor can give the guest each disk in its mode.
+pub(super) fn check_modes(instance: &Instance) -> Result<(), Fault> {
+    let read_only = instance.disks.iter().find(|disk| disk.mode == DiskMode::Ro);
+    match read_only.filter(|_| instance.hypervisor() == HypervisorKind::Kvm) {
+        Some(disk) => {
+            Err(wrong_input(format!("mode of disk {}: kvm has no read-only disks", disk.index)))
+        }
+        None => Ok(()),
+    }
+}
 
 /// The value `default` removes it. The error is a text for people.
 pub(super) fn change_hvparam(own: &mut HvOverrides, name: &str, value: &str) -> Result<(), String> {

@@ -392,7 +392,10 @@ impl Rig {
             FactQuery::Export { path } => Fact::Export(self.nodes.export(node, path)),
             FactQuery::Catalog { .. } => Fact::Catalog(super::samples::backups::catalog()),
             FactQuery::Victims { .. } => Fact::Backups(Vec::new()),
-            FactQuery::Backup { .. } => Fact::Export(super::samples::backups::found()),
+            FactQuery::Backup { .. } | FactQuery::Offered { .. } => {
+                Fact::Export(super::samples::backups::found())
+            }
+            FactQuery::Remarks { .. } => Fact::Remarks(Vec::new()),
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {

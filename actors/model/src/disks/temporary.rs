@@ -9,7 +9,9 @@ impl Volume {
     #[must_use]
     pub fn data_volume(&self) -> Option<Self> {
         let location = match &self.location {
-            DiskLocation::Plain { .. } | DiskLocation::Thin { .. } => self.location.clone(),
+            DiskLocation::Plain { .. } | DiskLocation::Thin { .. } | DiskLocation::Ext { .. } => {
+                self.location.clone()
+            }
             DiskLocation::Drbd { group, name, .. } => {
                 DiskLocation::volume(group.clone(), name.clone())
             }
@@ -25,6 +27,13 @@ impl Volume {
         let location = match data.location.clone() {
             DiskLocation::Thin { group, .. } => {
                 DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
+            }
+            mut location @ DiskLocation::Ext { .. } => {
+                // As in Ganeti, so a disk has only one.
+                if let DiskLocation::Ext { name, .. } = &mut location {
+                    name.push_str(".snap");
+                }
+                location
             }
             other => DiskLocation::volume(other.pool().to_owned(), format!("{id}.snap")),
         };

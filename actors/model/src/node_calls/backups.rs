@@ -41,11 +41,42 @@ pub enum BackupAction {
         disk: Box<Volume>,
         is_blank: bool,
     },
+    /// A part of a restore during which the guest runs.
+    Live(Box<LiveRestore>),
     /// Fails if one of these backups could not be restored. `disks` are ids as in `from`; none
     /// means all.
     Verify { instance: Option<InstanceName>, id: Option<BackupId>, disks: Vec<String> },
     /// Removes backups, and frees their space.
     Prune(Victims),
+}
+
+/// The guest reads from the backup and writes to overlays, until its disks have both.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LiveRestore {
+    pub instance: InstanceUuid,
+    pub hypervisor: HypervisorKind,
+    /// The instance of the backup.
+    pub name: InstanceName,
+    pub id: BackupId,
+    /// Each new disk, after the id of the disk that it gets from the backup.
+    pub disks: Vec<(String, Volume)>,
+    pub stage: LiveStage,
+}
+
+/// In this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum LiveStage {
+    /// Gives overlays to a guest that has not executed yet.
+    Cover,
+    /// Restores one of the disks.
+    Fill { index: usize, is_blank: bool },
+    /// Copies the overlays onto the disks, and lets the guest use these.
+    Merge,
+    /// Closes the backup.
+    End,
 }
 
 /// A backup that is to be made.
@@ -63,6 +94,10 @@ pub struct NewBackup {
     pub has_padding: bool,
     /// Whether everything is read and sent.
     pub full: bool,
+    /// Tells the marks of this repository on a disk from those of others.
+    pub series: u32,
+    /// Those of the cluster's other repositories. Marks of any further series are removed.
+    pub other_series: Vec<u32>,
 }
 
 /// How the disks are kept from changing during a backup.
@@ -76,6 +111,8 @@ pub enum BackupSource {
     Snapshots,
     /// The hypervisor keeps what the guest overwrites.
     Guest(HypervisorKind),
+    /// The guest runs, and the storage sets marks, which are snapshots that stay.
+    Marks(HypervisorKind),
 }
 
 impl BackupSource {
@@ -93,6 +130,7 @@ impl NodeBackup {
         match &self.action {
             BackupAction::Create(new) => Some(new.instance),
             BackupAction::Restore { disk, .. } => Some(disk.instance),
+            BackupAction::Live(live) => Some(live.instance),
             BackupAction::Prepare | BackupAction::Verify { .. } | BackupAction::Prune(_) => None,
         }
     }

@@ -172,3 +172,10 @@ pub struct DiskFetch {
     /// The level of deflate for the data on their way, from 1 to 9. With 0 they are sent as is.
     pub compression: u8,
 }
+
+impl DiskWriteImage {
+    /// The instance whose actor downloads the image, so that it can be cut short.
+    pub(crate) fn downloads_for(&self) -> Option<crate::ids::InstanceUuid> {
+        crate::images::is_download(&self.image).then_some(self.disk.instance)
+    }
+}

@@ -8,7 +8,7 @@ use crate::exports::ExportConfig;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::names::InstanceName;
 use crate::objects::Volume;
-use crate::params::HypervisorKind;
+use crate::params::{HypervisorKind, PrivateParams};
 
 /// Replaces or removes the temporary snapshots of an instance's disks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,6 +34,8 @@ pub struct InstanceDump {
     pub keeper: NodeUuid,
     /// Where its daemon listens, as `host:port`.
     pub keeper_address: String,
+    /// If the dump comes from another cluster instead: its [handshake](crate::exports::HANDSHAKE).
+    pub foreign: Option<PrivateParams>,
     /// The name of the file in the export.
     pub file: String,
     /// A level of deflate for the way, or 0.
@@ -66,7 +68,14 @@ pub enum NodeExport {
     Abandon { name: InstanceName, instance: InstanceUuid },
     /// Lets a node read the dumps for a new instance, as long as the export has this stamp.
     Offer { path: String, stamp: u64, instance: InstanceUuid, to: NodeUuid },
-    /// Takes that back.
+    /// Lets anybody who knows the secret read a stopped instance, until it is started.
+    OfferAbroad {
+        instance: InstanceUuid,
+        secret: PrivateParams,
+        config: Box<ExportConfig>,
+        disks: Vec<Volume>,
+    },
+    /// Takes either offer back.
     Withdraw { instance: InstanceUuid },
     /// Removes an export, unless its `config.ini` has this `id`: nodes may share their directory.
     Remove { name: InstanceName, except: Option<String> },

@@ -18,7 +18,7 @@ mod os;
 mod redaction;
 mod storage;
 
-pub use backups::{BackupAction, BackupSource, NewBackup, NodeBackup};
+pub use backups::{BackupAction, BackupSource, LiveRestore, LiveStage, NewBackup, NodeBackup};
 pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
     DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
@@ -36,7 +36,7 @@ pub use node::{
     NodeTrust, Ran,
 };
 pub use oob::NodeOob;
-pub use os::InstanceRunOsScript;
+pub use os::{InstanceRunHelper, InstanceRunOsScript};
 pub use storage::{StorageModify, StorageRepair};
 
 use std::time::Duration;
@@ -175,7 +175,8 @@ node_calls! {
     /// Removes the storage of a disk.
     DiskRemove = "disk.remove", Normal, |call| disk(&call.disk);
     /// Copies an image onto a disk.
-    DiskWriteImage = "disk.write-image", Long, |call| disk(&call.disk);
+    DiskWriteImage = "disk.write-image", Long,
+        |call| call.downloads_for().map_or(disk(&call.disk), CallTarget::Instance);
     /// Overwrites a part of a disk.
     DiskWipe = "disk.wipe", Long, |call| disk(&call.disk);
     /// Makes a disk larger.
@@ -222,6 +223,8 @@ node_calls! {
         => Unfinished(u64);
     /// Runs a script of an OS definition.
     InstanceRunOsScript = "instance.run-os-script", Long, |call| Instance(call.instance);
+    /// Runs a helper guest on the disks of an instance.
+    InstanceRunHelper = "instance.run-helper", Long, |call| Instance(call.spec.instance);
     /// Takes or removes the snapshots that an export reads.
     InstanceCapture = "instance.capture", Long, |call| Instance(call.instance);
     /// Exports or imports a disk.

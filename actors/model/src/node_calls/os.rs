@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::InstanceUuid;
-use crate::objects::Volume;
+use crate::objects::{GuestSpec, Volume};
 use crate::os::OsScript;
 use crate::params::{PrivateParams, SecretParams};
+use crate::units::Millis;
 
 /// Runs a script on the disks of an instance that does not run (X78). Nobody can tell how far an
 /// interrupted script has come, so it is not run again.
@@ -26,4 +27,34 @@ pub struct InstanceRunOsScript {
     pub private: PrivateParams,
     /// Sealed in the log. They have their values on the way to the node, which does not store them.
     pub secret: SecretParams,
+}
+
+/// Boots an image in front of the disks of an instance that does not run, and waits until that
+/// guest has shut itself down (D123, D124). An interrupted one is killed, and not run again.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceRunHelper {
+    /// Without the disk for the image.
+    pub spec: GuestSpec,
+    /// A path on the node, or a URL.
+    pub image: String,
+    /// How long the guest may run.
+    pub timeout: Millis,
+    /// The script that it gets from the metadata service, and how soon it must ask for it.
+    pub script: Option<(Box<InstanceRunOsScript>, Millis)>,
+}
+
+impl super::NodeCall {
+    /// The instance, if the call has lines for the job's log before it ends. The master asks for
+    /// them with [`FactQuery::Remarks`](crate::facts::FactQuery::Remarks).
+    #[must_use]
+    pub fn remarks_on(&self) -> Option<InstanceUuid> {
+        match self {
+            Self::InstanceRunOsScript(call) => Some(call.instance),
+            Self::InstanceRunHelper(call) => Some(call.spec.instance),
+            Self::InstanceDump(call) => Some(call.disk.instance),
+            Self::DiskWriteImage(call) => call.downloads_for(),
+            _ => None,
+        }
+    }
 }

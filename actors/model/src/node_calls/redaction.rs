@@ -2,7 +2,7 @@
 
 use super::{BackupAction, Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
 use crate::objects::{DiskLocation, Volume};
-use crate::params::SecretParams;
+use crate::params::{PrivateParams, SecretParams};
 
 impl NodeCall {
     /// Without the secrets of replication, and the values of hidden parameters.
@@ -10,15 +10,7 @@ impl NodeCall {
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations().into_iter().for_each(DiskLocation::redact);
-        if let Self::NodeExport(NodeExport::Finish { config, .. }) = &mut shown {
-            config.private = config.private.redacted();
-        }
-        if let Self::NodeBackup(call) = &mut shown {
-            call.repository.secrets = call.repository.secrets.redacted();
-            if let BackupAction::Create(new) = &mut call.action {
-                new.config.private = new.config.private.redacted();
-            }
-        }
+        shown.private().into_iter().for_each(|private| *private = private.redacted());
         if let Some(call) = shown.script() {
             (call.private, call.secret) = (call.private.redacted(), call.secret.redacted().into());
         }
@@ -30,10 +22,34 @@ impl NodeCall {
         self.script().map(|call| &mut call.secret)
     }
 
+    /// Except for those of a script.
+    fn private(&mut self) -> Vec<&mut PrivateParams> {
+        match self {
+            Self::NodeExport(NodeExport::Finish { config, .. }) => vec![&mut config.private],
+            Self::NodeExport(NodeExport::OfferAbroad { secret, config, .. }) => {
+                vec![secret, &mut config.private]
+            }
+            Self::InstanceDump(call) => call.foreign.iter_mut().collect(),
+            Self::NodeBackup(call) => match &mut call.action {
+                BackupAction::Create(new) => {
+                    vec![&mut call.repository.secrets, &mut new.config.private]
+                }
+                _ => vec![&mut call.repository.secrets],
+            },
+            Self::InstanceStart(super::InstanceStart { spec, .. })
+            | Self::InstanceAccept(super::InstanceAccept { spec, .. })
+            | Self::InstanceRunHelper(super::InstanceRunHelper { spec, .. }) => {
+                spec.metadata.iter_mut().map(|it| &mut it.private).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     fn script(&mut self) -> Option<&mut InstanceRunOsScript> {
         match self {
             Self::InstanceRunOsScript(call) => Some(call),
             Self::InstanceDump(call) => call.script.as_deref_mut(),
+            Self::InstanceRunHelper(call) => call.script.as_mut().map(|it| &mut *it.0),
             _ => None,
         }
     }
@@ -59,7 +75,14 @@ impl NodeCall {
             Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
             Self::InstanceStop(call) => call.disks.iter_mut().collect(),
             Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
-            Self::InstanceCapture(call) => call.disks.iter_mut().map(|it| &mut it.0).collect(),
+            Self::InstanceRunHelper(call) => {
+                let others = call.script.iter_mut().flat_map(|it| &mut it.0.disks);
+                others.chain(&mut call.spec.disks).collect()
+            }
+            Self::NodeExport(NodeExport::OfferAbroad { disks, .. }) => disks.iter_mut().collect(),
+            Self::InstanceCapture(call) => {
+                call.disks.iter_mut().flat_map(|it| [&mut it.0, &mut it.1]).collect()
+            }
             Self::InstanceDump(call) => {
                 let others = call.script.iter_mut().flat_map(|script| &mut script.disks);
                 others.chain([&mut call.disk]).collect()
@@ -78,6 +101,7 @@ impl NodeCall {
             Self::NodeBackup(call) => match &mut call.action {
                 BackupAction::Create(new) => new.disks.iter_mut().map(|it| &mut it.1).collect(),
                 BackupAction::Restore { disk, .. } => vec![disk],
+                BackupAction::Live(live) => live.disks.iter_mut().map(|it| &mut it.1).collect(),
                 _ => Vec::new(),
             },
             Self::InstanceReboot(_)

@@ -193,4 +193,7 @@ pub struct GuestSpec {
     /// If there is any, it gets a CD with cloud-init's seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloud_init: Option<Box<crate::cloud_init::CloudInit>>,
+    /// What it is told on its communication interface, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Box<crate::metadata::Metadata>>,
 }

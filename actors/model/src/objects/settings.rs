@@ -52,6 +52,8 @@ pub struct ClusterSettings {
     pub os: crate::os::OsSettings,
     /// Image to run OS scripts in: a path or a URL.
     pub install_image: String,
+    /// The network of new communication interfaces.
+    pub communication_network: Option<crate::names::NetworkName>,
     /// Image that wipes disks: a path or a URL.
     pub zeroing_image: String,
     /// Programs that may compress what goes from node to node.

@@ -29,14 +29,35 @@ opcode! {
         raw: bool,
         /// Write private OS parameters too, in plain text. Ganeti always does.
         include_private: bool,
+        /// Boot the cluster's zeroing image on the disks first.
+        zero_free_space: bool,
+        /// How long that may take, whatever the size of the disks.
+        zeroing_timeout_fixed: Option<Seconds>,
+        /// How much longer it may take for each MiB of them.
+        zeroing_timeout_per_mib: Option<Seconds>,
     }
     only {
         destination_x509_ca: (),
         mode: "local",
         x509_key_name: (),
-        zero_free_space: false,
-        zeroing_timeout_fixed: (),
-        zeroing_timeout_per_mib: (),
+    }
+}
+
+opcode! {
+    /// Offers an instance that is marked offline to another cluster, or withdraws the offer (O59).
+    /// The result has the keys of a [handshake](crate::exports::HANDSHAKE) except for the secret,
+    /// and the instance's `serial`.
+    BackupPrepare(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// Has the key `secret`, which the other cluster must know. Empty withdraws the offer.
+        offer: crate::params::PrivateParams as Private,
+        /// Fail if the instance no longer has this serial, because it was started or changed.
+        serial: Option<u64>,
+        /// Only its description is offered or withdrawn, for a dry run there. It may be running.
+        preview: bool,
+    }
+    only {
+        mode: "remote",
     }
 }
 
@@ -66,6 +87,8 @@ pub enum CreateMode {
     Create,
     /// From an export.
     Import,
+    /// From an instance of another cluster.
+    RemoteImport,
     /// From a backup. Not in Ganeti.
     Restore,
 }

@@ -105,6 +105,8 @@ opcode! {
         shared_file_storage_dir: Option<String>,
         gluster_storage_dir: Option<String>,
         install_image: Option<String>,
+        /// The network of the metadata service; it is created and connected. Empty is none.
+        instance_communication_network: Option<String>,
         zeroing_image: Option<String>,
         compression_tools: Option<Vec<String>>,
         /// Operating systems that `gnt-os list` leaves out from now on, or shows again.
@@ -113,8 +115,10 @@ opcode! {
         blacklisted_os: Option<Vec<(ListChange, String)>>,
         /// Defaults of OS parameters, by OS or variant. The value `default` removes one.
         osparams: Option<BTreeMap<String, BTreeMap<String, String>>>,
+        /// The same for private ones.
+        osparams_private_cluster: Option<BTreeMap<String, crate::params::PrivateParams>> as Private,
         /// Defaults of hypervisor parameters, by OS and hypervisor; `default` removes one.
-        os_hvp: Option<BTreeMap<String, BTreeMap<String, BTreeMap<String, String>>>>,
+        os_hvp: Option<BTreeMap<String, BTreeMap<String, BTreeMap<String, String>>>> as Typed,
     }
     either {
         force: false,

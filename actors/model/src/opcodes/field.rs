@@ -101,7 +101,8 @@ fields! {
     DiskTemplate: "the name of a disk template", such as "diskless";
     DiskRequest: "a disk with size, mode and name", such as { "size": 1 };
     NicRequest: "an interface with mac, ip, name, network, mode, link and vlan", such as {};
-    super::CreateMode: "create, import or restore", such as "create", else Self::Create;
+    super::CreateMode: "create, import, remote-import or restore",
+        such as "create", else Self::Create;
     RebootType: "soft, hard or full", such as "hard";
     ReplaceMode: "replace_on_primary, replace_on_secondary, replace_new_secondary or replace_auto",
         such as "replace_auto";
@@ -312,6 +313,17 @@ impl Role<Option<ByTemplate>> for Typed {
     }
 }
 
+impl Role<Option<BTreeMap<String, ByTemplate>>> for Typed {
+    fn read(
+        fields: &mut GanetiFields,
+        name: &'static str,
+    ) -> Result<Option<Option<BTreeMap<String, ByTemplate>>>, OpJsonError> {
+        let all = fields.take(name);
+        let groups = |value: &_| fields.each(name, value, |it| fields.typed(name, it));
+        all.map(|all| fields.each(name, &all, groups)).transpose().map(Some)
+    }
+}
+
 impl Role<Vec<InstanceCreate>> for Nested {
     fn read(
         fields: &mut GanetiFields,
@@ -337,6 +349,18 @@ impl Role<PrivateParams> for Private {
 
     fn find<'a>(_: &'static str, value: &'a mut PrivateParams, found: &mut Found<'a>) {
         found.private.push(value);
+    }
+}
+
+type ByOs = Option<BTreeMap<String, PrivateParams>>;
+
+impl Role<ByOs> for Private {
+    fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<ByOs>, OpJsonError> {
+        fields.hidden_by_os(name).map(Some)
+    }
+
+    fn find<'a>(_: &'static str, value: &'a mut ByOs, found: &mut Found<'a>) {
+        found.private.extend(value.iter_mut().flat_map(BTreeMap::values_mut));
     }
 }
 

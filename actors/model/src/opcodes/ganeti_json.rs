@@ -122,7 +122,7 @@ type Read<T> = Result<T, OpJsonError>;
 
 impl GanetiFields {
     /// A value, if one is given; `null` is none.
-    fn take(&mut self, field: &'static str) -> Option<Value> {
+    pub(super) fn take(&mut self, field: &'static str) -> Option<Value> {
         self.known.push(field.to_owned());
         self.given.remove(field).filter(|value| !value.is_null())
     }
@@ -199,11 +199,20 @@ impl GanetiFields {
         field: &'static str,
     ) -> Read<Option<BTreeMap<String, BTreeMap<String, String>>>> {
         let Some(value) = self.take(field) else { return Ok(None) };
-        let Value::Object(groups) = &value else {
-            return Err(self.bad(field, &value, "an object of objects of parameters"));
+        self.each(field, &value, |one| self.typed(field, one)).map(Some)
+    }
+
+    /// Reads each value of an object of objects.
+    pub(super) fn each<T>(
+        &self,
+        field: &'static str,
+        value: &Value,
+        read: impl Fn(&Value) -> Read<T>,
+    ) -> Read<BTreeMap<String, T>> {
+        let Value::Object(groups) = value else {
+            return Err(self.bad(field, value, "an object of objects of parameters"));
         };
-        let group = |(name, one): (&String, &Value)| Ok((name.clone(), self.typed(field, one)?));
-        groups.iter().map(group).collect::<Read<_>>().map(Some)
+        groups.iter().map(|(name, one)| Ok((name.clone(), read(one)?))).collect()
     }
 
     /// A list of OP_INSTANCE_CREATE, in which the `OP_ID` may be left out.
@@ -223,7 +232,11 @@ impl GanetiFields {
         list.iter().map(creation).collect()
     }
 
-    fn typed(&self, field: &'static str, value: &Value) -> Read<BTreeMap<String, String>> {
+    pub(super) fn typed(
+        &self,
+        field: &'static str,
+        value: &Value,
+    ) -> Read<BTreeMap<String, String>> {
         let Value::Object(given) = value else {
             return Err(self.bad(field, value, "an object of parameters"));
         };
@@ -257,9 +270,26 @@ impl GanetiFields {
     /// so it cannot be submitted again as it is.
     pub(super) fn hidden(&mut self, field: &'static str) -> Read<Option<PrivateParams>> {
         let read: Option<PrivateParams> = self.optional(field)?;
-        match read.as_ref().is_some_and(PrivateParams::is_redacted) {
+        self.refuse_redacted(field, read.iter()).map(|()| read)
+    }
+
+    /// The same for each OS.
+    pub(super) fn hidden_by_os(
+        &mut self,
+        field: &'static str,
+    ) -> Read<Option<std::collections::BTreeMap<String, PrivateParams>>> {
+        let read: Option<std::collections::BTreeMap<_, _>> = self.optional(field)?;
+        self.refuse_redacted(field, read.iter().flat_map(|it| it.values())).map(|()| read)
+    }
+
+    fn refuse_redacted<'a>(
+        &self,
+        field: &'static str,
+        mut all: impl Iterator<Item = &'a PrivateParams>,
+    ) -> Read<()> {
+        match all.any(PrivateParams::is_redacted) {
             true => Err(self.bad(field, &REDACTED.into(), "the value, which was taken out")),
-            false => Ok(read),
+            false => Ok(()),
         }
     }
 

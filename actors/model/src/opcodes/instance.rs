@@ -16,6 +16,12 @@ use crate::units::{MiB, Millis, Seconds};
 /// How long a guest may take to shut down where nothing is said.
 pub const SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(120_000));
 
+/// Ganeti's default for the boot of a helper guest.
+pub const HELPER_STARTUP_TIMEOUT: Seconds = Seconds(Millis(300_000));
+
+/// Ganeti's default for its work.
+pub const HELPER_SHUTDOWN_TIMEOUT: Seconds = Seconds(Millis(7_200_000));
+
 opcode! {
     /// Makes an instance (O31, I1).
     InstanceCreate(instance_name) {
@@ -85,15 +91,21 @@ opcode! {
         identify_defaults: bool,
         /// Leave out the interfaces of the export. Not in Ganeti.
         no_nics: bool,
+        /// Start the guest of a restore before its disks are copied. Not in Ganeti.
+        live: bool,
+        /// For mode `remote-import`: the result of `OP_BACKUP_PREPARE`, and its `secret`.
+        source_handshake: PrivateParams as Private,
+        /// Add an interface that leads to the metadata service.
+        instance_communication: bool,
+        /// How long a helper guest may take until it asks the metadata service.
+        helper_startup_timeout: Seconds = HELPER_STARTUP_TIMEOUT,
+        /// How long it may take to install the OS and shut down.
+        helper_shutdown_timeout: Seconds = HELPER_SHUTDOWN_TIMEOUT,
     }
     only {
         commit: false,
         file_driver: "loop",
         forthcoming: false,
-        helper_shutdown_timeout: 7_200,
-        helper_startup_timeout: 300,
-        instance_communication: false,
-        source_handshake: (),
         source_instance_name: (),
         source_shutdown_timeout: 120,
         source_x509_ca: (),
@@ -270,6 +282,11 @@ impl InstanceCreate {
             compress: "none".to_owned(),
             identify_defaults: false,
             no_nics: false,
+            live: false,
+            source_handshake: PrivateParams::default(),
+            instance_communication: false,
+            helper_startup_timeout: HELPER_STARTUP_TIMEOUT,
+            helper_shutdown_timeout: HELPER_SHUTDOWN_TIMEOUT,
         }
     }
 }
@@ -414,6 +431,8 @@ opcode! {
         hvparams: Option<BTreeMap<String, String>> as Typed,
         /// Another OS. Nothing is installed.
         os_name: Option<String>,
+        /// Accept a variant that this OS does not list.
+        force_variant: bool,
         /// The value `default` removes a parameter.
         osparams: Option<BTreeMap<String, String>> as Typed,
         /// The same for those that are never displayed.
@@ -439,16 +458,13 @@ opcode! {
         hotplug: bool = true,
         /// The memory that the running guest uses from now on, between `minmem` and `maxmem`.
         runtime_mem: Option<MiB>,
+        /// Add or remove the interface that leads to the metadata service.
+        instance_communication: Option<bool>,
     }
     only {
         file_driver: (),
         file_storage_dir: (),
         iallocator: (),
-        instance_communication: (),
-
-    }
-    either {
-        force_variant: false,
     }
 }
 
@@ -463,6 +479,7 @@ impl InstanceSetParams {
             beparams: None,
             hvparams: None,
             os_name: None,
+            force_variant: false,
             osparams: None,
             osparams_private: PrivateParams::default(),
             offline: None,
@@ -476,6 +493,7 @@ impl InstanceSetParams {
             wait_for_sync: true,
             hotplug: true,
             runtime_mem: None,
+            instance_communication: None,
         }
     }
 

@@ -22,7 +22,7 @@ mod request;
 mod tags;
 mod test;
 
-pub use backup::{BackupExport, BackupQuery, BackupRemove, CreateMode};
+pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, CreateMode};
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
@@ -41,10 +41,10 @@ pub use group::{
 };
 pub use image::{ImageAdd, ImageCapture, ImageRemove};
 pub use instance::{
-    InstanceChangeGroup, InstanceCreate, InstanceFailover, InstanceGrowDisk, InstanceMigrate,
-    InstanceMultiAlloc, InstanceReboot, InstanceReinstall, InstanceRemove, InstanceRename,
-    InstanceSetParams, InstanceShutdown, InstanceStartup, MigrationMode, NEEDS_RESTART, RebootType,
-    SHUTDOWN_TIMEOUT,
+    HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceChangeGroup, InstanceCreate,
+    InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMultiAlloc, InstanceReboot,
+    InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams, InstanceShutdown,
+    InstanceStartup, MigrationMode, NEEDS_RESTART, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
@@ -289,6 +289,8 @@ opcodes! {
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
     /// Exports an instance.
     BackupExport = "OP_BACKUP_EXPORT", "backup/export";
+    /// Offers an instance to another cluster.
+    BackupPrepare = "OP_BACKUP_PREPARE", "backup/prepare";
     /// Removes an export.
     BackupRemove = "OP_BACKUP_REMOVE", "backup/remove";
     /// Lists the exports.

@@ -223,7 +223,9 @@ impl CallActor for InstanceActor {
                 | NodeCall::InstanceCopyDisks(_)
                 | NodeCall::InstanceSnapshot(_)
                 | NodeCall::InstanceRunOsScript(_)
+                | NodeCall::InstanceRunHelper(_)
                 | NodeCall::InstanceDump(_)
+                | NodeCall::DiskWriteImage(_)
                 | NodeCall::NodeImage(_)
                 | NodeCall::NodeBackup(_)
         ) {
@@ -259,6 +261,7 @@ impl CallActor for InstanceActor {
             NodeCall::InstanceHotplug(hotplug) => hotplug.hypervisor,
             NodeCall::InstanceResume(resume) => resume.hypervisor,
             NodeCall::InstanceCopyDisks(copy) => copy.hypervisor,
+            NodeCall::InstanceRunHelper(helper) => helper.spec.hvparams.kind(),
             _ => return,
         };
         let instance = self.instance;

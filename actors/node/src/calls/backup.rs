@@ -13,16 +13,17 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::Fact;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{
-    Answered, BackupAction, BackupSource, CallOutcome, NodeBackup, Recovery,
+    Answered, BackupAction, BackupSource, CallOutcome, LiveStage, NodeBackup, Recovery,
 };
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::CallHandler;
-use super::backup_sources::{self, check_scratch, open_disk, reads_guest, release};
+use super::backup_sources::{self, check_scratch, open_disk, release, uses_scratch};
 use super::disk::{again, refuse_in_use};
 use super::dump::{Canceled, DUMP_TIME, failed};
+use super::live_restore;
 use super::transfer::Failure;
 use crate::env::NodeEnv;
 
@@ -94,6 +95,13 @@ async fn begin(
             let new = move || Restore::new(archive, (&instance, id, &from), target, is_blank);
             Box::new(on_thread(env, new).await?)
         }
+        BackupAction::Live(live) => {
+            let LiveStage::Fill { index, is_blank } = live.stage else { return Ok(None) };
+            let (from, disk) = live.disks.get(index).cloned().ok_or("there is no such disk")?;
+            let (archive, target) = (open().await?, open_disk(env, &disk, true).await?);
+            let new = move || Restore::new(archive, (&live.name, live.id, &from), target, is_blank);
+            Box::new(on_thread(env, new).await?)
+        }
         BackupAction::Verify { instance, id, disks } => {
             let archive = open().await?;
             Box::new(
@@ -115,6 +123,18 @@ async fn advance(
     outcome: &mut CallOutcome,
 ) -> Result<Option<u64>, Failure> {
     let begun = Instant::now();
+    if let BackupAction::Live(live) = &call.action {
+        if live.stage == LiveStage::End {
+            env.loans.end(live.instance);
+            return Ok(None);
+        }
+        live_restore::lend(env, &call.repository, live).await?;
+        match live.stage {
+            LiveStage::Cover => return live_restore::cover(env, live).await.map(|()| None),
+            LiveStage::Merge => return live_restore::merge(env, live, time).await,
+            LiveStage::Fill { .. } | LiveStage::End => {}
+        }
+    }
     let mut patience = call.instance().map(|it| env.stops.patience(it, DUMP_TIME));
     if env.backups.all().get(&place(call)).is_none_or(|(id, _)| *id != call.work) {
         let _replaced = env.backups.all().remove(&place(call));
@@ -125,7 +145,7 @@ async fn advance(
         if patience.as_mut().is_some_and(|it| it.left() == Left::GivenUp) {
             return Err(Canceled.into());
         }
-        if reads_guest(&call.action) {
+        if uses_scratch(&call.action) {
             check_scratch(env).await?;
         }
         let resting = env.backups.all().remove(&place(call));
@@ -145,11 +165,11 @@ async fn advance(
 }
 
 /// Frees all that the work holds, whether it has succeeded or not. Returns warnings.
-async fn end(env: &NodeEnv, call: &NodeBackup) -> Vec<String> {
+async fn end(env: &NodeEnv, call: &NodeBackup, is_done: bool) -> Vec<String> {
     let resting = env.backups.all().remove(&place(call));
     let abandon = move || resting.map_or(Ok(()), |(_, mut work)| work.abandon());
     let abandoned = on_thread(env, abandon).await;
-    let mut warnings = release(env, &call.action).await;
+    let mut warnings = release(env, &call.action, is_done).await;
     warnings.extend(abandoned.err().map(|error| ErrorChain(&*error).to_string()));
     warnings
 }
@@ -176,12 +196,12 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             Ok(None) => {}
             Err(error) => {
                 // The rollback tries again, and reports them.
-                let _warnings = end(env, call).await;
+                let _warnings = end(env, call, false).await;
                 return Err(failed(&error, &attempted));
             }
         }
     }
-    outcome.warnings.extend(end(env, call).await);
+    outcome.warnings.extend(end(env, call, call.report_after.is_some()).await);
     Ok(outcome)
 }
 

@@ -12,6 +12,7 @@ use gantry_model::objects::{Capture, Volume};
 use gantry_wire::ErrorChain;
 
 use super::backup;
+use super::backup_marks::{self, Marked};
 use super::disk::{await_closed, used_by};
 use super::instance::{detach_all, hypervisor};
 use super::live_copy::let_go;
@@ -29,11 +30,15 @@ fn plain(fault: Fault) -> Failure {
 }
 
 /// Scratch files are beside the images, because the journal's file system must not fill up.
-fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
+pub(super) fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
     ImageFiles::of(&env.state_dir, ImageUuid(id))
 }
 
-pub(super) fn reads_guest(action: &BackupAction) -> bool {
+pub(super) fn uses_scratch(action: &BackupAction) -> bool {
+    reads_guest(action) || matches!(action, BackupAction::Live(_))
+}
+
+fn reads_guest(action: &BackupAction) -> bool {
     matches!(action, BackupAction::Create(new) if matches!(new.reads, BackupSource::Guest(_)))
 }
 
@@ -113,6 +118,55 @@ async fn of_guest(
     Ok((frozen, sources))
 }
 
+/// Marks the disks of a running guest, at one moment if its hypervisor can hold it.
+async fn of_marks(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    (new, base): (&NewBackup, &Base),
+    warnings: &mut Vec<String>,
+) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    let_go(hypervisor, new.instance, &[]).await?;
+    let (mut all, mut sources, mut frozen) = (Vec::new(), Vec::new(), Freeze::NotTried);
+    for disk in &new.disks {
+        all.push(Marked::prepare(env, (new, base), disk).await?);
+    }
+    match hypervisor.holds() {
+        Ok(holds) => frozen = holds.hold(new.instance, HeldFor::Snapshot).await?,
+        Err(_) if all.len() > 1 => warnings.push(format!(
+            "The disks are captured at different moments, because {} cannot hold a guest",
+            hypervisor.kind()
+        )),
+        Err(_) => {}
+    }
+    for disk in &all {
+        disk.set(env, new).await?;
+    }
+    let_go(hypervisor, new.instance, &[]).await?;
+    for disk in all {
+        sources.push(disk.open(env, new, warnings).await?);
+    }
+    Ok((frozen, sources))
+}
+
+/// A disk that nothing writes to. A mark is only an aid here: a full pool must not fail a backup.
+async fn of_disk(
+    env: &NodeEnv,
+    (new, base): (&NewBackup, &Base),
+    pair @ (uuid, disk): &(gantry_model::ids::DiskUuid, Volume),
+    warnings: &mut Vec<String>,
+) -> Result<DiskSource, Failure> {
+    let has_marks = env.storage.get(disk.template())?.capabilities().marks.is_some();
+    if has_marks && new.reads == BackupSource::Disks {
+        let marked = Marked::prepare(env, (new, base), pair).await?;
+        let Err(error) = marked.set(env, new).await else {
+            return marked.open(env, new, warnings).await;
+        };
+        warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
+    }
+    let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
+    let source = Box::new(Head(open_disk(env, disk, false).await?, length_max));
+    Ok(DiskSource { uuid: *uuid, source, is_incremental: false })
+}
+
 /// `None` if an earlier attempt has completed the backup.
 pub(super) async fn begin(
     env: &NodeEnv,
@@ -128,11 +182,14 @@ pub(super) async fn begin(
     let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
     warnings.extend(base.warning.clone());
     let (mut capture, mut sources) = (new.reads.capture(), Vec::new());
-    if let BackupSource::Guest(kind) = new.reads {
+    if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
         let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(plain)?;
+        let node = (env, &*hypervisor);
         let frozen;
-        (frozen, sources) =
-            of_guest((env, &*hypervisor), new, (&archive.id().to_string(), &base)).await?;
+        (frozen, sources) = match new.reads {
+            BackupSource::Marks(_) => of_marks(node, (new, &base), warnings).await?,
+            _ => of_guest(node, new, (&archive.id().to_string(), &base)).await?,
+        };
         match frozen {
             Freeze::Frozen => capture = Capture::Frozen,
             Freeze::Failed(why) => {
@@ -141,10 +198,8 @@ pub(super) async fn begin(
             Freeze::NotTried => {}
         }
     } else {
-        for (uuid, disk) in &new.disks {
-            let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
-            let source = Box::new(Head(open_disk(env, disk, false).await?, length_max));
-            sources.push(DiskSource { uuid: *uuid, source, is_incremental: false });
+        for disk in &new.disks {
+            sources.push(of_disk(env, (new, &base), disk, warnings).await?);
         }
     }
     let (name, config) = ((new.instance, new.name.clone(), id, capture), new.config.clone());
@@ -153,12 +208,12 @@ pub(super) async fn begin(
 }
 
 /// Closes the views, and detaches the disks that no guest uses. Returns warnings.
-pub(super) async fn release(env: &NodeEnv, action: &BackupAction) -> Vec<String> {
+pub(super) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool) -> Vec<String> {
     let (mut warnings, mut are_snapshots) = (Vec::new(), false);
     let disks = match action {
         BackupAction::Create(new) => {
             are_snapshots = new.reads == BackupSource::Snapshots;
-            if let BackupSource::Guest(kind) = new.reads {
+            if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
                 let files = scratch_files(env, new.instance.0);
                 let close = async {
                     let_go(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
@@ -166,7 +221,12 @@ pub(super) async fn release(env: &NodeEnv, action: &BackupAction) -> Vec<String>
                 };
                 warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
             }
-            new.disks.iter().map(|(_, disk)| disk).collect()
+            for (_, disk) in new.disks.iter().filter(|_| !are_snapshots) {
+                let released = backup_marks::release(env, (new, disk), is_done).await;
+                warnings.extend(released.err().map(|error| ErrorChain(&*error).to_string()));
+            }
+            let is_opened = !matches!(new.reads, BackupSource::Marks(_));
+            new.disks.iter().filter(|_| is_opened).map(|(_, disk)| disk).collect()
         }
         BackupAction::Restore { disk, .. } => vec![&**disk],
         _ => Vec::new(),

@@ -8,6 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::ImageUuid;
+use gantry_model::images::{is_download, without_query};
 use gantry_model::node_calls::{
     Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskRemove, DiskRename, DiskWipe,
     DiskWriteImage, Recovery,
@@ -221,8 +223,17 @@ pub(super) async fn used_by(
 impl CallHandler for DiskWriteImage {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
-            let attempted = format!("write image {} to {}", self.image, name_of(&self.disk));
+            let shown =
+                if is_download(&self.image) { without_query(&self.image) } else { &self.image };
+            let attempted = format!("write image {shown} to {}", name_of(&self.disk));
             let storage = storage_of(env, &self.disk, &attempted)?;
+            if is_download(&self.image) {
+                let (disk, image) = (&self.disk, (ImageUuid(self.disk.uuid.0), &*self.image));
+                let write = async |raw| Ok(env.content.write_raw(&*storage, disk, raw).await?);
+                let written = super::images::with_raw(env, image, disk.instance, write).await;
+                written.map_err(|error| super::dump::failed(&error, &attempted))?;
+                return Ok(CallOutcome::default());
+            }
             let written =
                 env.content.write_image(&*storage, &self.disk, Path::new(&self.image)).await;
             let format = written.map_err(|error| fault(&error, &attempted))?;

@@ -139,21 +139,27 @@ pub(super) async fn wait(
     }
 }
 
+/// The path is checked again once it is open, so that no link can be changed in between.
+pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
+    let refuse = |accepted| io::Error::other(format!("{} must be {accepted}", path.display()));
+    allowed.check(path).map_err(refuse)?;
+    // Opening a pipe would wait.
+    if !path.is_file() {
+        return Err(refuse("a regular file".into()));
+    }
+    let file = File::open(path)?;
+    allowed.check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd()))).map_err(refuse)?;
+    Ok(file)
+}
+
 /// A file of the node is copied among the downloads, so that it cannot change after the check.
 fn locate(
     place: &str,
     (files, part): (&ImageFiles, &str),
     allowed: &ImagePaths,
 ) -> io::Result<PathBuf> {
-    let refuse = |accepted| io::Error::other(format!("{place} must be {accepted}"));
     if !is_download(place) {
-        allowed.check(Path::new(place)).map_err(refuse)?;
-        // Opening a pipe would wait.
-        if !Path::new(place).is_file() {
-            return Err(refuse("a regular file".into()));
-        }
-        let file = File::open(place)?;
-        allowed.check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd()))).map_err(refuse)?;
+        let file = open_allowed(Path::new(place), allowed)?;
         BulkWriter::sparse(&files.create(part)?).copy(&file, file.metadata()?.len())?;
     }
     Ok(files.path(part))

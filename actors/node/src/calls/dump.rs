@@ -29,6 +29,7 @@ use super::instance::detach_all;
 use super::transfer::{Failure, connect, device_of, next_batch, on_thread};
 use super::{CallHandler, os_script};
 use crate::env::NodeEnv;
+use crate::remarks::Reporter;
 
 /// Longer than any dump. One that stalls is given up by the call's timeout.
 pub(super) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -56,12 +57,42 @@ pub(super) enum Sink<'a> {
 #[error("it was canceled")]
 pub(super) struct Canceled;
 
+/// Only a script knows how long its dump will be.
+fn progress(call: &InstanceDump, n_bytes: u64) -> String {
+    let (index, done) = (call.disk.index, n_bytes >> 20);
+    match call.script {
+        Some(_) => format!("disk/{index}: {done} MiB done"),
+        None => format!("disk/{index}: {done} of {} MiB done", call.disk.size.0),
+    }
+}
+
+/// What limits a transfer, and for which call it reports its progress.
+pub(super) struct Oversight<'a>(Patience, Option<&'a InstanceDump>);
+
+impl From<Patience> for Oversight<'_> {
+    fn from(patience: Patience) -> Self {
+        Self(patience, None)
+    }
+}
+
+impl<'a> Oversight<'a> {
+    /// For the side that has no call: it ends with the stream.
+    pub(super) fn none() -> Self {
+        Self(DUMP_TIME.into(), None)
+    }
+
+    fn of(env: &NodeEnv, call: &'a InstanceDump) -> Self {
+        Self(env.stops.patience(call.disk.instance, DUMP_TIME), Some(call))
+    }
+}
+
 pub(super) async fn carry(
     env: &NodeEnv,
     mut source: Source<'_>,
     mut sink: Sink<'_>,
-    mut patience: Patience,
+    Oversight(mut patience, call): Oversight<'_>,
 ) -> Result<(), Failure> {
+    let mut reporter = call.map(|call| (call, Reporter::new(&env.remarks, call.disk.instance)));
     let mut has_ended = false;
     while !has_ended {
         if patience.left() == Left::GivenUp {
@@ -95,6 +126,14 @@ pub(super) async fn carry(
                 Sink::Stream(stream)
             }
         };
+        let n_bytes = match (&source, &sink) {
+            (Source::Here(reader), _) => reader.n_bytes(),
+            (_, Sink::Here(writer)) => writer.n_bytes(),
+            _ => 0,
+        };
+        if let Some((call, reporter)) = &mut reporter {
+            reporter.report(|| progress(call, n_bytes));
+        }
     }
     match sink {
         Sink::Here(writer) => on_thread(env, move || writer.finish().map(drop)).await,
@@ -131,17 +170,17 @@ pub(crate) async fn serve(
     dump: DumpFile,
     mut stream: BulkStream,
 ) {
-    let (env, stream, patience) = (&*env, &mut stream, Patience::from(DUMP_TIME));
+    let (env, stream) = (&*env, &mut stream);
     let served = async {
         let outcome = match open(env, peer, &dump).await {
             Ok(file) if dump.is_written => {
                 let sink = Sink::Here(DumpWriter::new(file, DumpTarget::File));
-                carry(env, Source::Stream(stream, None), sink, patience).await
+                carry(env, Source::Stream(stream, None), sink, Oversight::none()).await
             }
             Ok(file) => {
                 say(stream, None).await?;
                 let source = Source::Here(DumpReader::new(file, u64::MAX, dump.compression));
-                return carry(env, source, Sink::Stream(stream), patience).await;
+                return carry(env, source, Sink::Stream(stream), Oversight::none()).await;
             }
             Err(error) => Err(error),
         };
@@ -164,14 +203,15 @@ async fn export(
     from: File,
     bytes_max: u64,
 ) -> Result<(), Failure> {
-    let (dump, patience) = (file_of(call, true), env.stops.patience(call.disk.instance, DUMP_TIME));
+    let (dump, oversight) = (file_of(call, true), Oversight::of(env, call));
     if call.keeper == env.node {
         let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
-        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, patience).await;
+        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, oversight)
+            .await;
     }
     let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
     let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
-    match carry(env, source, Sink::Stream(&mut stream), patience).await {
+    match carry(env, source, Sink::Stream(&mut stream), oversight).await {
         Ok(()) => hear(&mut stream).await?.map(drop),
         Err(error) if error.is::<Canceled>() || error.is::<io::Error>() => Err(error),
         Err(error) => match tokio::time::timeout(VERDICT_TIME, hear(&mut stream)).await {
@@ -182,15 +222,21 @@ async fn export(
 }
 
 async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
-    let (dump, patience) =
-        (file_of(call, false), env.stops.patience(call.disk.instance, DUMP_TIME));
+    let (dump, oversight) = (file_of(call, false), Oversight::of(env, call));
+    if let Some(handshake) = &call.foreign {
+        let (_link, mut stream) =
+            super::abroad::connect(handshake, Some(dump.file), call.compression).await?;
+        let first = hear(&mut stream).await??;
+        return carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight)
+            .await;
+    }
     if call.keeper == env.node {
         let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
-        return carry(env, source, Sink::Here(to), patience).await;
+        return carry(env, source, Sink::Here(to), oversight).await;
     }
     let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
     let first = hear(&mut stream).await??;
-    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), patience).await
+    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight).await
 }
 
 pub(super) fn failed(error: &Failure, attempted: &str) -> Fault {

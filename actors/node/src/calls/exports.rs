@@ -94,7 +94,8 @@ fn change(exports: &Exports, call: &NodeExport) -> io::Result<Vec<String>> {
         }
         NodeExport::Abandon { name, .. } => exports.abandon(name)?,
         NodeExport::Remove { name, except } => exports.remove(name, except.as_deref())?,
-        NodeExport::Offer { .. } | NodeExport::Withdraw { .. } => {}
+        NodeExport::Offer { .. } | NodeExport::OfferAbroad { .. } | NodeExport::Withdraw { .. } => {
+        }
     }
     Ok(Vec::new())
 }
@@ -108,9 +109,15 @@ impl CallHandler for NodeExport {
             Self::Offer { path, stamp, instance, to } => {
                 env.grants.all().insert(instance, (to, Grant::Read { path, stamp }));
             }
+            Self::OfferAbroad { instance, secret, config, disks } => {
+                env.abroad.add(instance, &secret, (*config, disks));
+            }
             Self::Finish { instance, .. }
             | Self::Abandon { instance, .. }
-            | Self::Withdraw { instance } => drop(env.grants.all().remove(&instance)),
+            | Self::Withdraw { instance } => {
+                env.grants.all().remove(&instance);
+                env.abroad.withdraw(instance);
+            }
             Self::Remove { .. } => {}
         }
         let (exports, call) = (Exports::of(&env.state_dir), self.clone());

@@ -101,8 +101,12 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
 /// Does what has not been done. `Err`: nobody can say how it ended.
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let limit = call.timeout();
-    match progress::unless_stalled(limit, handler(call).act(env)).await {
-        Ok(outcome) => Ok(result_of(outcome)),
+    let ended = progress::unless_stalled(limit, handler(call).act(env)).await;
+    let unheard = call.remarks_on().map(|it| env.remarks.take(it)).unwrap_or_default();
+    match ended {
+        Ok(outcome) => Ok(result_of(
+            outcome.map(|it| CallOutcome { notes: [unheard, it.notes].concat(), ..it }),
+        )),
         Err(_) => {
             let late = || {
                 let text = format!("{} made no progress for {limit:?}", call.wire_name());

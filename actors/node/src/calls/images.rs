@@ -21,7 +21,7 @@ use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
 use super::disk::{again, await_closed, refuse_in_use, storage_of};
-use super::dump::{Canceled, DUMP_TIME, Sink, Source, carry, failed, hear, say};
+use super::dump::{Canceled, DUMP_TIME, Oversight, Sink, Source, carry, failed, hear, say};
 use super::instance::detach_all;
 use super::transfer::{Failure, connect, device_of, on_thread};
 use super::{CallHandler, download};
@@ -54,7 +54,7 @@ pub(crate) async fn serve(env: Arc<NodeEnv>, image: ImageUuid, mut stream: BulkS
         say(stream, opened.as_ref().err()).await?;
         let Ok(file) = opened else { return Ok(stream.writer.finish().await?) };
         let source = Source::Here(DumpReader::new(file, u64::MAX, 0));
-        carry(&env, source, Sink::Stream(stream), DUMP_TIME.into()).await
+        carry(&env, source, Sink::Stream(stream), Oversight::none()).await
     };
     if let Err(error) = served.await {
         tracing::info!(%image, error = %ErrorChain(&*error), "sending an image was interrupted");
@@ -101,6 +101,43 @@ async fn store(
     Ok(CallOutcome::with_notes(notes))
 }
 
+/// Uses a raw copy of an image that the cluster does not keep. `place` is a path or a URL.
+pub(super) async fn with_raw<T>(
+    env: &NodeEnv,
+    (image, place): (ImageUuid, &str),
+    instance: InstanceUuid,
+    work: impl AsyncFnOnce(std::path::PathBuf) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (checksum, checksums, signature, keyring) = Default::default();
+    let source = ImageSource { image: place.to_owned(), checksum, checksums, signature, keyring };
+    let (files, mut patience) =
+        (ImageFiles::of(&env.state_dir, image), env.stops.patience(instance, DUMP_TIME));
+    let make = async {
+        let mut reporter = crate::remarks::Reporter::new(&env.remarks, instance);
+        while let Some(line) = download::wait(env, image, &source, SPACE_PAUSE).await? {
+            reporter.report(|| line);
+            if patience.left() == gantry_hv::Left::GivenUp {
+                return Err(Canceled.into());
+            }
+            // curl ends a download that stalls.
+            gantry_host::progress::made();
+        }
+        store(env, files.clone(), &source).await.map(drop)
+    };
+    let made = tokio::select! {
+        biased;
+        made = make => made,
+        Err(full) = watch_space(env, image) => Err(full),
+    };
+    env.downloads.end(image);
+    let done = match made {
+        Ok(()) => work(files.path(NEW)).await,
+        Err(error) => Err(error),
+    };
+    let removed = on_thread(env, move || files.remove(true)).await;
+    done.and_then(|done| removed.map(|()| done))
+}
+
 async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<CallOutcome, Failure> {
     let storage = env.storage.get(disk.template())?;
     let device = device_of(&*storage, disk).await?;
@@ -109,7 +146,7 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
             on_thread(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
         let source = Source::Here(DumpReader::new(from, disk.size.bytes(), 0));
         let sink = Sink::Here(DumpWriter::new(to, DumpTarget::File));
-        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME)).await
+        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME).into()).await
     };
     let copied = copied.await;
     // If it stays open, detaching says so.
@@ -140,7 +177,8 @@ async fn fetch(
             });
             let sink = DumpWriter::new(file.await?, DumpTarget::Disk { bytes, is_blank: true });
             let source = Source::Stream(&mut stream, Some(first));
-            carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME)).await?;
+            carry(env, source, Sink::Here(sink), env.stops.patience(instance, DUMP_TIME).into())
+                .await?;
             let (place, name, content) = (files.clone(), part.clone(), content.clone());
             on_thread(env, move || place.keep(&name, Some(&content))).await
         };

@@ -138,6 +138,7 @@ impl CallHandler for InstanceStart {
             let attempted = format!("start instance {}", spec.name);
             let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
             refuse_second(env, spec, &attempted).await?;
+            env.abroad.withdraw(spec.instance);
             let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
             refuse_mounted(env, spec, &disks).await?;
             let started = match self.paused {
@@ -153,7 +154,8 @@ impl CallHandler for InstanceStart {
                             "it gets {memory} instead of {most}: the node has no more free memory"
                         )
                     }));
-                    Ok(CallOutcome::with_notes(started.notes))
+                    let warnings = crate::metadata::offer(env, spec).await;
+                    Ok(CallOutcome { warnings, ..CallOutcome::with_notes(started.notes) })
                 }
                 Err(error) => {
                     // A guest that was there before uses them still.
@@ -215,6 +217,10 @@ impl CallHandler for InstanceStop {
             let patience = env.stops.patience(self.instance, self.timeout.into());
             let stopped = hypervisor.stop(self.instance, patience).await;
             env.resources_changed.notify_one();
+            if stopped.is_ok() {
+                // A job that was lost may have left them.
+                env.loans.end(self.instance);
+            }
             let stopped = stopped.map_err(|error| match error {
                 // What became of the guest is all that there is to say.
                 HvError::StillRuns { .. } => Fault::new(error.code(), error.to_string()),

@@ -78,7 +78,8 @@ impl CallHandler for InstanceAccept {
                     let endpoint = Some(endpoint);
                     let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
                     env.arrivals.expect(spec.instance, arrival);
-                    Ok(CallOutcome::default())
+                    let warnings = crate::metadata::offer(env, spec).await;
+                    Ok(CallOutcome { warnings, ..CallOutcome::default() })
                 }
                 Err(error) => {
                     let _logged = detach_all(env, &spec.disks).await;

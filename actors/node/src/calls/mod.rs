@@ -6,7 +6,9 @@
 //! Deliberately absent: fencing, journalling and the order of things, which are the same for every
 //! call (`flow`), and every decision whether a call should be made at all.
 
+mod abroad;
 mod backup;
+mod backup_marks;
 mod backup_sources;
 mod capture;
 mod disk;
@@ -15,11 +17,13 @@ mod dump;
 mod exports;
 mod flow;
 mod grow;
+mod helper_guest;
 mod hooks;
 mod hotplug;
 mod images;
 mod instance;
 mod live_copy;
+mod live_restore;
 mod machine;
 mod migration;
 mod mirror;
@@ -32,9 +36,11 @@ mod snapshot;
 mod storage;
 mod transfer;
 
+pub(crate) use abroad::{OffersAbroad, Wanted, look as look_abroad, serve as serve_abroad};
 pub(crate) use backup::{BackupWorks, look as look_at_repository};
 pub(crate) use disk::fault as disk_fault;
 pub(crate) use download::Downloads;
+pub(crate) use download::open_allowed;
 pub(crate) use dump::serve as serve_dump;
 pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
 pub(crate) use grow::room as disk_room;
@@ -42,6 +48,7 @@ pub(crate) use hooks::{hooks_there, run_as_master};
 pub(crate) use images::{ImageCopy, serve as serve_image};
 pub(crate) use instance::{fault as guest_fault, find_guest};
 pub(crate) use live_copy::receive_disk;
+pub(crate) use live_restore::Loans;
 pub(crate) use machine::boot_id;
 pub(crate) use migration::cannot_move;
 pub(crate) use mirror::state as mirror_state;

@@ -30,7 +30,7 @@ const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// How many logs are kept.
 const LOGS_KEPT: usize = 100;
 
-/// How much of its output goes into the job's log, which the cluster keeps for weeks.
+/// How much of its output is read at a time, and how much of that explains a failure.
 const TAIL_BYTES: u64 = 8 * 1024;
 const TAIL_LINES: usize = 20;
 
@@ -75,7 +75,7 @@ pub(super) async fn run_on_disks(
         Err(fault) => Err(fault),
     };
     let warnings = release(call, env).await;
-    Ok(CallOutcome { warnings, ..CallOutcome::with_notes(ran?) })
+    ran.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
 }
 
 impl CallHandler for InstanceRunOsScript {
@@ -147,14 +147,14 @@ async fn release(call: &InstanceRunOsScript, env: &NodeEnv) -> Vec<String> {
     detach_all(env, &call.disks).await
 }
 
-fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
+pub(super) fn hidden(call: &InstanceRunOsScript) -> PrivateParams {
     match &call.secret {
         SecretParams::Given(secret) => call.private.with(secret),
         SecretParams::Sealed { .. } => call.private.clone(),
     }
 }
 
-fn variables(
+pub(super) fn variables(
     call: &InstanceRunOsScript,
     definition: &OsDefinition,
     (paths, pipe): (&[PathBuf], Option<&Pipe>),
@@ -207,14 +207,13 @@ fn command(call: &InstanceRunOsScript, definition: &OsDefinition, log: &Path) ->
         .timeout(TIME_MAX)
 }
 
-/// Returns the end of the script's output.
 async fn run(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
     definition: &OsDefinition,
     (paths, pipe): (&[PathBuf], Option<Pipe>),
-) -> Result<Vec<String>, Fault> {
-    let log = log_of(call, env);
+) -> Result<(), Fault> {
+    let (log, mut n_shown) = (log_of(call, env), 0);
     on_log(env, &log, make_room).await?;
     let variables = variables(call, definition, (paths, pipe.as_ref()));
     let command = command(call, definition, &log).only_env(variables);
@@ -225,25 +224,44 @@ async fn run(
     let failure = tokio::select! {
         biased;
         ran = env.scripts.run(command) => ran.err().map(|error| (code, how_it_failed(&error))),
-        killed = watch(call, env, paths) => Some(killed),
+        killed = watch(call, env, paths, &mut n_shown) => Some(killed),
     };
     if failure.is_some() {
         await_end(env, &log).await;
     }
-    // A script can print a hidden value in any form, as `set -x` does.
-    let lines = match hidden(call).names().next() {
-        Some(_) => Vec::new(),
-        None => last_lines(&on_log(env, &log, tail).await.unwrap_or_default()),
-    };
     let (script, os) = (call.script.as_str(), &call.os);
     let Some((code, failure)) = failure else {
+        show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
             on_log(env, &log, gantry_host::durable::remove).await?;
         }
-        return Ok(lines.iter().map(|line| format!("{script}: {line}")).collect());
+        return Ok(());
     };
+    let (_, bytes) = output(call, env, 0).await;
+    let lines = last_lines(&String::from_utf8_lossy(&bytes));
     let text = format!("script {script} of OS {os} {failure}; its output is in {}", log.display());
     Err(Fault::new(code, [vec![text], lines].concat().join("\n")))
+}
+
+/// The end of what follows this offset of its log, and where that begins.
+async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, Vec<u8>) {
+    // A script can print a hidden value in any form, as `set -x` does.
+    if hidden(call).names().next().is_some() {
+        return (from, Vec::new());
+    }
+    on_log(env, &log_of(call, env), move |log| tail(log, from)).await.unwrap_or((from, Vec::new()))
+}
+
+/// Passes on the lines that follow the first `n_shown` bytes of its log.
+async fn show_output(call: &InstanceRunOsScript, env: &NodeEnv, n_shown: &mut u64, is_over: bool) {
+    let (start, mut bytes) = output(call, env, *n_shown).await;
+    if !is_over {
+        bytes.truncate(bytes.iter().rposition(|it| b"\n\r".contains(it)).map_or(0, |it| it + 1));
+    }
+    *n_shown = start + bytes.len() as u64;
+    for line in lines(&String::from_utf8_lossy(&bytes)) {
+        env.remarks.say(call.instance, &format!("{}: {line}", call.script.as_str()));
+    }
 }
 
 fn how_it_failed(error: &CommandError) -> String {
@@ -271,6 +289,7 @@ async fn watch(
     call: &InstanceRunOsScript,
     env: &NodeEnv,
     disks: &[PathBuf],
+    n_shown: &mut u64,
 ) -> (FaultCode, String) {
     let (log, mut before) = (&log_of(call, env), None);
     let mut patience = env.stops.patience(call.instance, TIME_MAX);
@@ -290,6 +309,7 @@ async fn watch(
         }
         if now != before {
             progress::made();
+            show_output(call, env, n_shown, false).await;
         }
         before = now;
     }
@@ -318,19 +338,21 @@ fn make_room(log: &Path) -> io::Result<()> {
     old.chain([log]).try_for_each(gantry_host::durable::remove)
 }
 
-fn tail(log: &Path) -> io::Result<String> {
+fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {
     let (mut file, mut bytes) = (std::fs::File::open(log)?, Vec::new());
-    let start = file.metadata()?.len().saturating_sub(TAIL_BYTES);
+    let start = file.metadata()?.len().saturating_sub(TAIL_BYTES).max(from);
     file.seek(SeekFrom::Start(start))?;
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok((start, bytes))
 }
 
 /// Without control characters, which would reach the operator's terminal.
-fn last_lines(output: &str) -> Vec<String> {
+fn lines(output: &str) -> Vec<String> {
     let lines = output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
-    let shown = |line: &str| line.replace(char::is_control, " ");
-    let mut lines: Vec<_> = lines.rev().take(TAIL_LINES).map(shown).collect();
-    lines.reverse();
-    lines
+    lines.map(|line| line.replace(char::is_control, " ")).collect()
+}
+
+pub(super) fn last_lines(output: &str) -> Vec<String> {
+    let mut all = lines(output);
+    all.split_off(all.len().saturating_sub(TAIL_LINES))
 }

@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use gantry_model::ids::{DiskUuid, InstanceUuid, ReignId, RunEpoch};
 use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind};
-use gantry_model::node_calls::{CopyStage, Hotplug, InstanceCopyDisks, NodeCall, SnapshotAction};
+use gantry_model::node_calls::{
+    BackupAction, CopyStage, Hotplug, InstanceCopyDisks, LiveStage, NodeBackup, NodeCall,
+    SnapshotAction,
+};
 use gantry_model::objects::GuestSpec;
 use gantry_model::units::Timestamp;
 use redb::{ReadableTable, ReadableTableMetadata};
@@ -187,6 +190,7 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
         NodeCall::InstanceHotplug(call) => call.instance,
         NodeCall::InstanceCopyDisks(call) => call.instance,
         NodeCall::InstanceSnapshot(call) => call.instance,
+        NodeCall::NodeBackup(NodeBackup { action: BackupAction::Live(live), .. }) => live.instance,
         _ => return Ok(()),
     };
     let key = instance.0.as_u128();
@@ -209,6 +213,9 @@ impl LastStart {
             // A copy that was abandoned, or a disk that a copy has replaced.
             NodeCall::DiskRemove(call) if self.has_only_others(call.disk.uuid) => {}
             NodeCall::InstanceCopyDisks(call) => self.copy(call),
+            NodeCall::NodeBackup(NodeBackup { action: BackupAction::Live(live), .. }) => {
+                self.is_switching = live.stage != LiveStage::End;
+            }
             // Only the master knows whether all disks were reverted.
             NodeCall::InstanceSnapshot(call)
                 if matches!(call.action, SnapshotAction::Revert { .. }) =>
@@ -339,6 +346,7 @@ mod tests {
             balloon: None,
             cpu_level: 0,
             cloud_init: None,
+            metadata: None,
         };
         let start = LastStart {
             spec,

@@ -34,6 +34,8 @@ fn a_restore_does_not_continue_that_of_a_lost_job() {
             reads: BackupSource::Disks,
             has_padding: false,
             full: false,
+            series: 1,
+            other_series: Vec::new(),
         };
         let (instance, id, from) = (new.name.clone(), new.id, disk.uuid.to_string());
         let restore =

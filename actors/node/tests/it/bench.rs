@@ -495,6 +495,7 @@ pub(crate) fn spec(epoch: u64) -> GuestSpec {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     }
 }
 

@@ -40,6 +40,11 @@ async fn start_and_grow(bench: &Bench, node: &Node, grown: &Volume) {
     }
 }
 
+async fn with_disk_and_guest(bench: &Bench, node: &Node) {
+    node.done(&message(0, new_disk(&disk(bench)))).await;
+    node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
+}
+
 /// An empty disk, and another one with an image.
 async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
     let image = bench.image().display().to_string();
@@ -70,10 +75,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
             node.done(&message(0, new_disk(&old))).await;
         }
         NodeCall::InstanceResizeDisk(call) => start_and_grow(bench, &node, &call.disk).await,
-        NodeCall::InstanceHotplug(_) => {
-            node.done(&message(0, new_disk(&disk(bench)))).await;
-            node.done(&CallNode { step: other_step(), ..message(0, start(1)) }).await;
-        }
+        NodeCall::InstanceHotplug(_) => with_disk_and_guest(bench, &node).await,
         NodeCall::DiskSetRole(_)
         | NodeCall::DiskAwaitSync(_)
         | NodeCall::DiskChangeReplica(_)
@@ -115,6 +117,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::NodeRenewCertificate(_)
         | NodeCall::NodeOob(_)
         | NodeCall::InstanceRunOsScript(_)
+        | NodeCall::InstanceRunHelper(_)
         | NodeCall::NodeRunRestricted(_)
         | NodeCall::NodePowerCycle(_)
         | NodeCall::StorageModify(_)
@@ -160,6 +163,7 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
         NodeCall::NodeBackup(_) => assert!(bench.dir.path().join("backups/repository").is_file()),
         NodeCall::NodeExport(_) => assert!(bench.dir.path().join("export/.new").is_dir()),
         NodeCall::InstanceRunOsScript(_)
+        | NodeCall::InstanceRunHelper(_)
         | NodeCall::InstanceDump(_)
         | NodeCall::NodeRunRestricted(_)
         | NodeCall::NodePowerCycle(_) => {
@@ -277,6 +281,11 @@ async fn crash_and_send_again(call: usize, at: CrashAt, template: DiskTemplate) 
     } else if matches!(call, NodeCall::InstanceRunOsScript(_)) {
         let expected = if lost { FaultCode::OutcomeUnknown } else { FaultCode::UnknownEntity };
         assert_eq!(answer.clone().expect_err("there is no such OS").code, expected);
+    } else if matches!(call, NodeCall::InstanceRunHelper(_)) {
+        let fault = answer.clone().expect_err("it does not shut down");
+        let expected = if lost { "interrupted by a restart" } else { "did not shut down" };
+        assert!(format!("{fault:?}").contains(expected), "{fault:?}");
+        assert_eq!(bench.running().await, []);
     } else if matches!(call, NodeCall::DiskFetch(_) | NodeCall::InstanceDump(_)) {
         answer.clone().expect_err("nothing is offered");
     } else if matches!(call, NodeCall::StorageModify(_) | NodeCall::StorageRepair(_)) {
@@ -352,6 +361,7 @@ crash_tests! {
     instance_snapshot = "instance.snapshot";
     instance_copy_disks = "instance.copy-disks";
     instance_run_os_script = "instance.run-os-script";
+    instance_run_helper = "instance.run-helper";
     instance_capture = "instance.capture";
     instance_dump = "instance.dump";
     node_export = "node.export";

@@ -85,6 +85,13 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         }
         .into(),
         missing_script().into(),
+        InstanceRunHelper {
+            spec: spec(1),
+            image: bench.image().display().to_string(),
+            timeout: Millis(1_000),
+            script: None,
+        }
+        .into(),
         capture().into(),
         dump(bench).into(),
         begin_export().into(),
@@ -119,6 +126,7 @@ fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
         script: None,
         keeper: NODE,
         keeper_address: String::new(),
+        foreign: None,
         file: "dump".into(),
         compression: 0,
     }

@@ -51,6 +51,7 @@ fn start(step: StepId, epoch: u64) -> CallNode {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
     };
     let call = NodeCall::InstanceStart(InstanceStart { spec, paused: false });
     CallNode { call, ..delay(step, 0) }

@@ -13,7 +13,7 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names;
 use crate::jobs::run_one;
 use crate::options::JobArgs;
-use crate::parse::duration::parse_duration;
+use crate::parse::duration::{parse_duration, parse_seconds};
 
 /// Write the disks and parameters of an instance to a directory on a node
 ///
@@ -59,18 +59,23 @@ pub(crate) struct Args {
     /// Do not ask for confirmation of --remove-instance
     #[arg(short, long)]
     force: bool,
-    /// Refused: needs a helper guest
-    #[arg(long, hide = true)]
+    /// First boot the cluster's zeroing image, which overwrites free space with zeros
+    ///
+    /// It needs both of the following options.
+    #[arg(long, conflicts_with = "noshutdown",
+        requires_all = ["zeroing_timeout_fixed", "zeroing_timeout_per_mib"])]
     zero_free_space: bool,
+    /// Time for that guest, whatever the size of the disks
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "zero_free_space")]
+    zeroing_timeout_fixed: Option<Millis>,
+    /// Additional seconds for each MiB of the disks, such as 0.05
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, requires = "zero_free_space")]
+    zeroing_timeout_per_mib: Option<Millis>,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if args.zero_free_space {
-        let text = "--zero-free-space is not available yet: it needs a helper guest";
-        return Err(CommandError::argument(text).hint("run fstrim in the guest instead"));
-    }
     let mut found = full_names::instances(ctx, from_ref(&args.instance_name)).await?;
     let name = found.pop().unwrap_or(args.instance_name);
     if args.remove_instance && !args.force && args.job.takes_effect() {
@@ -95,6 +100,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         remove_instance: args.remove_instance,
         ignore_remove_failures: args.ignore_remove_failures,
         raw: args.raw,
+        zero_free_space: args.zero_free_space,
+        zeroing_timeout_fixed: args.zeroing_timeout_fixed.map(Into::into),
+        zeroing_timeout_per_mib: args.zeroing_timeout_per_mib.map(Into::into),
         include_private: args.include_private,
     };
     let request = ctx.request(op, &args.job.op());

@@ -8,6 +8,7 @@ mod forget;
 mod import;
 mod list;
 mod list_fields;
+mod r#move;
 mod prune;
 mod remove;
 mod restore;
@@ -30,6 +31,7 @@ pub(crate) enum BackupCommand {
     Forget(forget::Args),
     Export(export::Args),
     Import(Box<import::Args>),
+    Move(Box<r#move::Args>),
     List(list::Args),
     ListFields(list_fields::Args),
     Remove(remove::Args),
@@ -48,6 +50,7 @@ impl BackupCommand {
             Self::Forget(args) => forget::run(ctx, args).await,
             Self::Export(args) => export::run(ctx, args).await,
             Self::Import(args) => import::run(ctx, *args).await,
+            Self::Move(args) => r#move::run(ctx, *args).await,
             Self::List(args) => list::run(ctx, args).await,
             Self::ListFields(args) => list_fields::run(ctx, &args),
             Self::Remove(args) => remove::run(ctx, args).await,

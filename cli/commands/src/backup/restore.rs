@@ -28,6 +28,12 @@ pub(crate) struct Args {
     /// Do not store parameters of the backup that equal the cluster's defaults
     #[arg(long)]
     identify_defaults: bool,
+    /// Start the guest at once, and copy its disks while it runs (kvm only)
+    ///
+    /// Until the job has ended, the guest's writes are not durable: if the job fails or is
+    /// canceled, or the guest powers off, the instance is removed.
+    #[arg(long, conflicts_with = "no_start")]
+    live: bool,
     #[command(flatten)]
     new: NewInstanceArgs,
 }
@@ -35,6 +41,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let op = InstanceCreate {
         mode: CreateMode::Restore,
+        live: args.live,
         src_path: args.from.map(|name| name.to_string()),
         repository: args.of.repository,
         backup: args.backup.map(|id| id.to_string()),

@@ -218,7 +218,10 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
     rows.extend([
         ("enabled disk templates", Info::text(templates.join(", "))),
         ("install image", Info::text(&set.install_image)),
-        ("instance communication network", none()),
+        (
+            "instance communication network",
+            set.communication_network.as_ref().map_or_else(none, |it| Info::text(it.as_str())),
+        ),
         ("zeroing image", Info::text(&set.zeroing_image)),
         ("compression tools", list_or_none(&set.compression_tools)),
         ("enabled user shutdown", Info::flag(set.user_shutdown)),

@@ -143,9 +143,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let text = "Please give at least one of the parameters.".to_owned();
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)));
     }
+    let may_submit = op.instance_communication_network.is_some();
     let request = ctx.request(op, &args.job.op());
-    run_one(ctx, request, args.job.submit).await?;
-    Ok(())
+    match may_submit {
+        true => crate::jobs::run_with_follow_ups(ctx, request, args.job.submit).await,
+        false => run_one(ctx, request, args.job.submit).await.map(drop),
+    }
 }
 
 fn hypervisor_changes(

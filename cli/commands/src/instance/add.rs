@@ -8,7 +8,7 @@ use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
 use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
-use gantry_model::units::MiB;
+use gantry_model::units::{MiB, Millis};
 
 use super::hidden_parameters::HiddenParameters;
 use super::like::{self, Definition};
@@ -16,10 +16,11 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::image::{CloudInitArgs, PublishedArgs};
 use crate::jobs::run_job;
-use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
+use crate::options::{Allocator, Choice, JobArgs, allocator_argument, size_argument};
 use crate::output::time::format_log_time;
 use crate::parse::arguments::{KeyValuesArgument, hypervisor_help, key_values_argument};
 use crate::parse::disk::{DiskOption, collect_disks, parse_disk};
+use crate::parse::duration::parse_duration;
 use crate::parse::keyval::{KeyValue, KeyValues, parse_named_key_values};
 use crate::parse::nic::{NicOption, collect_nics, parse_nic};
 use crate::parse::node_pair::{NodePair, parse_node_pair};
@@ -53,8 +54,8 @@ pub(crate) struct Args {
     force_variant: bool,
     /// Image to copy to the first disk, which has 10 GiB unless you give -s or --disk
     ///
-    /// This is short for -O os-image=PATH. The image is a file on the node: raw (also compressed by
-    /// gzip, xz or zstd), qcow2, vdi, vhdx or vmdk.
+    /// This is short for -O os-image=PATH. The image is a file on the node, or a URL that is not
+    /// verified: raw (also compressed by gzip, xz or zstd), qcow2, vdi, vhdx or vmdk.
     #[arg(long, value_name = "PATH")]
     image: Option<String>,
     /// Do not install an operating system
@@ -158,6 +159,15 @@ pub(crate) struct NewInstanceArgs {
     /// Create the instance even if it violates the instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
+    /// Add an interface on which the guest reaches the metadata service
+    #[arg(short = 'c', long, value_name = "yes|no", hide_possible_values = true)]
+    communication: Option<Choice>,
+    /// Time for the helper guest of an untrusted OS to ask the metadata service
+    #[arg(long, value_name = "TIME", default_value = "300", value_parser = parse_duration)]
+    helper_startup_timeout: Millis,
+    /// Time for it to install the OS and shut down
+    #[arg(long, value_name = "TIME", default_value = "7200", value_parser = parse_duration)]
+    helper_shutdown_timeout: Millis,
     #[command(flatten)]
     later: LaterArgs,
     #[command(flatten)]
@@ -200,28 +210,14 @@ struct LaterArgs {
     /// Refused: comes with forthcoming instances
     #[arg(long, hide = true)]
     commit: bool,
-    /// Refused, unless no: comes with instance communication
-    #[arg(short = 'c', long, hide = true, value_name = "yes|no")]
-    communication: Option<String>,
-    /// Refused: comes with installing in a helper guest
-    #[arg(long, hide = true, value_name = "SECONDS")]
-    helper_startup_timeout: Option<String>,
-    /// Refused: comes with installing in a helper guest
-    #[arg(long, hide = true, value_name = "SECONDS")]
-    helper_shutdown_timeout: Option<String>,
 }
 
 impl LaterArgs {
     /// Refuses what was given.
     fn refuse(&self) -> Result<(), CommandError> {
-        let communicates = self.communication.as_deref().is_some_and(|word| word != "no");
-        let helper =
-            self.helper_startup_timeout.is_some() || self.helper_shutdown_timeout.is_some();
         let given = [
             (self.forthcoming, "--forthcoming", "forthcoming instances", "create it when needed"),
             (self.commit, "--commit", "forthcoming instances", "leave it out"),
-            (communicates, "--communication", "instance communication", "use -c no"),
-            (helper, "--helper-*-timeout", "installing in a helper guest", "leave it out"),
         ];
         match given.into_iter().find(|(given, ..)| *given) {
             Some((_, option, with, instead)) => {
@@ -252,6 +248,12 @@ impl Args {
             new.disks = other.disks;
         }
         if new.net.is_empty() && !new.no_nics {
+            // Its own gets its name.
+            let n_nics = other.nics.len();
+            other.nics.retain(|nic| !nic.request.is_for_communication());
+            new.communication =
+                new.communication.or((other.nics.len() < n_nics).then_some(Choice::Yes));
+            (0..).zip(&mut other.nics).for_each(|(index, nic)| nic.index = index);
             (new.no_nics, new.net) = (other.nics.is_empty(), other.nics);
         }
         let own = (other.hypervisor.clone(), KeyValues::new());
@@ -267,7 +269,7 @@ impl Args {
         self.os_type = self.os_type.take().or(Some(other.os).filter(|os| !os.is_empty()));
         // Like the other one, it has nothing to install.
         self.no_install |= self.image.is_none()
-            && self.os_type.as_deref().and_then(image_of).is_none()
+            && self.os_type.is_none()
             && osparams.iter().all(|(key, _)| key != "os-image");
         if new.tags.is_empty() {
             new.tags = other.tags;
@@ -355,6 +357,9 @@ impl NewInstanceArgs {
             osparams_private,
             osparams_secret: secret.into(),
             start: !self.no_start,
+            instance_communication: self.communication == Some(Choice::Yes),
+            helper_startup_timeout: self.helper_startup_timeout.into(),
+            helper_shutdown_timeout: self.helper_shutdown_timeout.into(),
             tags: self.tags.clone(),
             mode,
             ..InstanceCreate::new(self.instance_name.clone(), disk_template)
@@ -391,14 +396,14 @@ impl NewInstanceArgs {
     }
 }
 
-async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {
+pub(crate) async fn default_template(ctx: &mut Context<'_>) -> Result<DiskTemplate, CommandError> {
     let info = ctx.client().await?.cluster().await?;
     info.cluster.enabled_disk_templates.first().copied().ok_or_else(|| {
         CommandError::argument("the cluster has no disk template enabled: give --disk-template")
     })
 }
 
-pub(super) fn os_parameters(
+pub(crate) fn os_parameters(
     given: Option<&KeyValuesArgument>,
 ) -> Result<BTreeMap<String, String>, CommandError> {
     let mut parameters = BTreeMap::new();

@@ -18,16 +18,16 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct HiddenParameters {
     /// OS parameters that are never displayed
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
-    os_parameters_private: Option<KeyValuesArgument>,
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    os_parameters_private: Option<String>,
     /// Read these parameters from a file, one KEY=VALUE per line; `-` is standard input
     ///
     /// Other users of this machine can see the arguments of a command, but not its input.
     #[arg(long, value_name = "FILE")]
     os_parameters_private_from: Option<PathBuf>,
     /// OS parameters for this job only; they are stored encrypted until it ends, then deleted
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
-    os_parameters_secret: Option<KeyValuesArgument>,
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    os_parameters_secret: Option<String>,
     /// Read these parameters from a file, one KEY=VALUE per line; `-` is standard input
     #[arg(long, value_name = "FILE")]
     os_parameters_secret_from: Option<PathBuf>,
@@ -45,10 +45,11 @@ impl HiddenParameters {
                         be standard input";
             return Err(CommandError::argument(text));
         }
-        let given = [&self.os_parameters_private, &self.os_parameters_secret];
+        let given =
+            [("private", &self.os_parameters_private), ("secret", &self.os_parameters_secret)];
         let mut both = [PrivateParams::default(), PrivateParams::default()];
-        for ((given, file), all) in given.into_iter().zip(from).zip(&mut both) {
-            let mut parameters = os_parameters(given.as_ref())?;
+        for (((kind, given), file), all) in given.into_iter().zip(from).zip(&mut both) {
+            let mut parameters = parse(kind, given.as_deref(), os_parameters)?;
             if let Some(file) = file {
                 parameters.extend(read_file(ctx, file).await?);
             }
@@ -57,6 +58,26 @@ impl HiddenParameters {
         let [private, secret] = both;
         Ok((private, secret))
     }
+}
+
+type Reader = fn(Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError>;
+
+/// Not a parser for clap, whose errors repeat the value.
+fn parse(
+    kind: &str,
+    given: Option<&str>,
+    read: Reader,
+) -> Result<BTreeMap<String, String>, CommandError> {
+    let pairs = given.map(key_values_argument).transpose().ok();
+    pairs.and_then(|pairs| read(pairs.as_ref()).ok()).ok_or_else(|| {
+        let text = format!("--os-parameters-{kind} must be KEY=VALUE,... with each key once");
+        CommandError::argument(text).hint("write a comma in a value as \\,")
+    })
+}
+
+/// The value of `--os-parameters-private` where it changes the present ones.
+pub(crate) fn private_changes(given: Option<&str>) -> Result<PrivateParams, CommandError> {
+    Ok(parse("private", given, super::os_changes)?.into_iter().collect())
 }
 
 async fn read_file(

@@ -34,9 +34,11 @@ mod snapshot;
 mod startup;
 mod tags;
 
-pub(crate) use add::NewInstanceArgs;
+pub(crate) use add::{NewInstanceArgs, default_template, os_parameters};
 pub(crate) use console::connect;
 pub(crate) use console_io::Line;
+pub(crate) use hidden_parameters::private_changes;
+pub(crate) use modify::os_changes;
 
 use crate::context::Context;
 use crate::error::CommandError;

@@ -75,8 +75,11 @@ pub(crate) struct Args {
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     /// OS parameters that are never displayed
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
-    os_parameters_private: Option<KeyValuesArgument>,
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    os_parameters_private: Option<String>,
+    /// Add or remove the interface on which the guest reaches the metadata service
+    #[arg(short = 'c', long, value_name = "yes|no", hide_possible_values = true)]
+    communication: Option<crate::options::Choice>,
     /// Mark a stopped instance offline, so that it cannot be started
     #[arg(long)]
     offline: bool,
@@ -101,7 +104,7 @@ pub(crate) struct Args {
     /// Leave the running guest alone: it gets the changes at its next start
     #[arg(long)]
     no_hotplug: bool,
-    /// Ignored: the OS is only checked when it is installed
+    /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
     /// Ignored: hotplug is the default
@@ -125,7 +128,9 @@ pub(crate) struct Args {
 }
 
 /// OS parameters, with the word for those that are removed.
-fn os_changes(given: Option<&KeyValuesArgument>) -> Result<BTreeMap<String, String>, CommandError> {
+pub(crate) fn os_changes(
+    given: Option<&KeyValuesArgument>,
+) -> Result<BTreeMap<String, String>, CommandError> {
     let mut given = given.cloned().unwrap_or_default();
     for (_, value) in given.0.iter_mut().filter(|(_, value)| *value == KeyValue::Removed) {
         *value = KeyValue::Text(PARAMETER_DEFAULT.to_owned());
@@ -138,10 +143,11 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
         beparams: args.backend_parameters.map(|given| backend_changes(&given.0)).transpose()?,
         hvparams: args.hypervisor_parameters.map(|it| hypervisor_changes(&it.0)).transpose()?,
         osparams: Some(os_changes(args.os_parameters.as_ref())?).filter(|all| !all.is_empty()),
-        osparams_private: os_changes(args.os_parameters_private.as_ref())?.into_iter().collect(),
+        osparams_private: super::private_changes(args.os_parameters_private.as_deref())?,
         instance_name,
         hotplug: !args.no_hotplug,
         runtime_mem: args.runtime_memory,
+        instance_communication: args.communication.map(|it| it == crate::options::Choice::Yes),
         nics: args.net,
         disks: args.disk,
         os_name: args.os_type,
@@ -151,6 +157,7 @@ fn opcode(args: Args, instance_name: InstanceName) -> Result<InstanceSetParams, 
         remote_node: args.node,
         ext_params: args.ext_params.unwrap_or_default(),
         force: args.force,
+        force_variant: args.force_variant,
         ignore_ipolicy: args.ignore_ipolicy,
         conflicts_check: !args.no_conflicts_check,
         wait_for_sync: !args.no_wait_for_sync,

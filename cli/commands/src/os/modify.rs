@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Defaults of its parameters; the value `default` removes one
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
+    /// The same for parameters that are never displayed
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    os_parameters_private: Option<String>,
     #[command(flatten)]
     cloud_init: crate::image::CloudInitArgs,
     /// Leave it out of `gantry os list`
@@ -59,7 +62,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     for (kind, pairs) in &args.hypervisor_parameters {
         hvparams.entry(kind.clone()).or_default().extend(hypervisor_changes(pairs)?);
     }
+    let private = crate::instance::private_changes(args.os_parameters_private.as_deref())?;
     let op = ClusterSetParams {
+        osparams_private_cluster: (private.names().count() > 0)
+            .then(|| [(args.os.clone(), private)].into()),
         os_hvp: (!hvparams.is_empty()).then(|| [(args.os.clone(), hvparams)].into()),
         hidden_os: args.hidden.map(change),
         blacklisted_os: args.blacklisted.map(change),
@@ -68,7 +74,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ..ClusterSetParams::default()
     };
     if op == ClusterSetParams::default() {
-        return Err(CommandError::argument("give -H, -O, --hidden or --blacklisted"));
+        return Err(CommandError::argument(
+            "give -H, -O, --os-parameters-private, --hidden or --blacklisted",
+        ));
     }
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await.map(drop)

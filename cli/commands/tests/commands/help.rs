@@ -58,6 +58,11 @@ fn every_option_has_a_help_text_without_a_full_stop() {
 }
 
 #[test]
+fn every_name_of_the_program_is_installed() {
+    assert_eq!(LINKS[..], Program::ALL[1..]);
+}
+
+#[test]
 fn every_link_has_the_commands_of_its_noun() {
     let gantry = gantry();
     let nouns = LINKS.iter().filter_map(|link| Some((link, link.noun()?)));
@@ -89,6 +94,7 @@ fn every_opcode_has_a_command() {
             "instance/create" => "instance/add".to_owned(),
             "instance/relocate" => "instance/move".to_owned(),
             "instance/take_snapshot" => "instance/snapshot".to_owned(),
+            "backup/prepare" => "backup/move".to_owned(),
             "tags/set" => "instance/add-tags".to_owned(),
             "tags/del" => "instance/remove-tags".to_owned(),
             "test/allocator" => "debug/iallocator".to_owned(),

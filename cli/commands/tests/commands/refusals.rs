@@ -179,8 +179,7 @@ async fn what_was_pasted_by_mistake_does_not_hide_the_error() {
 // covers: C60 C219
 #[tokio::test(start_paused = true)]
 async fn options_of_what_comes_later_are_refused() {
-    for option in ["--forthcoming", "--commit", "--communication yes", "--helper-startup-timeout 5"]
-    {
+    for option in ["--forthcoming", "--commit"] {
         let session = Session::new();
         let ran = session.run(&format!("gnt-instance add -t diskless {option} web3")).await;
         let said = sentence(&ran).unwrap_or_else(|why| panic!("{option}: {why}: {ran:?}"));

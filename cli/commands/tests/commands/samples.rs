@@ -18,6 +18,22 @@ const ANSWERS: [&str; 2] = ["force", "yes-do-it"];
 pub(crate) const FAILS: [&str; 2] =
     ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
+/// These fail too, with these words, but only after they have checked their options: there is no
+/// second cluster, no package and no export.
+const FAILS_LATE: [(&str, &str); 3] = [
+    ("gnt-backup move", "no daemon answers at east.example"),
+    ("gantry ovf export", "No such file or directory"),
+    ("gantry ovf import", "No such file or directory"),
+];
+
+/// Whether the command has come as far as it can here.
+pub(crate) fn got_through(sample: &Sample, ran: &Ran) -> bool {
+    match FAILS_LATE.iter().find(|(name, _)| *name == sample.name()) {
+        Some((_, words)) => ran.code.0 == 1 && ran.stderr.contains(words),
+        None => ran.code.0 == 0,
+    }
+}
+
 /// How long a command may take, on the clock of the test: longer than it waits for anything.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(3600);
 

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use crate::fake_cluster::Trouble;
 use crate::harness::{Ran, Session, compare};
 use crate::refusal::sentence;
-use crate::samples::{FAILS, Sample, obliging, run_in_dir, samples};
+use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
 
 /// What is wrong, or where the daemon is looked for, and how a command that needs the cluster ends:
 /// its exit code and first words.
@@ -51,7 +51,7 @@ async fn whoever_needs_the_cluster_says_what_is_wrong_with_it() {
         for (trouble, code, first_words) in TROUBLES {
             let (session, ran) = run_in(trouble, &sample).await;
             if !session.cluster.is_wanted() {
-                assert_eq!(ran.code.0, 0, "{}: {}", sample.name(), ran.stderr);
+                assert!(got_through(&sample, &ran), "{}: {}", sample.name(), ran.stderr);
                 break;
             }
             let is_as_expected = match sample.name().as_str() {
@@ -78,7 +78,8 @@ async fn nothing_is_wrong_with_any_example() {
     let mut wrong = Vec::new();
     for sample in samples() {
         let ran = run_in_dir(&obliging(), sample.with(&[])).await;
-        if ran.code.0 != u8::from(FAILS.contains(&sample.name().as_str())) {
+        let fails = FAILS.contains(&sample.name().as_str());
+        if !(if fails { ran.code.0 == 1 } else { got_through(&sample, &ran) }) {
             wrong.push(format!("{:?}: {}", sample.words, ran.stderr));
         }
     }
@@ -115,7 +116,8 @@ async fn a_document_says_what_failed() {
         let session = obliging();
         let words = sample.with(&["--json", "--state-dir", "/silent"]);
         let ran = run_in_dir(&session, words).await;
-        if ran.code.0 == 0 || sample.name() == QUIET || sample.name().ends_with(" console") {
+        let is_alone = ran.code.0 == 0 || !session.cluster.is_wanted();
+        if is_alone || sample.name() == QUIET || sample.name().ends_with(" console") {
             continue;
         }
         let document: serde_json::Value = serde_json::from_str(&ran.stdout)

@@ -16,7 +16,7 @@ use gantry_model::objects::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NOD
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
 use crate::refusal::sentence;
-use crate::samples::{FAILS, Sample, obliging, run_in_dir, samples};
+use crate::samples::{FAILS, Sample, got_through, obliging, run_in_dir, samples};
 
 /// No name, amount, address or word.
 const NONSENSE: &str = "no such!";
@@ -196,9 +196,11 @@ async fn complaint(place: &Place<'_>, form: &str, value: &str) -> Option<String>
     if command == "gnt-cluster search-tags" && ran.code.0 == 1 && ran.stderr.is_empty() {
         return None;
     }
+    let lacks_an_option = ran.stderr.starts_with("error: the following required arguments");
+    let is_taken = got_through(place.sample, &ran) || lacks_an_option;
     let what = match sentence(&ran) {
-        _ if ran.code.0 == 0 && place.takes(&whole) => return None,
-        _ if ran.code.0 == 0 => "it is accepted".to_owned(),
+        _ if is_taken && place.takes(&whole) => return None,
+        _ if is_taken => "it is accepted".to_owned(),
         Err(why) => why,
         Ok(_) if !session.cluster.submitted().is_empty() => "a job was submitted".to_owned(),
         Ok(sentence) if place.is_named_in(form, value, sentence) => return None,

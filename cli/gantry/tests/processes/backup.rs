@@ -209,3 +209,71 @@ fn an_export_whose_target_dies_leaves_the_previous_one() {
         end_script(cluster, "0");
     });
 }
+
+/// Runs `backup move` with these options towards the other cluster, over its link.
+fn move_to(old: &Cluster, new: &Cluster, options: &str) -> Finished {
+    let dir = new.disks().with_file_name("certificate");
+    if !dir.exists() {
+        let issue = format!("cluster issue-certificate --role admin --out {} old", dir.display());
+        run(new, &issue).success();
+    }
+    let to = format!("--to {} --to-endpoint {}", dir.display(), new.node(1).address);
+    run(old, &format!("backup move -f {to} --dest-disk-template file {options}"))
+}
+
+// covers: O59 O105 X206 C257
+#[test]
+fn an_instance_moves_to_another_cluster() {
+    let (old, new) = (Cluster::of_one(), Cluster::of(2));
+    let data = add(&old, "--no-install -o tiny -B vcpus=3 --os-parameters-private key=sesame");
+    run(&old, "instance startup web1.t").success();
+    move_to(&old, &new, "--dest-primary-node node2.t --compress gzip web1").success();
+    assert!(content(&new, "web1.t") == data);
+    let shown = "instance list --no-headers --separator=: -o status,be/vcpus,os,pnode";
+    assert_eq!(run(&new, shown).success(), "running:3:tiny:node2.t\n");
+    assert!(old.instances().is_empty() && old.disk_files().is_empty());
+    run(&new, "backup export --raw --include-private --long-sleep -n node1.t web1.t").success();
+    let config = std::fs::read_to_string(exports(&new, 1).join("web1.t/config.ini"));
+    assert!(config.expect("reads").contains("key = sesame"));
+    for cluster in [&old, &new] {
+        let jobs = cluster.jobs().into_iter().map(|(id, _)| cluster.job(id).to_string());
+        let secret = r#""secret":""#;
+        let shown: String = jobs.collect::<String>().replace(&format!("{secret}<redacted>"), "");
+        assert!(!shown.contains(secret) && !shown.contains("sesame"), "{shown}");
+    }
+}
+
+#[test]
+fn a_guest_that_the_other_cluster_could_not_start_is_not_stopped() {
+    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    add(&old, "--no-install");
+    run(&old, "instance startup web1.t").success();
+    let refused = move_to(&old, &new, "--ignore-ipolicy -B memory=100T web1.t");
+    assert!(refused.failure(1).contains("memory") && refused.failure(1).contains("not touched"));
+    assert!(!run(&old, "job list").success().contains("SHUTDOWN"));
+}
+
+#[test]
+fn an_instance_whose_copy_fails_runs_again() {
+    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    add(&old, "--no-install");
+    run(&old, "instance startup web1.t").success();
+    std::fs::remove_file(disk_of(&old, "web1.t")).expect("removed");
+    let refused = move_to(&old, &new, "web1.t");
+    assert!(refused.failure(1).contains("instance web1.t stays here"));
+    assert!(run(&old, "job list").success().matches("INSTANCE_STARTUP").count() == 2);
+    assert!(new.instances().is_empty() && new.disk_files().is_empty());
+}
+
+#[test]
+fn an_export_returns_from_an_ova() {
+    let cluster = Cluster::of_one();
+    let data = add(&cluster, "--no-install -B vcpus=3");
+    run(&cluster, "backup export -n node1.t --remove-instance -f web1.t").success();
+    let (from, to) = (exports(&cluster, 1).join("web1.t/config.ini"), cluster.disks().join(".."));
+    let pack = format!("ovf export --ova -f vmdk --output-dir {} {}", to.display(), from.display());
+    let package = run(&cluster, &pack).success().trim().to_owned();
+    run(&cluster, &format!("ovf import -n web2.t {package}")).success();
+    run(&cluster, "backup import -t file web2.t").success();
+    assert!(content(&cluster, "web2.t") == data);
+}

@@ -160,6 +160,20 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
 }
 
 #[test]
+fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
+    let (cluster, server) = (Cluster::of(1), Server::new());
+    let add = "instance add --submit --print-jobid -t file -s 4M -H fake --no-nics --image";
+    let submitted = run(&cluster, &format!("{add} {} web1.t", server.url()));
+    let (job, client) = (submitted.success().trim(), server.send(3 << 19));
+    let info = || run(&cluster, &format!("job info {job}")).success().to_owned();
+    eventually("a report", || info().contains("Downloaded 1 of 3 MiB").then_some(()));
+    run(&cluster, &format!("job cancel {job}")).success();
+    run(&cluster, &format!("job watch {job}")).failure(1);
+    assert_eq!(std::io::read_to_string(client).unwrap_or_default(), "", "curl has ended");
+    assert!(cluster.disk_files().is_empty() && stored(&cluster, 1).is_empty());
+}
+
+#[test]
 fn a_download_begins_again_after_the_death_of_its_daemon() {
     let (mut cluster, server) = (Cluster::of(1), Server::new());
     let job = download(&cluster, &server, CHECKSUM);

@@ -194,3 +194,66 @@ fn an_os_is_listed_if_it_works_on_all_nodes() {
     assert_eq!(run(&cluster, "os list").success(), "Name\n");
     assert!(run(&cluster, "os diagnose").success().contains("[global status: valid] [hidden]"));
 }
+
+#[test]
+fn a_scripts_output_reaches_the_log_while_it_runs_and_only_once() {
+    let cluster = Cluster::of_one();
+    let script = "echo first; until [ -e go ]; do sleep 0.1; done; printf last";
+    let dir = define(&cluster, 1, script);
+    let submitted = add(&cluster, "-o tiny+big --submit --print-jobid");
+    let job = submitted.success().trim();
+    let log = || run(&cluster, &format!("job info {job}")).success().to_owned();
+    eventually("the first line", || log().contains("create: first").then_some(()));
+    std::fs::write(dir.join("go"), "").expect("written");
+    let watched = run(&cluster, &format!("job watch {job}"));
+    let lines: Vec<_> =
+        watched.success().lines().filter_map(|it| it.split_once("create: ")).collect();
+    assert_eq!(lines.iter().map(|it| it.1).collect::<Vec<_>>(), ["first", "last"]);
+}
+
+#[test]
+fn another_os_is_checked_unless_the_change_is_forced() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "");
+    add(&cluster, "-o tiny+big").success();
+    let modify = |options| run(&cluster, &format!("instance modify {options} web1.t"));
+    assert!(modify("-o missing").failure(1).contains("--force makes the change"));
+    assert!(modify("-o tiny+huge").failure(1).contains("--force-variant"));
+    modify("-o tiny+huge --force-variant").success();
+    assert!(modify("-o missing --force").success().contains("WARNING"));
+}
+
+#[test]
+fn a_private_default_is_shown_by_name_and_excludes_a_public_one() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "");
+    run(&cluster, "os modify --os-parameters-private word=sesame tiny").success();
+    let shown = run(&cluster, "os info tiny");
+    assert!(shown.success().contains("word: <redacted>") && !shown.success().contains("sesame"));
+    assert!(run(&cluster, "os modify -O word=open tiny+big").failure(1).contains("both"));
+}
+
+#[test]
+fn a_hidden_value_without_its_key_is_not_repeated() {
+    let cluster = Cluster::of_one();
+    for command in ["os modify", "instance modify", "instance add -t diskless"] {
+        let refused = run(&cluster, &format!("{command} --os-parameters-private sesame web1.t"));
+        let text = refused.failure(1);
+        assert!(text.contains("KEY=VALUE") && !text.contains("sesame"), "{text}");
+    }
+}
+
+#[test]
+fn an_instance_like_another_one_gets_its_os_installed() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "echo installing $INSTANCE_NAME");
+    add(&cluster, "-o tiny+big").success();
+    let copy = run(&cluster, "instance add --no-start --like web1.t web2.t");
+    assert!(copy.success().contains("installing web2.t"));
+}
+
+#[test]
+fn an_image_with_a_password_in_its_url_is_refused() {
+    let refused = add(&Cluster::of_one(), "--image https://me:sesame@127.0.0.1/a.raw");
+    assert!(refused.failure(1).contains("without a password"));
+}

@@ -5,13 +5,14 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::exports::section::{BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED};
+use gantry_model::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
 use gantry_model::images::image_of;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
 };
-use gantry_model::opcodes::{DiskRequest, InstanceCreate, NicRequest};
+use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{
     BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
 };
@@ -20,19 +21,6 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::lu::{firmware, guest, some_names, wrong_input};
-
-const EXPORT: &str = "export";
-const INSTANCE: &str = "instance";
-const HYPERVISOR: &str = "hypervisor";
-const UNCHANGED: &str = "gantry_hypervisor_defaults";
-const BACKEND: &str = "backend";
-const OS: &str = "os";
-
-/// Marks an export of whole disks, and has the OS of its instance, which may be empty.
-const LABEL: &str = "os_label";
-
-/// The `os` of such an export. Without one, Ganeti reports success and leaves the disks empty.
-const RAW_OS: &str = "noop";
 
 fn or_none(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
@@ -184,6 +172,17 @@ pub(in crate::lu) fn fill(
         let first = op.nics.len();
         warnings.push(format!(" - WARNING: The exported interfaces from {first} on are left out"));
     }
+    // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
+    let is_trusted = op.instance_communication || op.mode == CreateMode::Restore;
+    if !is_trusted && given.nics.is_empty() && op.nics.iter().any(NicRequest::is_for_communication)
+    {
+        op.nics.retain(|nic| !nic.is_for_communication());
+        warnings.push(
+            " - WARNING: The interface for the metadata service is left out; --communication yes \
+             keeps it"
+                .to_owned(),
+        );
+    }
     let mut dumps = fill_disks(&mut op, found, &mut warnings)?;
     firmware::add_to(&mut op, cluster);
     dumps.resize(op.disks.len(), None);
@@ -284,6 +283,12 @@ fn fill_nics(
         let (ip, name) = (read(config, &key("ip"))?, read(config, &key("name"))?);
         let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
+        // Nothing depends on that address, and another cluster has given out the same ones.
+        if nic.network.is_some() && nic.is_for_communication() {
+            let own = cluster.settings.communication_network.clone();
+            nic.network = own.map(|name| OrNone(Some(name))).or(nic.network);
+            nic.ip = Some(IpChoice::Pool);
+        }
         if nic.network.is_none() {
             let (usual, all) = (&cluster.nicparams, !op.identify_defaults);
             let mode = read(config, &key("mode"))?;

@@ -6,13 +6,15 @@ use gantry_model::backups::{BackupId, DISK_SIZE_MAX};
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
+use gantry_model::names::RepositoryName;
 use gantry_model::node_calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
 use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
 use gantry_model::opcodes::BackupCreate;
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use super::config::{Contents, of_instance};
 use super::export::{check_readable, outdated, snapshots};
@@ -36,25 +38,32 @@ fn of_running(
     node: &Node,
 ) -> Result<(BackupSource, Vec<Volume>), Fault> {
     let (kind, name) = (instance.hypervisor(), &instance.name);
-    // SCSI commands that QEMU passes on write past its bitmaps and filters.
     let hvparams = guest::cluster(state)?.hvparams_of(instance);
-    let disk_type = hvparams.get("disk_type");
-    let is_passed =
-        disk_type.is_some_and(|it| matches!(&*it.to_text(), "scsi-block" | "scsi-generic"));
+    let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if super::passes_scsi(kvm));
     if kind == HypervisorKind::Kvm && !is_passed {
         return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
+    }
+    if [DiskTemplate::Thin, DiskTemplate::Rbd].contains(&instance.disk_template) {
+        return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
     }
     let Some(pairs) = snapshots(instance) else {
         let kind = if is_passed { "SCSI passthrough".to_owned() } else { kind.to_string() };
         return Err(wrong_state(format!(
             "instance {name} is running, and {kind} can only be backed up while it runs with the \
-             templates plain, thin and drbd; shut it down first"
+             templates plain, thin, drbd, rbd and ext; shut it down first"
         )));
     };
     if let Some(why) = outdated(facts, instance, node)?.into_iter().next() {
         return Err(wrong_state(why));
     }
     Ok((BackupSource::Snapshots, pairs.into_iter().map(|(_, snapshot)| snapshot).collect()))
+}
+
+/// Short enough for the name of a logical volume. If two are equal, they remove each other's marks,
+/// and backups only become slower.
+fn series(repository: &RepositoryName) -> u32 {
+    let hash = Sha256::digest(repository.as_str());
+    u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
 
 impl LogicalUnit for BackupCreate {
@@ -96,6 +105,10 @@ impl LogicalUnit for BackupCreate {
             has_padding: reads == BackupSource::Snapshots
                 && instance.disk_template == DiskTemplate::Drbd,
             full: self.full,
+            series: series(&repository.name),
+            other_series: (state.repositories.keys().map(series))
+                .filter(|other| *other != series(&repository.name))
+                .collect(),
         };
         let says = format!("Backing up instance {} to repository {}", new.name, repository.name);
         let (action, words) =
@@ -113,7 +126,7 @@ impl LogicalUnit for BackupCreate {
             Act::call(instance.primary, call)
         };
         match reads {
-            BackupSource::Guest(_) => task.steps(done),
+            BackupSource::Guest(_) | BackupSource::Marks(_) => task.steps(done),
             BackupSource::Disks => {
                 Replicas::of(instance, instance.primary).written(task.steps(done))
             }

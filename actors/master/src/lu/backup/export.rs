@@ -5,7 +5,7 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
-use gantry_model::deltas::InstanceChange;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::disks::DiskKind;
 use gantry_model::errors::Fault;
 use gantry_model::exports::ExportConfig;
@@ -13,7 +13,7 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
-use gantry_model::objects::{AdminState, GuestSpec, Instance, Node, Volume};
+use gantry_model::objects::{AdminState, Disk, DiskLocation, GuestSpec, Instance, Node, Volume};
 use gantry_model::opcodes::{BackupExport, InstanceRemove};
 use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
@@ -27,7 +27,7 @@ use super::{Keeper, compression, config, keepers, remove_from};
 use crate::lu::instance::{check_finished, check_not_reverting};
 use crate::lu::mirror::Replicas;
 use crate::lu::node::asked::{Asked, usable};
-use crate::lu::os::{Scripts, has_scripts};
+use crate::lu::os::{Helper, Scripts, has_scripts};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, guest, log_entry, need, some_names,
     wrong_input, wrong_state,
@@ -49,6 +49,7 @@ pub struct Plan {
     stops: bool,
     /// Whether it reads snapshots.
     captures: bool,
+    zeroing: Option<Helper>,
     restart: Option<GuestSpec>,
     leftovers: Vec<Step>,
     /// The other nodes that have an export of the instance.
@@ -98,14 +99,27 @@ pub(super) fn outdated(
     Ok(all)
 }
 
+fn provider(disk: &Disk) -> Option<&str> {
+    match &disk.location {
+        DiskLocation::Ext { provider, .. } => Some(provider),
+        _ => None,
+    }
+}
+
 /// Whether a guest that runs during the export has its disks captured.
 fn captures(
     op: &BackupExport,
     facts: &Facts,
     (instance, node): (&Instance, &Node),
 ) -> Result<bool, Fault> {
-    let lacks = (snapshots(instance).is_none())
+    let mut lacks = (snapshots(instance).is_none())
         .then(|| format!("disks of template {} cannot be captured", instance.disk_template));
+    for name in instance.disks.iter().filter_map(provider) {
+        let found = need(facts, node, &Question::providers())?.iter().find(|it| it.name == name);
+        if !found.is_some_and(|it| it.has_snapshots) {
+            lacks = Some(format!("provider {name} has no snapshot script"));
+        }
+    }
     match outdated(facts, instance, node)?.pop().or(lacks) {
         None => Ok(true),
         Some(_) if op.long_sleep => Ok(false),
@@ -116,6 +130,21 @@ fn captures(
             if op.shutdown { "" } else { "instead of --noshutdown, " }
         ))),
     }
+}
+
+fn zeroing(
+    op: &BackupExport,
+    (state, facts): (&ClusterState, &Facts),
+    instance: &Instance,
+) -> Result<Option<Helper>, Fault> {
+    if !op.zero_free_space {
+        return Ok(None);
+    }
+    let size: u64 = instance.disks.iter().map(|disk| disk.size.0).sum();
+    let [fixed, per_mib] =
+        [op.zeroing_timeout_fixed, op.zeroing_timeout_per_mib].map(|it| it.map_or(0, |it| it.0.0));
+    let timeout = Millis(per_mib.saturating_mul(size).saturating_add(fixed));
+    Helper::to_zero((state, facts), instance, timeout).map(Some)
 }
 
 fn private_warning(op: &BackupExport, instance: &Instance) -> Option<String> {
@@ -156,6 +185,14 @@ impl LogicalUnit for BackupExport {
         if self.long_sleep && !self.shutdown {
             return Err(wrong_input("long_sleep needs shutdown: it keeps the instance down"));
         }
+        let has_times =
+            [self.zeroing_timeout_fixed, self.zeroing_timeout_per_mib].map(|it| it.is_some());
+        if has_times != [self.zero_free_space; 2] || (self.zero_free_space && !self.shutdown) {
+            return Err(wrong_input(
+                "zero_free_space, zeroing_timeout_fixed and zeroing_timeout_per_mib need each \
+                 other, and shutdown",
+            ));
+        }
         guest::check_timeout(self.shutdown_timeout.0)
     }
 
@@ -173,7 +210,11 @@ impl LogicalUnit for BackupExport {
         queries.extend(Asked::of(&[], state)?.queries(&FactQuery::Exports));
         queries.extend(Replicas::of(instance, node).queries());
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
-        if may_restart(self, instance) {
+        let image = Helper::zeroing_image(state).filter(|_| self.zero_free_space);
+        queries.extend(image.map(|question| (node, question.into())));
+        let has_provider = instance.disks.iter().any(|disk| provider(disk).is_some());
+        queries.extend(has_provider.then_some((node, FactQuery::Providers)));
+        if may_restart(self, instance) || self.zero_free_space {
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
             queries.extend([(node, FactQuery::Node), (node, Question::can_run(spec).into())]);
         }
@@ -191,7 +232,7 @@ impl LogicalUnit for BackupExport {
         if runs && self.remove_instance && !self.shutdown {
             return Err(wrong_state("Can not remove instance without shutting it down before"));
         }
-        let mut restart = None;
+        let (mut restart, zeroing) = (None, zeroing(self, (state, facts), instance)?);
         if runs && may_restart(self, instance) {
             // The guest must not be stopped if it could not be started again.
             let spec = guest::spec(state, instance, state.next_epoch(instance))?;
@@ -199,7 +240,8 @@ impl LogicalUnit for BackupExport {
             guest::not_newer(report, instance, node, spec.epoch)?;
             let balloon =
                 guest::can_run(state, facts, node, &spec, memory::least(state, instance))?;
-            restart = Some(GuestSpec { balloon, ..spec });
+            let epoch = zeroing.as_ref().map_or(spec.epoch, Helper::next_epoch);
+            restart = Some(GuestSpec { balloon, epoch, ..spec });
         }
         let keeps_running = restart.is_some() || (runs && !self.shutdown);
         let scripts =
@@ -224,6 +266,7 @@ impl LogicalUnit for BackupExport {
             instance: instance.clone(),
             node: node.as_ref().clone(),
             target: target.as_ref().clone(),
+            zeroing,
             restart,
             others,
             warnings,
@@ -263,6 +306,7 @@ impl LogicalUnit for BackupExport {
             let stop = guest::stop_step(instance, self.shutdown_timeout.0, false);
             steps.push(stop.says(format!("Shutting down instance {}", instance.name)));
         }
+        steps.extend(plan.zeroing.iter().flat_map(|it| it.steps("Zeroing free disk space")));
         let config = Box::new(plan.config.clone());
         let finish = on_target(NodeExport::Finish { name: name(), instance: id, config });
         let finish = Step::new("finish the export", finish).settles();
@@ -310,21 +354,20 @@ fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Ve
 }
 
 /// The export does not depend on the guest, nor the guest on the export.
-fn restart(Plan { instance, node, restart, .. }: &Plan) -> Vec<Step> {
+fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     let Some(spec) = restart else { return Vec::new() };
     let run = InstanceChange::Start { epoch: spec.epoch, remember: true };
     let start = Step { name: RESTART.to_owned(), ..guest::continue_step(spec, node) };
+    let expected = zeroing.is_none().then_some(instance.serial);
+    let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
     vec![
-        Step::new(
-            "begin a new run of the instance",
-            guest::change(instance.uuid, instance.serial, run),
-        ),
+        Step::new("begin a new run of the instance", Act::change(run)),
         start.may_fail().says(format!("Starting instance {}", instance.name)),
     ]
 }
 
 fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
-    let dump = |(source, disk): (&Volume, &gantry_model::objects::Disk)| {
+    let dump = |(source, disk): (&Volume, &Disk)| {
         let script = plan.scripts.as_ref();
         let call = InstanceDump {
             disk: source.clone(),
@@ -332,6 +375,7 @@ fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step>
             script: script.and_then(|it| it.for_dump(OsScript::Export, source, sources)),
             keeper: plan.target.uuid,
             keeper_address: plan.target.address.clone(),
+            foreign: None,
             file: disk.uuid.to_string(),
             compression: plan.compression,
         };

@@ -5,6 +5,7 @@ pub(super) mod config;
 mod create;
 mod export;
 mod list;
+mod prepare;
 mod prune;
 mod remove;
 mod restore_disks;
@@ -22,6 +23,11 @@ use gantry_model::steps::{Act, Step};
 
 use super::node::asked::Asked;
 use super::{guest, wrong_input};
+
+/// SCSI commands that QEMU passes on write past its bitmaps and filters.
+pub(super) fn passes_scsi(kvm: &gantry_model::params::KvmParams) -> bool {
+    matches!(&*kvm.disk_type, "scsi-block" | "scsi-generic")
+}
 
 /// The level of deflate that Ganeti's tool of this name uses.
 pub(super) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {

@@ -98,6 +98,8 @@ impl LogicalUnit for BackupRestoreDisks {
         {
             return Err(wrong_state(format!("instance {name} is not stopped; shut it down first")));
         }
+        // Another cluster may be reading its disks, and no serial would tell that they changed.
+        guest::not_offline(instance)?;
         check_readable(instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let found = need(facts, node, &question(self, state)?)?;

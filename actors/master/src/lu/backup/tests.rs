@@ -1,11 +1,18 @@
 //! What exports and imports decide. `cli/gantry/tests/processes/backup.rs` moves real data.
 
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::node_calls::{NodeCall, NodeExport};
+use gantry_model::steps::Act;
 use serde_json::json;
 
 use crate::lu::rig::{Rig, all_steps};
+use crate::lu::samples::backups::with_repository;
 use crate::lu::samples::disks::with_drbd;
-use crate::lu::samples::exports::{export, import, with_export, with_running};
+use crate::lu::samples::exports::{
+    export, import, preview, with_export, with_helpers, with_kvm, with_offline, with_running,
+    zeroing_export,
+};
+use crate::lu::samples::model::op;
 
 fn steps(rig: &Rig, op: &gantry_model::opcodes::OpCode) -> Vec<String> {
     all_steps(op, &rig.check(op).expect("accepted")).into_iter().map(|step| step.name).collect()
@@ -101,4 +108,80 @@ fn a_config_that_cannot_be_used_is_refused_with_its_key() {
         let refused = rig.check(&import(json!({}))).expect_err(key);
         assert!(refused.message.contains(key), "{refused}");
     }
+}
+
+fn refusal(rig: &Rig, op: &gantry_model::opcodes::OpCode) -> String {
+    rig.check(op).expect_err("refused").message
+}
+
+#[test]
+fn the_disks_of_an_instance_that_may_be_moving_are_not_restored() {
+    let restore = op("BACKUP_RESTORE_DISKS", json!({ "instance_name": "web1", "disks": [0] }));
+    assert!(refusal(&with_repository(with_offline()), &restore).contains("marked offline"));
+}
+
+#[test]
+fn the_preview_of_a_running_instance_offers_no_disk_and_changes_no_replica() {
+    let all = all_steps(&preview(), &with_drbd().check(&preview()).expect("accepted"));
+    let [Act::Call { call, .. }] = &all.iter().map(|it| it.act.clone()).collect::<Vec<_>>()[..]
+    else {
+        panic!("{all:?}")
+    };
+    assert!(matches!(&**call,
+        NodeCall::NodeExport(NodeExport::OfferAbroad { disks, .. }) if disks.is_empty()));
+}
+
+#[test]
+fn a_guest_is_not_stopped_for_a_zeroing_image_that_is_missing() {
+    let mut rig = with_helpers();
+    rig.no_image_at = rig.state.instances.values().next().map(|it| it.primary);
+    assert!(refusal(&rig, &zeroing_export()).contains("there is no image"));
+}
+
+/// An export of whole disks with the OS `tiny`, whose only interface is for the metadata service.
+fn with_talking_export() -> Rig {
+    let mut rig = with_export();
+    for config in rig.nodes.exports.values_mut() {
+        config.set("instance", "nic0_name", "ganeti:communication:web1");
+        config.set("export", "os_label", "tiny");
+    }
+    rig
+}
+
+#[test]
+fn an_export_cannot_give_its_guest_the_metadata_service() {
+    let mut rig = with_talking_export();
+    rig.run(import(json!({})));
+    assert!(rig.state.instances.values().all(|it| it.nics.is_empty()));
+}
+
+#[test]
+fn the_first_start_after_an_import_of_whole_disks_knows_the_os() {
+    let op = import(json!({ "instance_communication": true }));
+    let all = all_steps(&op, &with_talking_export().check(&op).expect("accepted"));
+    let told = all.iter().find_map(|step| match &step.act {
+        Act::Call { call, .. } => match &**call {
+            NodeCall::InstanceStart(start) => start.spec.metadata.clone(),
+            _ => None,
+        },
+        _ => None,
+    });
+    assert_eq!(told.expect("it has the service").os, "tiny");
+}
+
+#[test]
+fn a_live_restore_needs_a_disk() {
+    let live = json!({
+        "mode": "restore", "live": true, "hypervisor": "kvm", "disk_template": "diskless",
+    });
+    assert!(refusal(&with_repository(with_kvm()), &import(live)).contains("no disks"));
+}
+
+#[test]
+fn kvm_refuses_a_read_only_disk_before_it_is_made() {
+    let mut rig = with_export();
+    rig.change_cluster(|it| it.enabled_hypervisors.push(gantry_model::params::HypervisorKind::Kvm));
+    rig.nodes.exports.values_mut().for_each(|config| config.set("instance", "disk1_mode", "ro"));
+    let op = import(json!({ "hypervisor": "kvm", "start": false }));
+    assert!(refusal(&rig, &op).contains("mode of disk 1"));
 }

@@ -3,6 +3,7 @@
 
 mod automatic;
 mod defaults;
+mod guests;
 mod settings;
 mod storage;
 mod usable;
@@ -33,6 +34,8 @@ pub struct Plan {
     cluster: Box<Cluster>,
     promoted: Promoted,
     changes_master_ip: bool,
+    /// Changes outside of the cluster's own settings.
+    others: Vec<ConfigDelta>,
     /// For the job's log.
     lines: Vec<String>,
 }
@@ -106,7 +109,10 @@ impl LogicalUnit for ClusterSetParams {
                 ));
             }
         }
-        Ok(Plan { cluster: Box::new(new), promoted, changes_master_ip: master_ip.is_some(), lines })
+        let mut others = guests::private_defaults(self, state, &new)?;
+        others.extend(guests::communication(self, state, &mut new)?);
+        let changes_master_ip = master_ip.is_some();
+        Ok(Plan { cluster: Box::new(new), promoted, changes_master_ip, others, lines })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -122,10 +128,16 @@ impl LogicalUnit for ClusterSetParams {
         let (expected, cluster) = (plan.cluster.serial, plan.cluster.clone());
         let mut deltas = vec![ConfigDelta::ClusterSet { expected, cluster }];
         deltas.extend(plan.promoted.deltas());
+        deltas.extend(plan.others.iter().cloned());
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
         let modify = Step::new("modify the cluster", Act::Config(deltas)).says_if(lines).settles();
         let follow = plan.changes_master_ip.then(master_ip::follow);
         std::iter::once(modify).chain(follow).chain(plan.promoted.steps()).collect()
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<serde_json::Value, Fault> {
+        let submits = plan.others.iter().any(|it| matches!(it, ConfigDelta::JobsSubmit(_)));
+        Ok(if submits { crate::lu::follow_ups::FollowUps::result() } else { Default::default() })
     }
 }
 

@@ -17,20 +17,12 @@ use super::NewImage;
 use crate::lu::node::asked::usable;
 use crate::lu::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
 
-/// Longest URL or path. The configuration keeps that of the image.
-const PLACE_BYTES_MAX: usize = 2048;
-
 fn check_place(field: &str, place: &str) -> Result<(), Fault> {
-    let has_user = || place.split('/').nth(2).is_some_and(|host| host.contains('@'));
-    let accepted = match is_download(place) {
-        _ if place.len() > PLACE_BYTES_MAX => "at most 2048 bytes long",
-        _ if place.contains(char::is_control) => "free of control characters",
-        true if field == "keyring" => "a file on the node: a downloaded one would prove nothing",
-        true if has_user() => "a URL without a password, because jobs and lists show it",
-        false if !place.starts_with('/') => "an http or https URL, or an absolute path",
-        _ => return Ok(()),
+    let checked = match field == "keyring" && is_download(place) {
+        true => Err("a file on the node: a downloaded one would prove nothing"),
+        false => gantry_model::images::check_place(place),
     };
-    Err(wrong_input(format!("{field} must be {accepted}")))
+    checked.map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
 }
 
 fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {

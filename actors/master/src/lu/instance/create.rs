@@ -3,9 +3,11 @@
 mod content;
 mod disks;
 mod import;
+mod live;
 mod mirrored;
 mod nics;
 mod placing;
+mod sizes;
 mod wipe;
 mod words;
 
@@ -24,7 +26,7 @@ use gantry_model::objects::{
 };
 use gantry_model::opcodes::InstanceCreate;
 use gantry_model::os::OsScript;
-use gantry_model::params::{BackendOverrides, CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
@@ -37,8 +39,10 @@ use self::import::{Import, is_import};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
+pub(super) use self::sizes::check_sizes;
 pub(super) use self::wipe::{parts, wipe_disks, wipe_parts};
 use self::words::beginning;
+use super::communication;
 use super::imaging::Imaging;
 use super::name_check::NameCheck;
 use super::nics::{address_locks, keeping, network_locks};
@@ -55,10 +59,6 @@ const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
 /// Largest disk: 64 TiB, the most that QEMU and the file systems we know take in one image. A
 /// higher number is a mistake in the unit.
 pub(super) const DISK_SIZE_MAX: MiB = MiB(64 * 1024 * 1024);
-
-/// Most memory and processors of a guest: what QEMU's largest machine type takes.
-const MEMORY_MAX: u32 = 16 * 1024 * 1024;
-const VCPUS_MAX: u32 = 1_024;
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -103,6 +103,7 @@ impl LogicalUnit for InstanceCreate {
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
         let networks = network_locks(state, self.nics.iter()).chain(import::locks(self, state));
+        let networks = networks.chain(communication::lock(state, self.instance_communication));
         if self.pnode.is_none() {
             let mut locks = placing::locks(self, stage, state);
             let networks = networks.filter(|_| stage > 0);
@@ -117,7 +118,8 @@ impl LogicalUnit for InstanceCreate {
         let is_diskless = self.disk_template == DiskTemplate::Diskless;
         let mode = if is_diskless { LockMode::Shared } else { LockMode::Exclusive };
         let nodes = guest::node_locks(nodes).map(|(name, _)| (name, mode));
-        Ok(one_stage(std::iter::once(instance).chain(nodes).chain(networks)))
+        let first = import::repository_lock(self, state).into_iter().chain([instance]);
+        Ok(one_stage(first.chain(nodes).chain(networks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -147,10 +149,16 @@ impl LogicalUnit for InstanceCreate {
             // If this fails, the nodes were not asked.
             queries(&op, state)?;
             let plan = decide(&op, state, facts)?;
-            Plan { instance: Instance { os, ..plan.instance }, import: Some(import), ..plan }
+            // The guest's metadata and its defaults depend on the OS.
+            let instance = Instance { os, ..plan.instance };
+            let spec = guest::spec(state, &instance, plan.spec.epoch)?;
+            Plan { instance, spec, import: Some(import), ..plan }
         } else {
             decide(self, state, facts)?
         };
+        if self.live {
+            live::check(&plan)?;
+        }
         // Its ids depend on the time, so that it was asked about a guest with others.
         let mut answers = facts.answers.iter();
         let asked = answers.find(|(node, query, _)| {
@@ -229,26 +237,43 @@ impl LogicalUnit for InstanceCreate {
                 step.keeps(kept_locks(instance, false)).says(says)
             }));
         }
-        if let Some(secondary) = instance.secondary.filter(|_| self.wait_for_sync) {
-            steps.extend(Replicas::of(instance, secondary).await_copy(instance, done));
-            adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
-        }
-        steps.push(adds);
-        if self.start && plan.may_start {
-            steps.push(begin_first_run(plan));
-            let start = guest::start_step(&plan.spec, &plan.node, false);
-            steps.push(start.says("* starting instance..."));
-        }
+        steps.extend(last_steps(self, (plan, adds), done));
         // Only a reserved address keeps a network from being removed without its lock.
         let networks = instance.nics.iter().filter(|nic| nic.ip.is_none());
         let networks: BTreeSet<_> = networks.filter_map(|nic| nic.network).collect();
         let networks = networks.into_iter().map(|it| (LockName::network(it), LockMode::Shared));
+        let networks = networks.chain(plan.import.as_ref().and_then(Import::repository_lock));
         keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
         Ok(Value::Array(vec![Value::String(plan.node.name.to_string())]))
     }
+}
+
+/// From the time at which the disks have their content, or the guest no longer needs it there.
+fn last_steps(
+    op: &InstanceCreate,
+    (plan, mut adds): (&Plan, Step),
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let (instance, mut steps) = (&plan.instance, Vec::new());
+    if let Some(secondary) = instance.secondary.filter(|_| op.wait_for_sync) {
+        steps = Replicas::of(instance, secondary).await_copy(instance, done);
+        if !op.live {
+            adds.says = adds.says.map(|says| format!("{}\n{says}", mirrored::in_sync(instance)));
+        }
+    }
+    if let Some(live) = plan.import.as_ref().and_then(|it| it.live_steps((plan, &adds), done)) {
+        return [live, steps].concat();
+    }
+    steps.push(adds);
+    if op.start && plan.may_start {
+        steps.push(begin_first_run(plan));
+        let start = guest::start_step(&plan.spec, &plan.node, false);
+        steps.push(start.says("* starting instance..."));
+    }
+    steps
 }
 
 /// The arguments, which an import checks again with those of its export.
@@ -309,24 +334,6 @@ fn last_queries(
     plan.map(|plan| (plan.node.uuid, can_run(&plan.spec))).into_iter().collect()
 }
 
-/// Refuses memory and processors that no guest can have.
-pub(super) fn check_sizes(beparams: &BackendOverrides) -> Result<(), Fault> {
-    let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
-    for memory in [beparams.maxmem, beparams.minmem].into_iter().flatten() {
-        if memory == 0 || memory > MEMORY_MAX {
-            return refuse(format!(
-                "memory must be between 1 and {MEMORY_MAX} MiB, not {memory} MiB"
-            ));
-        }
-    }
-    match beparams.vcpus.filter(|n| *n == 0 || *n > VCPUS_MAX) {
-        Some(vcpus) => refuse(format!(
-            "the number of virtual CPUs must be between 1 and {VCPUS_MAX}, not {vcpus}"
-        )),
-        None => Ok(()),
-    }
-}
-
 /// Whether a node can run the guest; its disks are not there yet.
 fn can_run(spec: &GuestSpec) -> FactQuery {
     Question::can_run(GuestSpec { disks: Vec::new(), ..spec.clone() }).into()
@@ -367,16 +374,16 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
     let adopted = disks::find_adopted(op, state, cluster, node, facts, &mut instance.disks)?;
     crate::lu::exclusive::check(state, instance.nodes(), &instance.disks)?;
     links::wire(state, facts, &mut instance)?;
-    let spec = guest::spec(state, &instance, RunEpoch(1))?;
+    let mut spec = guest::spec(state, &instance, RunEpoch(1))?;
     guest::check_parameters(cluster, &instance)?;
     if !op.ignore_ipolicy {
         check_policy(defaults, &instance)?;
     }
     os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
-    let (secret, may_start) = (&op.osparams_secret, !op.no_install);
-    let scripts =
-        || Scripts::to_install((state, facts), (&instance, node), secret, op.force_variant);
-    let scripts = content::runs_scripts(op).then(scripts).transpose()?;
+    let may_start = !op.no_install;
+    let scripts = content::scripts(op, (state, facts), (&instance, node))?;
+    let helper = scripts.as_ref().and_then(|it| it.helper.as_ref());
+    spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);
     check_hypervisor(node, &spec, facts)?;
     let spare = (op.start && may_start).then(|| guest::has_memory(state, facts, node, &spec));
     let limit = |spare: MiB| MiB(gantry_engine::memory::promised(state, node.uuid).0 + spare.0);
@@ -448,6 +455,9 @@ fn choose_hypervisor(op: &InstanceCreate, cluster: &Cluster) -> Result<HvOverrid
     let Some(kind) = op.hypervisor.or(cluster.enabled_hypervisors.first().copied()) else {
         return Err(Fault::new(FaultCode::WrongState, "no hypervisor is enabled"));
     };
+    if op.instance_communication {
+        communication::check_hypervisor(kind)?;
+    }
     if cluster.enabled_hypervisors.contains(&kind) {
         return hvparams_of(op, kind);
     }

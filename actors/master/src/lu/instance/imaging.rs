@@ -6,7 +6,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::{ImageUuid, NodeUuid};
-use gantry_model::images::{Image, ImageChange, image_of};
+use gantry_model::images::{Image, ImageChange, image_of, is_download};
 use gantry_model::node_calls::{DiskWriteImage, ImageAction, NodeImage};
 use gantry_model::objects::{Instance, Node, Volume};
 use gantry_model::params::SecretParams;
@@ -37,6 +37,8 @@ impl Imaging {
         let (name, size, imaging) = match (image_of(&instance.os), instance.osparams.get(OS_IMAGE))
         {
             (None, None) => return Ok(None),
+            // Only the download tells whether it fits.
+            (None, Some(url)) if is_download(url) => return Ok(Some(Self::File(url.clone()))),
             (None, Some(path)) => (
                 path.as_str(),
                 *need(facts, node, &Question::image(path))?,

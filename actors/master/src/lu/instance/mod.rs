@@ -4,6 +4,7 @@ mod activate_disks;
 mod batch_create;
 mod change_group;
 mod choosing;
+mod communication;
 mod create;
 mod deactivate_disks;
 mod failover;

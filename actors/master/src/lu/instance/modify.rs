@@ -33,6 +33,7 @@ use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
 use super::policy::check_change;
 use crate::lu::mirror::{Replicas, discard};
+use crate::lu::os;
 use crate::lu::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, links,
     log_entry, node, wrong_input,
@@ -116,6 +117,24 @@ impl Plan {
     }
 }
 
+/// Turns a refusal by the node into a warning if the change is forced, or the node is offline.
+fn unless_forced(
+    op: &InstanceSetParams,
+    node: &Node,
+    checked: Result<(), Fault>,
+) -> Result<Option<String>, Fault> {
+    match checked {
+        Ok(()) => Ok(None),
+        Err(fault) if op.force || node.offline => {
+            Ok(Some(format!(" - WARNING: {}", fault.one_line())))
+        }
+        Err(fault) => {
+            let message = format!("{}; --force makes the change anyway", fault.message);
+            Err(Fault { message, ..fault })
+        }
+    }
+}
+
 /// The disks that only the first instance has.
 fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
     one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
@@ -149,7 +168,8 @@ impl LogicalUnit for InstanceSetParams {
             instance.nics.iter().filter_map(|nic| nic.network).filter(|_| !self.nics.is_empty());
         let own = own.map(|network| (LockName::network(network), LockMode::Exclusive));
         let named = network_locks(state, self.nics.iter().map(|change| &change.values));
-        Ok(last_stage(nodes.chain(own).chain(named)))
+        let talks = super::communication::lock(state, self.instance_communication.is_some());
+        Ok(last_stage(nodes.chain(own).chain(named).chain(talks)))
     }
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
@@ -161,6 +181,8 @@ impl LogicalUnit for InstanceSetParams {
             queries.extend(
                 [FactQuery::Node, guest::guest_query(instance)].map(|q| (instance.primary, q)),
             );
+            queries
+                .extend(self.os_name.iter().map(|_| (instance.primary, FactQuery::OsDefinitions)));
         }
         Ok(queries)
     }
@@ -183,21 +205,17 @@ impl LogicalUnit for InstanceSetParams {
         let mut plan = changed(self, state, facts)?;
         super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
         crate::lu::exclusive::check(state, plan.new.nodes(), plan.changed())?;
+        if self.os_name.is_some() {
+            let checked =
+                os::check_change((state, facts), (&plan.new, &plan.node), self.force_variant);
+            plan.lines.extend(unless_forced(self, &plan.node, checked)?);
+        }
         if !plan.changes_guest() {
             return Ok(plan);
         }
         let defaults = guest::defaults(state, plan.old.primary)?;
         plan.lines.extend(check_change(defaults, (&plan.old, &plan.new), self.ignore_ipolicy)?);
-        match check_on_node(&plan, state, facts) {
-            Err(fault) if self.force || plan.node.offline => {
-                plan.lines.push(format!(" - WARNING: {}", fault.one_line()));
-            }
-            Err(fault) => {
-                let message = format!("{}; --force makes the change anyway", fault.message);
-                return Err(Fault { message, ..fault });
-            }
-            Ok(()) => {}
-        }
+        plan.lines.extend(unless_forced(self, &plan.node, check_on_node(&plan, state, facts))?);
         if plan.hotplugs {
             plan.plugs = hotplug::plugs(&plan, state)?;
         }

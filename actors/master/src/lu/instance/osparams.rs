@@ -14,6 +14,12 @@ fn refuse(text: String) -> Result<(), Fault> {
     Err(Fault::new(FaultCode::WrongInput, text))
 }
 
+/// Checks a value of [`OS_IMAGE`].
+pub(super) fn check_image(place: &str) -> Result<(), Fault> {
+    gantry_model::images::check_place(place)
+        .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
+}
+
 /// What an instance or an opcode has of them: the names.
 pub(super) struct OsParams<'a> {
     public: &'a BTreeMap<String, String>,

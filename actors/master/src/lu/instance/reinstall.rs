@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::deltas::InstanceChange;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::image_of;
+use gantry_model::images::{image_of, is_download};
 use gantry_model::objects::{AdminState, Disk, Instance, Node};
-use gantry_model::opcodes::InstanceReinstall;
+use gantry_model::opcodes::{HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall};
 use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
-use gantry_model::steps::{Step, StepRecord};
+use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::imaging::Imaging;
-use super::osparams::{OS_IMAGE, OsParams};
+use super::osparams::{OS_IMAGE, OsParams, check_image};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input};
@@ -47,14 +47,8 @@ impl LogicalUnit for InstanceReinstall {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
         OsParams::new(&self.osparams, &self.osparams_private, &self.osparams_secret).check()?;
-        match self.osparams.get(OS_IMAGE) {
-            Some(path) if !path.starts_with('/') => {
-                refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"))
-            }
-            _ => Ok(()),
-        }
+        self.osparams.get(OS_IMAGE).map_or(Ok(()), |it| check_image(it))
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -65,10 +59,13 @@ impl LogicalUnit for InstanceReinstall {
         let instance = guest::find(state, &self.instance_name)?;
         let node = guest::primary(state, instance)?.uuid;
         let mut queries = guest::all_queries(state, instance)?;
-        if let Some(path) = osparams(self, instance).remove(OS_IMAGE) {
+        if let Some(path) = osparams(self, instance).remove(OS_IMAGE).filter(|it| !is_download(it))
+        {
             queries.push((node, Question::image(&path).into()));
         }
-        queries.extend(runs_scripts(self, instance).then_some((node, FactQuery::OsDefinitions)));
+        // A helper guest needs memory.
+        let of_scripts = [FactQuery::OsDefinitions, FactQuery::Node].map(|query| (node, query));
+        queries.extend(of_scripts.into_iter().filter(|_| runs_scripts(self, instance)));
         Ok(queries)
     }
 
@@ -121,7 +118,8 @@ impl LogicalUnit for InstanceReinstall {
         let scripts = || {
             // A variant that was forced once stays accepted.
             let force = self.force_variant || self.os_type.is_none();
-            Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, force)
+            let how = (force, Some([HELPER_STARTUP_TIMEOUT.0, HELPER_SHUTDOWN_TIMEOUT.0]));
+            Scripts::to_install((state, facts), (&new, node), &self.osparams_secret, how)
         };
         let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
         let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
@@ -156,7 +154,11 @@ impl LogicalUnit for InstanceReinstall {
                 (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));
             let osparams_private = plan.private.clone();
             let change = InstanceChange::Os { os, osparams, osparams_private };
-            let act = guest::change(plan.instance.uuid, plan.instance.serial, change);
+            // The run of a helper guest has changed the serial.
+            let is_untouched = plan.scripts.as_ref().is_none_or(|it| it.helper.is_none());
+            let (instance, expected) =
+                (plan.instance.uuid, is_untouched.then_some(plan.instance.serial));
+            let act = Act::change(ConfigDelta::InstanceChange { instance, expected, change });
             steps.push(Step::new("change the OS of the instance", act).says_if(says));
         }
         steps

@@ -10,6 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::objects::Node;
 use gantry_model::opcodes::OsDiagnose;
 use gantry_model::os::{OsDefinition, OsSettings, split_variant, usable};
+use gantry_model::params::REDACTED;
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -103,7 +104,12 @@ impl LogicalUnit for OsDiagnose {
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
-        let settings = &guest::cluster(state)?.settings.os;
+        let mut settings = guest::cluster(state)?.settings.os.clone();
+        for (os, private) in &state.os_private {
+            let names = private.names().map(|name| (name.to_owned(), REDACTED.to_owned()));
+            settings.parameters.entry(os.clone()).or_default().extend(names);
+        }
+        let settings = &settings;
         let (mut answers, silent) =
             Asked::of(&[], state)?.answers(facts, &Question::os_definitions());
         answers.retain(|(node, _)| node.vm_capable);

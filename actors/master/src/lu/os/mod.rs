@@ -2,6 +2,7 @@
 
 mod diagnose;
 mod env;
+mod helper_guest;
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,17 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::images::image_of;
+use gantry_model::metadata::Metadata;
 use gantry_model::node_calls::InstanceRunOsScript;
 use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node, Volume};
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable};
-use gantry_model::params::{HvOverrides, HvParams, SecretParams};
+use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole};
+use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
 use gantry_model::steps::{Act, Step};
+use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::helper_guest::Helper;
 use super::instance::OS_IMAGE;
 use super::mirror::Replicas;
 use super::{guest, need, wrong_input};
@@ -43,6 +47,41 @@ pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault>
     }
 }
 
+/// Whether the OS that an instance is given could be installed on it, with its parameters.
+pub(super) fn check_change(
+    known: (&ClusterState, &Facts),
+    (instance, node): (&Instance, &Node),
+    force_variant: bool,
+) -> Result<(), Fault> {
+    if has_scripts(&instance.os, instance.disk_template, instance.disks.len()) {
+        let secret = SecretParams::default();
+        Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?;
+    }
+    Ok(())
+}
+
+/// Its own, over the cluster's. A public parameter of its own also replaces such a default.
+fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
+    let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
+    let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
+    let names = defaults.names().filter(|name| !instance.osparams.contains_key(*name));
+    let pair = |name: &str| Some((name.to_owned(), defaults.reveal(name)?.to_owned()));
+    names.filter_map(pair).collect::<PrivateParams>().with(&instance.osparams_private)
+}
+
+/// What the metadata service tells its guest, if that can reach it.
+pub(super) fn metadata(
+    state: &ClusterState,
+    instance: &Instance,
+) -> Result<Option<Box<Metadata>>, Fault> {
+    if !instance.nics.iter().any(|nic| nic.is_for_communication()) {
+        return Ok(None);
+    }
+    let (os, private) = (instance.os.clone(), private(state, instance));
+    let public = guest::cluster(state)?.settings.os.filled(&os, &instance.osparams);
+    Ok(Some(Box::new(Metadata { os, public, private })))
+}
+
 /// The scripts of an instance's OS, ready to run on its primary node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Scripts {
@@ -50,6 +89,8 @@ pub(super) struct Scripts {
     /// The call of `create`.
     call: InstanceRunOsScript,
     has_verify: bool,
+    /// What runs `create_untrusted` instead of `create`.
+    pub(super) helper: Option<Helper>,
 }
 
 impl Scripts {
@@ -69,39 +110,40 @@ impl Scripts {
             script: OsScript::Create,
             disks: disks.map(|disk| instance.volume(disk, node.uuid)).collect(),
             env: env::of_instance(state, instance)?,
-            private: instance.osparams_private.clone(),
+            private: private(state, instance),
             secret: secret.clone(),
         };
         let has_verify = definition.api_version() >= API_WITH_PARAMETERS;
-        Ok((Self { node: node.uuid, call, has_verify }, definition.clone()))
+        Ok((Self { node: node.uuid, call, has_verify, helper: None }, definition.clone()))
     }
 
-    /// The same for an installation, whose variant and parameters the definition must know.
+    /// The same for an installation, whose variant and parameters the definition must know. The
+    /// times are for the start and for the whole run of a helper guest; an import has none.
     pub(super) fn to_install(
         (state, facts): (&ClusterState, &Facts),
         (instance, node): (&Instance, &Node),
         secret: &SecretParams,
-        force_variant: bool,
+        (force_variant, times): (bool, Option<[Millis; 2]>),
     ) -> Result<Self, Fault> {
-        let (scripts, definition) = Self::of((state, facts), (instance, node), secret)?;
-        if !definition.trusted {
-            let name = &definition.name;
-            return Err(wrong_input(format!(
-                "OS {name} has a script create_untrusted, which Gantry cannot run yet"
-            )));
+        let (mut scripts, definition) = Self::of((state, facts), (instance, node), secret)?;
+        if let Some(times) = times.filter(|_| !definition.trusted) {
+            let helper = Helper::to_install((state, facts), instance, &scripts.call, times)?;
+            scripts.helper = Some(helper);
         }
         if !force_variant {
             check_variant(&definition, split_variant(&instance.os).1)?;
         }
         let public = guest::cluster(state)?.settings.os.filled(&instance.os, &instance.osparams);
-        let hidden = instance.osparams_private.names().chain(secret.names());
+        let hidden = scripts.call.private.names().chain(secret.names());
         check_parameters(&definition, public.keys().map(String::as_str).chain(hidden))?;
         Ok(scripts)
     }
 
     /// One more variable for the scripts.
     pub(super) fn with(mut self, name: &str, value: impl ToString) -> Self {
-        self.call.env.insert(name.to_owned(), value.to_string());
+        for call in self.helper.iter_mut().filter_map(Helper::script_mut).chain([&mut self.call]) {
+            call.env.insert(name.to_owned(), value.to_string());
+        }
         self
     }
 
@@ -128,6 +170,9 @@ impl Scripts {
 
     /// The steps that run a script on the disks; `finish` adapts the one that runs it.
     pub(super) fn run(&self, script: OsScript, finish: impl FnOnce(Step) -> Step) -> Vec<Step> {
+        if let Some(helper) = self.helper.as_ref().filter(|_| script == OsScript::Create) {
+            return helper.steps_with(finish);
+        }
         let call = InstanceRunOsScript { script, ..self.call.clone() };
         let name = format!("run the {} script of OS {}", script.as_str(), self.call.os);
         let step = finish(Step::new(name, Act::call(self.node, call)));
@@ -158,7 +203,8 @@ fn check_parameters<'a>(
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<(), Fault> {
     let known: Vec<&str> = definition.parameters.iter().map(|(name, _)| name.as_str()).collect();
-    let unknown = names.find(|name| *name != OS_IMAGE && !known.contains(name));
+    let own = [OS_IMAGE, "os-package", "os-install-package"];
+    let unknown = names.find(|name| !own.contains(name) && !known.contains(name));
     let Some(unknown) = unknown.filter(|_| definition.api_version() >= API_WITH_PARAMETERS) else {
         return Ok(());
     };

@@ -1,6 +1,6 @@
 //! Repositories of backups, which Ganeti does not have: their opcodes, and the work on them.
 //!
-//! A backup, a verification and a restore of disks share the repository's lock; a prune holds it
+//! A backup, a verification and a restore share the repository's lock; a prune holds it
 //! exclusively. Work that needs no disk runs on the master's node.
 
 mod add;

@@ -145,6 +145,12 @@ impl Nodes {
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
             NodeCall::StorageModify(_) | NodeCall::InstanceHotplug(_) => {}
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
+            NodeCall::InstanceRunHelper(call) => {
+                call.spec.disks.iter().try_for_each(|disk| self.writable(node, disk))?;
+                if self.guests.contains_key(&call.spec.instance) {
+                    return fail("a guest runs".into());
+                }
+            }
             NodeCall::InstanceRunOsScript(_)
             | NodeCall::NodeRunRestricted(_)
             | NodeCall::NodePowerCycle(_) => {}

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Sample;
 use super::disks::{with_drbd, with_stopped};
-use super::exports::{import, with_export};
+use super::exports::{import, with_export, with_kvm};
 use super::model::op;
 use crate::lu::rig::Rig;
 
@@ -19,7 +19,7 @@ fn add(more: Value) -> OpCode {
     op("REPOSITORY_SET", fields)
 }
 
-fn with_repository(mut rig: Rig) -> Rig {
+pub(in crate::lu) fn with_repository(mut rig: Rig) -> Rig {
     rig.run(add(json!({})));
     rig
 }
@@ -39,6 +39,7 @@ pub(super) fn all() -> Vec<Sample> {
     let web1 = || json!({ "instance_name": "web1" });
     let stopped = || with_stopped(DiskTemplate::Drbd);
     let first_disk = json!({ "instance_name": "web1", "disks": [0] });
+    let live = json!({ "mode": "restore", "live": true, "hypervisor": "kvm" });
     vec![
         Sample { name: "add repository", op: add(json!({})), rig: Rig::new() },
         named("remove repository", op("REPOSITORY_REMOVE", json!({ "name": "main" })), Rig::new()),
@@ -49,6 +50,7 @@ pub(super) fn all() -> Vec<Sample> {
         named("verify backups", op("BACKUP_VERIFY", web1()), Rig::new()),
         named("prune", op("BACKUP_PRUNE", json!({})), Rig::new()),
         named("restore", import(json!({ "mode": "restore" })), Rig::new()),
+        named("restore live", import(live), with_kvm()),
         named("restore a disk", op("BACKUP_RESTORE_DISKS", first_disk), stopped()),
     ]
 }

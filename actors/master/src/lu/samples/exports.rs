@@ -1,7 +1,8 @@
 //! Cases of exports and imports.
 
 use gantry_model::objects::DiskTemplate;
-use gantry_model::opcodes::{NicRequest, OpCode};
+use gantry_model::opcodes::{InstanceCreate, NicRequest, OpCode};
+use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};
 
 use super::disks::{with_drbd, with_stopped};
@@ -40,6 +41,48 @@ pub(in crate::lu) fn with_export() -> Rig {
     Rig { seed: 9, ..rig }
 }
 
+pub(in crate::lu) fn prepare(more: Value) -> OpCode {
+    with_fields("BACKUP_PREPARE", json!({}), more)
+}
+
+pub(in crate::lu) fn preview() -> OpCode {
+    prepare(json!({ "offer": { "secret": "5e".repeat(16) }, "preview": true }))
+}
+
+/// `web1` has mirrored disks, and is marked offline.
+pub(in crate::lu) fn with_offline() -> Rig {
+    let mut rig = with_stopped(DiskTemplate::Drbd);
+    rig.run(with_fields("INSTANCE_SET_PARAMS", json!({}), json!({ "offline": true })));
+    rig
+}
+
+fn remote_import() -> OpCode {
+    let handshake = json!({ "node": "n", "address": "a:1", "authority": "f", "secret": "s" });
+    import(json!({ "mode": "remote-import", "source_handshake": handshake }))
+}
+
+pub(in crate::lu) fn zeroing_export() -> OpCode {
+    export(json!({
+        "zero_free_space": true, "zeroing_timeout_fixed": 60, "zeroing_timeout_per_mib": 0.5,
+        "long_sleep": true,
+    }))
+}
+
+pub(in crate::lu) fn with_kvm() -> Rig {
+    let mut rig = Rig::new();
+    rig.info.hypervisors.push((HypervisorKind::Kvm, "7.2".into()));
+    rig.change_cluster(|cluster| cluster.enabled_hypervisors.push(HypervisorKind::Kvm));
+    rig
+}
+
+/// `web1` runs under kvm, in a cluster that has a zeroing image.
+pub(in crate::lu) fn with_helpers() -> Rig {
+    let mut rig = with_kvm();
+    rig.run(InstanceCreate { hypervisor: Some(HypervisorKind::Kvm), ..create() });
+    rig.run(op("CLUSTER_SET_PARAMS", json!({ "zeroing_image": "/srv/zero.raw" })));
+    rig
+}
+
 pub(super) fn all() -> Vec<Sample> {
     let named = |name, op, rig| Sample { name, op, rig };
     let long_sleep = export(json!({ "long_sleep": true }));
@@ -48,6 +91,11 @@ pub(super) fn all() -> Vec<Sample> {
         named("export stopped", export(json!({})), with_stopped(DiskTemplate::Drbd)),
         named("export without snapshots", long_sleep, with_running()),
         named("export and remove", export(json!({ "remove_instance": true })), with_running()),
+        named("export after zeroing", zeroing_export(), with_helpers()),
+        named("offer", prepare(json!({ "offer": { "secret": "5e".repeat(16) } })), with_offline()),
+        named("offer a preview", preview(), with_drbd()),
+        named("withdraw an offer", prepare(json!({})), with_offline()),
+        named("import from another cluster", remote_import(), Rig::new()),
         named("import", import(json!({})), with_export()),
         named("import anywhere", import(json!({ "pnode": null })), with_export()),
         named("list exports", op("BACKUP_QUERY", json!({})), with_export()),

@@ -123,6 +123,7 @@ mod tests {
             path: "/srv/zfs".into(),
             problem: problem.map(String::from),
             parameters: Vec::new(),
+            has_snapshots: false,
         };
         let (good, hidden) = (vec![report(None)], vec![report(Some("broken")), report(None)]);
         let works = |other| {

@@ -8,7 +8,7 @@ use gantry_model::objects::{
     COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice,
 };
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::params::{is_plain_path, is_url};
+use gantry_model::params::is_plain_path;
 
 use crate::cluster::allocators::AllocatorArgs;
 use crate::cluster::master_ip::{MasterIpArgs, master_ip_argument};
@@ -101,10 +101,10 @@ pub(super) struct SettingsArgs {
         help = later!("Resources that the storage itself uses on a node"))]
     disk_state: Vec<(String, KeyValues)>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
-        help = later!("Image of a guest that runs OS scripts: a path or a URL"))]
+        help = "Image of the guest that runs untrusted OS scripts: a path or a URL")]
     install_image: Option<String>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
-        help = later!("Image of a guest that wipes disks: a path or a URL"))]
+        help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
         help = "Values that `instance move --compress` may have")]
@@ -178,11 +178,14 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "DIR", value_parser = directory_argument,
         help = "Directory for the mount points of Gluster volumes")]
     gluster_storage_dir: Option<String>,
+    /// Network of the metadata service; it is created and connected to all groups. Empty is none
+    #[arg(long, value_name = "NAME")]
+    instance_communication_network: Option<String>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
-        help = later!("Image of a guest that runs OS scripts: a path or a URL"))]
+        help = "Image of the guest that runs untrusted OS scripts: a path or a URL")]
     install_image: Option<String>,
     #[arg(long, value_name = "IMAGE", value_parser = image_argument,
-        help = later!("Image of a guest that wipes disks: a path or a URL"))]
+        help = "Image of the guest that zeroes free space for exports: a path or a URL")]
     zeroing_image: Option<String>,
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
         help = "Values that `instance move --compress` may have")]
@@ -216,6 +219,7 @@ impl SettingChangeArgs {
             shared_file_storage_dir: self.shared_file_storage_dir,
             gluster_storage_dir: self.gluster_storage_dir,
             install_image: self.install_image,
+            instance_communication_network: self.instance_communication_network,
             zeroing_image: self.zeroing_image,
             compression_tools: some(self.compression_tools).map(|named| compression_tools(&named)),
             ndparams: self.inherited.ndparams()?,
@@ -250,8 +254,9 @@ fn group_argument(text: &str) -> Result<String, ParseError> {
 }
 
 fn image_argument(text: &str) -> Result<String, ParseError> {
-    let good = text.is_empty() || is_plain_path(text) || is_url(text);
-    let refuse = || ParseError::new("image", text, "an absolute path or a URL");
+    let good = text.is_empty() || is_plain_path(text) || gantry_model::images::is_download(text);
+    let refuse =
+        || ParseError::new("image", text, "an absolute path, or an http, https or ftp URL");
     good.then(|| text.to_owned()).ok_or_else(refuse)
 }
 
@@ -309,6 +314,7 @@ impl SettingsArgs {
             user_shutdown: is_yes(self.user_shutdown),
             watcher_pause: None,
             queue_drained: false,
+            communication_network: None,
             install_image: self.install_image.clone().unwrap_or_default(),
             zeroing_image: self.zeroing_image.clone().unwrap_or_default(),
             compression_tools: compression_tools(&self.compression_tools),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use gantry_model::cloud_init::CloudInit;
 use gantry_model::disks::check_group_name;
 use gantry_model::errors::Fault;
+use gantry_model::images::check_place;
 use gantry_model::images::image_of;
 use gantry_model::objects::Cluster;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
@@ -52,6 +53,12 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     set(&mut own.gluster_storage_dir, &op.gluster_storage_dir);
     set(&mut own.install_image, &op.install_image);
     set(&mut own.zeroing_image, &op.zeroing_image);
+    for (field, place) in
+        [("install_image", &op.install_image), ("zeroing_image", &op.zeroing_image)]
+    {
+        let checked = place.iter().filter(|it| !it.is_empty()).try_for_each(|it| check_place(it));
+        checked.map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))?;
+    }
     set(&mut own.compression_tools, &op.compression_tools);
     set_or_remove(&mut own.vg_name, &op.vg_name);
     set_or_remove(&mut own.drbd_helper, &op.drbd_helper);
@@ -83,8 +90,8 @@ fn change_os_hvp(
 }
 
 /// An OS need not be installed yet.
-fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
-    let check = |field: &str, os: &str| match split_variant(os).0 {
+pub(super) fn check_os_name(field: &str, os: &str) -> Result<(), Fault> {
+    match split_variant(os).0 {
         name if name.is_empty() || name.starts_with('.') || name.contains('/') => {
             Err(wrong_input(format!("{field}: {os:?} is not the name of an OS")))
         }
@@ -92,21 +99,24 @@ fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
             Err(wrong_input(format!("{field}: the names of images are in lower case, not {os:?}")))
         }
         _ => Ok(()),
-    };
+    }
+}
+
+fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
     let lists = [
         ("hidden_os", &mut own.hidden, &op.hidden_os),
         ("blacklisted_os", &mut own.blacklisted, &op.blacklisted_os),
     ];
     for (field, list, changes) in lists {
         for (change, os) in changes.iter().flatten() {
-            check(field, os)?;
+            check_os_name(field, os)?;
             list.retain(|it| it != os);
             list.extend((*change == ListChange::Add).then(|| os.clone()));
         }
         list.sort();
     }
     for (os, changes) in op.osparams.iter().flatten() {
-        check("osparams", os)?;
+        check_os_name("osparams", os)?;
         if changes.contains_key(OS_IMAGE) {
             return Err(wrong_input(format!("osparams: only an instance can have {OS_IMAGE}")));
         }
@@ -116,7 +126,7 @@ fn change_os(op: &ClusterSetParams, own: &mut OsSettings) -> Result<(), Fault> {
     }
     own.parameters.retain(|_, parameters| !parameters.is_empty());
     for (os, changes) in op.os_hvp.iter().flatten() {
-        check("os_hvp", os)?;
+        check_os_name("os_hvp", os)?;
         let all = own.hvparams.entry(os.clone()).or_default();
         changes.iter().try_for_each(|(kind, changes)| change_os_hvp(all, kind, changes))?;
     }

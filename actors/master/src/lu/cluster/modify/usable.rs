@@ -110,6 +110,7 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         balloon: None,
         cpu_level: 0,
         cloud_init: None,
+        metadata: None,
         uid_pool: cluster.settings.uid_pool.clone(),
     })
 }

@@ -1,14 +1,17 @@
 //! What is put on the disks of a new instance: an image, an OS, both, or nothing.
 
+use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Question};
-use gantry_model::images::image_of;
+use gantry_model::facts::{FactQuery, Facts, Question};
+use gantry_model::images::{image_of, is_download};
+use gantry_model::objects::{Instance, Node};
 use gantry_model::opcodes::InstanceCreate;
 
 use super::disks;
 use super::import::is_import;
-use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
-use crate::lu::{os, wrong_input};
+use crate::lu::instance::osparams::{OS_IMAGE, OsParams, check_image};
+use crate::lu::os::{self, Scripts};
+use crate::lu::wrong_input;
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let refuse = |text: String| Err(wrong_input(text));
@@ -35,15 +38,12 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
         Some(_) if image_of(os).is_some() => {
             refuse(format!("{OS_IMAGE} and {os} cannot be used together"))
         }
-        Some(path) if !path.starts_with('/') => {
-            refuse(format!("{OS_IMAGE} {path:?} is not an absolute path"))
-        }
         _ if op.no_install => refuse(format!("{OS_IMAGE} and no-install cannot be used together")),
         _ if op.disks.is_empty() => refuse(format!("{OS_IMAGE} needs a disk to copy it to")),
         _ if disks::adopts(op) => {
             refuse(format!("{OS_IMAGE} would overwrite the disks that are adopted"))
         }
-        Some(_) => Ok(()),
+        Some(place) => check_image(place),
     }
 }
 
@@ -62,8 +62,20 @@ pub(super) fn runs_scripts(op: &InstanceCreate) -> bool {
     !op.no_install && !disks::adopts(op) && os::has_scripts(os, op.disk_template, op.disks.len())
 }
 
+/// What installs or imports the instance. An import needs no helper guest.
+pub(super) fn scripts(
+    op: &InstanceCreate,
+    known: (&ClusterState, &Facts),
+    on_node: (&Instance, &Node),
+) -> Result<Option<Scripts>, Fault> {
+    let times =
+        (!is_import(op)).then_some([op.helper_startup_timeout.0, op.helper_shutdown_timeout.0]);
+    let of = || Scripts::to_install(known, on_node, &op.osparams_secret, (op.force_variant, times));
+    runs_scripts(op).then(of).transpose()
+}
+
 /// What the primary node is asked.
 pub(super) fn queries(op: &InstanceCreate) -> impl Iterator<Item = FactQuery> {
-    let image = image(op).map(|path| Question::image(path).into());
+    let image = image(op).filter(|it| !is_download(it)).map(|path| Question::image(path).into());
     image.into_iter().chain(runs_scripts(op).then_some(FactQuery::OsDefinitions))
 }

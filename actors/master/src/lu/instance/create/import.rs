@@ -7,7 +7,7 @@
 use gantry_engine::state::{ClusterState, NO_NETWORK};
 use gantry_model::backups::{BackupId, Repository};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::exports::FoundExport;
+use gantry_model::exports::{FoundExport, HANDSHAKE};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
@@ -16,10 +16,11 @@ use gantry_model::node_calls::{BackupAction, DumpDirection, InstanceDump, NodeEx
 use gantry_model::objects::{Address, Node};
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::os::OsScript;
+use gantry_model::params::PrivateParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, disks, kept_locks};
+use super::{Plan, disks, kept_locks, live};
 use crate::lu::backup::{compression, config};
 use crate::lu::instance::nics::any_address;
 use crate::lu::mirror::Replicas;
@@ -33,6 +34,10 @@ pub(super) struct Import {
     source: Node,
     /// The repository of a backup, and its instance.
     backup: Option<(Repository, InstanceName)>,
+    /// Whether the guest starts from that backup.
+    is_live: bool,
+    /// The handshake, if they come from another cluster.
+    foreign: Option<PrivateParams>,
     path: String,
     stamp: u64,
     old_name: String,
@@ -60,10 +65,14 @@ fn backup_of(
     Ok(Some((repository::find(state, op.repository.as_ref())?.clone(), instance)))
 }
 
+/// What the master's node is asked, unless the source is an export.
 fn backup_question(
     op: &InstanceCreate,
     state: &ClusterState,
 ) -> Result<Option<Question<FoundExport>>, Fault> {
+    if op.mode == CreateMode::RemoteImport {
+        return Ok(Some(Question::offered(&op.source_handshake)));
+    }
     let id = backup_id(op.backup.as_ref())?;
     Ok(backup_of(op, state)?
         .map(|(repository, instance)| Question::backup(&repository, instance, id)))
@@ -78,7 +87,17 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let has_options = op.src_node.is_some() || op.src_path.is_some() || op.compress != "none";
     let is_restore = op.mode == CreateMode::Restore;
     backup_id(op.backup.as_ref())?;
+    let is_remote = op.mode == CreateMode::RemoteImport;
+    let has_handshake = HANDSHAKE.map(|key| op.source_handshake.reveal(key).is_some());
     Err(wrong_input(match is_import(op) {
+        _ if has_handshake != [is_remote; 4] => {
+            "mode remote-import and source_handshake, with node, address, authority and secret, \
+             need each other"
+        }
+        _ if is_remote && (op.src_node.is_some() || op.src_path.is_some()) => {
+            "src_node and src_path need mode import"
+        }
+        _ if op.live && !(is_restore && op.start) => "live needs mode restore, and start",
         _ if !is_restore && (op.repository.is_some() || op.backup.is_some()) => {
             "repository and backup need mode restore"
         }
@@ -101,6 +120,15 @@ pub(super) fn locks(op: &InstanceCreate, state: &ClusterState) -> Vec<(LockName,
     let all = state.networks.keys().map(|network| LockName::network(*network));
     let all = all.chain([any_address()]).filter(|_| takes_nics(op));
     all.map(|name| (name, LockMode::Exclusive)).collect()
+}
+
+/// Keeps a prune from removing the backup. A repository that does not exist is refused later.
+pub(super) fn repository_lock(
+    op: &InstanceCreate,
+    state: &ClusterState,
+) -> Option<(LockName, LockMode)> {
+    let (repository, _) = backup_of(op, state).ok()??;
+    Some((LockName::repository(&repository.name), LockMode::Shared))
 }
 
 fn path(op: &InstanceCreate) -> &str {
@@ -184,6 +212,8 @@ pub(super) fn fill(
     let import = Import {
         source: source.clone(),
         backup: backup_of(op, state)?,
+        is_live: op.live,
+        foreign: (op.mode == CreateMode::RemoteImport).then(|| op.source_handshake.clone()),
         path: found.path.clone(),
         stamp: found.stamp,
         old_name: filled.old_name,
@@ -197,6 +227,9 @@ pub(super) fn fill(
 
 impl Import {
     pub(super) fn hook_env(&self, env: HookEnv) -> HookEnv {
+        if self.foreign.is_some() {
+            return env.set("ADD_MODE", "remote-import");
+        }
         let files = self.dumps.iter().flatten().map(|file| format!("'{}/{file}'", self.path));
         // Ganeti passes a list as Python prints it.
         let files = format!("[{}]", files.collect::<Vec<_>>().join(", "));
@@ -205,12 +238,27 @@ impl Import {
             .set("SRC_IMAGES", files)
     }
 
-    /// It does not lock the repository: a prune that removes the backup only makes it fail.
+    /// All steps from `add` on, if the guest starts from its backup.
+    pub(super) fn live_steps(
+        &self,
+        (plan, add): (&Plan, &Step),
+        done: &[StepRecord],
+    ) -> Option<Vec<Step>> {
+        let (repository, name) = self.backup.as_ref().filter(|_| self.is_live)?;
+        let backup = (repository, name, BackupId(self.stamp));
+        Some(live::steps((plan, add.clone()), backup, &self.dumps, done))
+    }
+
+    pub(super) fn repository_lock(&self) -> Option<(LockName, LockMode)> {
+        self.backup.as_ref().map(|(it, _)| (LockName::repository(&it.name), LockMode::Shared))
+    }
+
     fn restores(&self, plan: &Plan, done: &[StepRecord]) -> Option<Vec<Step>> {
         let ((repository, name), id) = (self.backup.as_ref()?, BackupId(self.stamp));
         let (volumes, mut steps) = (plan.instance.volumes(plan.node.uuid), Vec::new());
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
-            let (Some(from), index) = (from.clone(), disk.index) else { continue };
+            let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
+            let (Some(from), index) = (from, disk.index) else { continue };
             let is_blank = plan.wipes || disks::reads_as_zeros(disk, done);
             let (instance, target) = (name.clone(), Box::new(volume.clone()));
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
@@ -247,13 +295,17 @@ impl Import {
                 script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
                 keeper,
                 keeper_address: self.source.address.clone(),
+                foreign: self.foreign.clone(),
                 file,
                 compression: self.compression,
             };
             let step = Step::new(format!("import disk {}", disk.index), Act::call(node, call));
-            dumps.push(
-                step.says(format!("Importing disk/{} from {}", disk.index, self.source.name)),
-            );
+            let from = if self.foreign.is_some() { &self.path } else { self.source.name.as_str() };
+            dumps.push(step.says(format!("Importing disk/{} from {from}", disk.index)));
+        }
+        if let (Some(first), Some(_)) = (dumps.first_mut(), &self.foreign) {
+            first.keeps = Some(kept_locks(&plan.instance, false));
+            return Replicas::among(volumes, node).written(dumps);
         }
         if dumps.is_empty() {
             return dumps;

@@ -10,6 +10,7 @@ use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
 use gantry_model::steps::{Act, Step};
 
+use crate::lu::instance::communication;
 use crate::lu::instance::nics::{Wiring, check_request, of_nic};
 use crate::lu::links::free_ports;
 
@@ -33,7 +34,15 @@ pub(super) fn new_nics(
     let conflicts_check = op.conflicts_check;
     let wiring = Wiring { state, facts, defaults, instance: None, conflicts_check };
     let mut nics = Vec::new();
-    for (idx, request) in op.nics.iter().enumerate() {
+    // An import may bring one.
+    let has_one = op.nics.iter().any(NicRequest::is_for_communication);
+    let talks = op.instance_communication && !has_one;
+    let talks = talks.then(|| communication::request(state, &op.instance_name)).transpose()?;
+    if talks.is_some() && op.nics.len() >= NICS_MAX {
+        let text = format!("at most {NICS_MAX} interfaces, including the one for communication");
+        return Err(Fault::new(FaultCode::WrongInput, text));
+    }
+    for (idx, request) in op.nics.iter().chain(&talks).enumerate() {
         nics.push(wiring.nic((idx, request), None, &nics).map_err(|fault| of_nic(idx, fault))?);
     }
     Ok(nics)

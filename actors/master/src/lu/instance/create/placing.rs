@@ -24,7 +24,10 @@ use crate::lu::{first_stage, guest};
 /// The instance, then all nodes.
 pub(super) fn locks(op: &InstanceCreate, stage: u32, state: &ClusterState) -> LockStage {
     match stage {
-        0 => first_stage([(LockName::instance(&op.instance_name), LockMode::Exclusive)]),
+        0 => {
+            let own = (LockName::instance(&op.instance_name), LockMode::Exclusive);
+            first_stage(super::import::repository_lock(op, state).into_iter().chain([own]))
+        }
         _ => allocator::all_nodes(state),
     }
 }

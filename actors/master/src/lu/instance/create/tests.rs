@@ -14,7 +14,8 @@ use gantry_model::steps::Act;
 use gantry_model::units::MiB;
 use serde_json::json;
 
-use super::{DISK_SIZE_MAX, DISKS_MAX, MEMORY_MAX, VCPUS_MAX};
+use super::sizes::{MEMORY_MAX, VCPUS_MAX};
+use super::{DISK_SIZE_MAX, DISKS_MAX};
 use crate::lu;
 use crate::lu::rig::{Rig, all_steps, node_id, node_name};
 use crate::lu::samples::create;
@@ -101,7 +102,7 @@ fn arguments_about_the_os() {
     assert!(nameless.starts_with("unknown OS parameter \"dhcp\""), "{nameless}");
     assert_eq!(
         refused_arguments(|op| set(op, "os-image", "debian.raw")),
-        "os-image \"debian.raw\" is not an absolute path"
+        "os-image must be an absolute path, or an http, https or ftp URL"
     );
     assert_eq!(
         refused_arguments(|op| op.no_install = true),

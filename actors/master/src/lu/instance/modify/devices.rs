@@ -8,6 +8,7 @@ use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, InstanceSetPa
 use uuid::Uuid;
 
 use super::Plan;
+use crate::lu::instance::communication;
 use crate::lu::instance::nics::{Wiring, check_request, of_nic};
 use crate::lu::{guest, wrong_input};
 
@@ -78,7 +79,12 @@ pub(super) fn change_nics(
     let defaults = guest::defaults(state, plan.old.primary)?;
     let (instance, conflicts_check) = (Some(plan.old.uuid), op.conflicts_check);
     let wiring = Wiring { state, facts, defaults, instance, conflicts_check };
-    for (number, change) in op.nics.iter().enumerate() {
+    let talks = op.instance_communication.map(|it| communication::change(state, &plan.old, it));
+    let talks = talks.transpose()?.flatten();
+    if plan.runs && talks.as_ref().is_some_and(|it| it.action == DeviceAction::Add) {
+        plan.lines.push(" - INFO: The metadata service answers after the next start".to_owned());
+    }
+    for (number, change) in op.nics.iter().chain(&talks).enumerate() {
         let nics = &mut plan.new.nics;
         let known: Vec<_> = nics.iter().map(|nic| (nic.name.as_ref(), nic.uuid.0)).collect();
         let at = position("interface", change, &known)?;

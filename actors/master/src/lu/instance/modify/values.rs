@@ -1,13 +1,13 @@
 //! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
 
 use gantry_model::errors::Fault;
-use gantry_model::objects::{AdminState, Cluster, Disk, DiskMode};
+use gantry_model::objects::{AdminState, Cluster};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
-use gantry_model::params::{HypervisorKind, SecretParams};
+use gantry_model::params::SecretParams;
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
-use crate::lu::instance::osparams::{OS_IMAGE, OsParams};
+use crate::lu::instance::osparams::{OS_IMAGE, OsParams, check_image};
 use crate::lu::parameters::change_hvparam;
 use crate::lu::{firmware, guest, wrong_input, wrong_state};
 
@@ -33,15 +33,7 @@ pub(super) fn change(
     }
     if plan.old.disks != plan.new.disks {
         firmware::check(&plan.new, &cluster.hvparams_of(&plan.new))?;
-    }
-    let is_new_ro = |disk: &&Disk| disk.mode == DiskMode::Ro && !plan.old.disks.contains(disk);
-    if plan.new.hypervisor() == HypervisorKind::Kvm
-        && let Some(disk) = plan.new.disks.iter().find(is_new_ro)
-    {
-        return Err(wrong_input(format!(
-            "mode of disk {}: kvm has no read-only disks",
-            disk.index
-        )));
+        crate::lu::parameters::check_modes(&plan.new)?;
     }
     change_os(op, plan)?;
     if op.hvparams.is_some() || op.beparams.is_some() || op.os_name.is_some() {
@@ -65,9 +57,10 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
     for (name, value) in op.osparams.iter().flatten() {
         if value == PARAMETER_DEFAULT {
             plan.new.osparams.remove(name);
-        } else if name == OS_IMAGE && !value.starts_with('/') {
-            return Err(wrong_input(format!("{OS_IMAGE} {value:?} is not an absolute path")));
         } else {
+            if name == OS_IMAGE {
+                check_image(value)?;
+            }
             plan.new.osparams.insert(name.clone(), value.clone());
         }
         plan.note(format!("os/{name}"), value);

@@ -1,0 +1,61 @@
+//! Copies into the job's log what a long call says while it runs: output and progress.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, LocalBoxFuture, select};
+use gantry_engine::jobs::CallEnd;
+use gantry_engine::state::JobFact;
+use gantry_model::facts::{Fact, FactQuery};
+use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::jobs::LogKind;
+
+use super::{JobActor, gather_facts};
+
+/// The pause before a question, and whether all lines of the answer are kept or only the last one.
+/// Both keep the log of a script that talks for a day below a megabyte.
+fn pace(n_answers: u32) -> (Duration, bool) {
+    match n_answers {
+        0..60 => (Duration::from_secs(2), true),
+        60..100 => (Duration::from_secs(10), true),
+        _ => (Duration::from_secs(60), false),
+    }
+}
+
+impl JobActor {
+    /// The lines are committed before `call` ends, so that they precede those of its result.
+    pub(super) fn with_remarks(
+        &self,
+        (node, instance, op_idx): (NodeUuid, InstanceUuid, u32),
+        call: impl Future<Output = CallEnd> + 'static,
+    ) -> LocalBoxFuture<'static, CallEnd> {
+        let (context, side, placement) =
+            (self.context.clone(), self.side.clone(), self.placement());
+        let hear = async move |keeps_all: bool| {
+            let question = vec![(node, FactQuery::Remarks { instance })];
+            let mut facts = gather_facts(context.clone(), question).await;
+            let Some((_, _, Fact::Remarks(mut lines))) = facts.answers.pop() else { return false };
+            let Some(last) = lines.len().checked_sub(1) else { return false };
+            let log = |text| JobFact::Log { op_idx, at: facts.now, kind: LogKind::Info, text };
+            let lines = lines.drain(if keeps_all { 0 } else { last }..).map(log).collect();
+            // If the job has lost its place, its next own commit finds out.
+            side.commit(&context, placement, lines).await.is_ok()
+        };
+        Box::pin(async move {
+            let (mut call, mut n_answers) = (pin!(call), 0);
+            loop {
+                let (pause, keeps_all) = pace(n_answers);
+                if let Ok(end) = tokio::time::timeout(pause, &mut call).await {
+                    return end;
+                }
+                match select(&mut call, pin!(hear(keeps_all))).await {
+                    Either::Left((end, heard)) => {
+                        heard.await;
+                        return end;
+                    }
+                    Either::Right((has_heard, _)) => n_answers += u32::from(has_heard),
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! OP_BACKUP_PREPARE (rows O59, X206): the old cluster's part of a move to another one.
+//!
+//! No job runs here while the other cluster reads the disks. The instance is marked offline
+//! instead, and its serial tells afterwards whether anybody has touched it.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
+use gantry_model::facts::{FactQuery, Facts};
+use gantry_model::ids::NodeUuid;
+use gantry_model::node_calls::NodeExport;
+use gantry_model::objects::{AdminState, Instance};
+use gantry_model::opcodes::BackupPrepare;
+use gantry_model::steps::{Act, Step, StepRecord};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::config::{Contents, of_instance};
+use super::export::check_readable;
+use crate::lu::mirror::Replicas;
+use crate::lu::{LogicalUnit, guest, wrong_input, wrong_state};
+
+/// What was decided.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    instance: Instance,
+    /// `None` withdraws the offer.
+    config: Option<ExportConfig>,
+    address: String,
+    authority: String,
+}
+
+impl LogicalUnit for BackupPrepare {
+    type Plan = Plan;
+    const UPDATES_CONFIG: bool = false;
+
+    fn arguments(&self) -> Result<(), Fault> {
+        let secret = self.offer.reveal(SECRET).unwrap_or_default();
+        if self.offer.names().next().is_some() && secret.len() < SECRET_CHARS_MIN {
+            return Err(wrong_input(format!(
+                "offer needs a random {SECRET} of at least {SECRET_CHARS_MIN} characters"
+            )));
+        }
+        Ok(())
+    }
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        guest::instance_lock(state, &self.instance_name)
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        guest::all_queries(state, guest::find(state, &self.instance_name)?)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
+        let instance = guest::find(state, &self.instance_name)?.as_ref();
+        let name = &instance.name;
+        if self.serial.is_some_and(|serial| serial != instance.serial.0) {
+            return Err(wrong_state(format!("instance {name} has changed since it was offered")));
+        }
+        if !self.preview {
+            if instance.admin_state != AdminState::Offline {
+                return Err(wrong_state(format!("instance {name} must be marked offline")));
+            }
+            guest::check_stopped(state, facts, instance, "move it to another cluster")?;
+        }
+        let describe = |_| {
+            check_readable(instance)?;
+            let contents = Contents { raw: true, include_private: true };
+            let mut config = of_instance(contents, state, instance, facts.now)?;
+            // The node corrects them when it offers the disks.
+            for (index, disk) in instance.disks.iter().enumerate() {
+                config.set("instance", format!("disk{index}_dump_bytes"), disk.size.bytes());
+            }
+            Ok::<_, Fault>(config)
+        };
+        let signing = state.trust.signing.as_ref();
+        Ok(Plan {
+            config: self.offer.reveal(SECRET).map(describe).transpose()?,
+            address: guest::primary(state, instance)?.address.clone(),
+            authority: signing.map(|it| it.fingerprint.clone()).unwrap_or_default(),
+            instance: instance.clone(),
+        })
+    }
+
+    fn steps(&self, Plan { instance, config, .. }: &Plan, _done: &[StepRecord]) -> Vec<Step> {
+        let node = instance.primary;
+        let disks = if self.preview { Vec::new() } else { instance.volumes(node) };
+        let replicas = Replicas::among(disks.clone(), node);
+        let withdraw = Act::call(node, NodeExport::Withdraw { instance: instance.uuid });
+        let Some(config) = config.clone().map(Box::new) else {
+            return [vec![Step::new("withdraw the offer", withdraw)], replicas.follow()].concat();
+        };
+        let secret = self.offer.clone();
+        let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
+        let offer = Step::new("offer the instance", Act::call(node, offer)).undone_by(withdraw);
+        [replicas.use_alone(), vec![offer]].concat()
+    }
+
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+        let Plan { instance, address, authority, .. } = plan;
+        let (node, serial) = (instance.primary.to_string(), instance.serial.0);
+        Ok(json!({ "node": node, "address": address, "authority": authority, "serial": serial }))
+    }
+}

@@ -1,0 +1,120 @@
+//! DHCP (RFC 2131) for a link with one client and one address. It names no router and no name
+//! server, so that the guest's other interfaces keep theirs.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::Ipv4Addr;
+
+use gantry_model::metadata::SERVICE_ADDRESS;
+use tokio::net::UdpSocket;
+
+/// The part of a message before its options, and what these begin with.
+const HEAD_BYTES: usize = 236;
+const COOKIE: [u8; 4] = [99, 130, 83, 99];
+
+/// Some clients drop a shorter one.
+const REPLY_BYTES_MIN: usize = 300;
+
+const NETMASK: u8 = 1;
+const REQUESTED: u8 = 50;
+const LEASE_TIME: u8 = 51;
+const KIND: u8 = 53;
+const SERVER: u8 = 54;
+const ROUTES: u8 = 121;
+const END: u8 = 255;
+
+const DISCOVER: u8 = 1;
+const OFFER: u8 = 2;
+const REQUEST: u8 = 3;
+const ACK: u8 = 5;
+const NAK: u8 = 6;
+
+fn option(mut options: &[u8], wanted: u8) -> Option<&[u8]> {
+    loop {
+        options = match options {
+            [0, rest @ ..] => rest,
+            [code, length, rest @ ..] if *code != END => {
+                let (value, rest) = rest.split_at_checked((*length).into())?;
+                if *code == wanted {
+                    return Some(value);
+                }
+                rest
+            }
+            _ => return None,
+        };
+    }
+}
+
+fn reply(request: &[u8], address: Ipv4Addr) -> Option<Vec<u8>> {
+    let (head, rest) = request.split_at_checked(HEAD_BYTES)?;
+    let options = rest.strip_prefix(&COOKIE).filter(|_| head[0] == 1)?;
+    let (own, server) = (address.octets(), SERVICE_ADDRESS.octets());
+    let kind = match option(options, KIND)? {
+        [DISCOVER] => OFFER,
+        // A client that renews has its address in the head.
+        [REQUEST] if option(options, REQUESTED).unwrap_or(&head[12..16]) == own => ACK,
+        [REQUEST] => NAK,
+        _ => return None,
+    };
+    // It keeps the id of the transaction, the flags and the client's hardware address.
+    let mut reply = head[..44].to_vec();
+    reply[0] = 2;
+    reply[16..28].fill(0);
+    reply.resize(HEAD_BYTES, 0);
+    reply.extend(COOKIE);
+    reply.extend([KIND, 1, kind, SERVER, 4].into_iter().chain(server));
+    if kind != NAK {
+        reply[16..20].copy_from_slice(&own);
+        let host_part = if address.is_link_local() { 0 } else { 255 };
+        reply.extend([LEASE_TIME, 4, 255, 255, 255, 255, NETMASK, 4, 255, 255]);
+        reply.extend([host_part, host_part, ROUTES, 9, 32].into_iter().chain(server).chain([0; 4]));
+    }
+    reply.push(END);
+    reply.resize(REPLY_BYTES_MIN, 0);
+    Some(reply)
+}
+
+pub(super) async fn serve(
+    socket: std::net::UdpSocket,
+    address: Ipv4Addr,
+) -> io::Result<Infallible> {
+    let (socket, mut request) = (UdpSocket::from_std(socket)?, [0; 1500]);
+    loop {
+        let length = socket.recv(&mut request).await?;
+        if let Some(reply) = reply(&request[..length], address) {
+            // The client asks again.
+            let _lost = socket.send_to(&reply, (Ipv4Addr::BROADCAST, 68)).await;
+        }
+        tokio::time::sleep(super::PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 7);
+
+    fn request(options: &[u8]) -> Vec<u8> {
+        [&[1][..], &[0; HEAD_BYTES - 1], &COOKIE, options].concat()
+    }
+
+    #[test]
+    fn a_client_gets_its_own_address_and_no_other() {
+        for (options, kind) in [
+            (&[0, KIND, 1, DISCOVER][..], OFFER),
+            (&[KIND, 1, REQUEST, REQUESTED, 4, 169, 254, 0, 7], ACK),
+            (&[KIND, 1, REQUEST, REQUESTED, 4, 169, 254, 0, 8], NAK),
+        ] {
+            let reply = reply(&request(options), OWN).expect("it is answered");
+            assert_eq!(option(&reply[HEAD_BYTES + 4..], KIND), Some(&[kind][..]));
+            assert_eq!(reply[16..20] == OWN.octets(), kind != NAK);
+        }
+    }
+
+    #[test]
+    fn a_request_that_is_cut_short_is_ignored() {
+        let whole = request(&[REQUESTED, 4, 169, 254, 0, 7, KIND, 1, REQUEST]);
+        assert!((0..whole.len()).all(|length| reply(&whole[..length], OWN).is_none()));
+    }
+}

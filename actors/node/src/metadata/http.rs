@@ -1,0 +1,201 @@
+//! Ganeti's resources below `/ganeti/latest/`. A connection carries one request.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use gantry_host::ImagePaths;
+use gantry_model::os::usable;
+use serde_json::{Map, Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::Answers;
+use crate::env::NodeEnv;
+use crate::scripts::Scripts;
+
+const HEAD_BYTES_MAX: usize = 8192;
+
+/// How long a request, and then its answer, may take. The guest's next request waits meanwhile.
+const REQUEST_TIME: Duration = Duration::from_secs(10);
+const ANSWER_TIME: Duration = Duration::from_secs(10 * 60);
+
+const SCRIPTS: [&str; 5] = ["create", "export", "import", "rename", "verify"];
+
+#[derive(Debug, PartialEq, Eq)]
+enum Resource<'a> {
+    Text(String),
+    /// One that the node has made.
+    OwnFile(&'a Path),
+    /// One that a parameter names.
+    NamedFile(&'a Path),
+    Script(&'a str),
+}
+
+/// Each with its value and its visibility.
+fn parameters(answers: &Answers) -> String {
+    let public = answers.metadata.public.iter().map(|(name, it)| (&**name, json!([it, "public"])));
+    let hidden = [(&answers.metadata.private, "private"), (&answers.secret, "secret")];
+    let hidden = hidden.into_iter().flat_map(|(all, kind)| {
+        all.names().map(move |name| (name, json!([all.reveal(name), kind])))
+    });
+    let all: Map<_, _> = public.chain(hidden).map(|(name, it)| (name.to_owned(), it)).collect();
+    Value::Object(all).to_string()
+}
+
+/// The error is the status of the answer.
+fn route<'a>(
+    answers: &'a Answers,
+    method: &str,
+    target: &'a str,
+) -> Result<Resource<'a>, &'static str> {
+    let path = target.split('?').next().and_then(|it| it.strip_prefix("/ganeti/latest/"));
+    let named = |name| answers.metadata.public.get(name).map(|it| Resource::NamedFile(it.as_ref()));
+    let found = match path.unwrap_or_default() {
+        // As in Ganeti, these have no content.
+        "meta_data.json" | "read" | "write" => Some(Resource::Text(String::new())),
+        "os/parameters.json" => Some(Resource::Text(parameters(answers))),
+        "os/package" => named("os-package"),
+        "os/os-install-package" => {
+            named("os-install-package").or(answers.package.as_deref().map(Resource::OwnFile))
+        }
+        other => other
+            .strip_prefix("os/scripts/")
+            .filter(|it| SCRIPTS.contains(it))
+            .map(Resource::Script),
+    };
+    let allowed = if path == Some("write") { "POST" } else { "GET" };
+    let found = found.ok_or("404 Not Found")?;
+    if method == allowed { Ok(found) } else { Err("405 Method Not Allowed") }
+}
+
+/// The method and the target.
+async fn read_request(stream: &mut TcpStream) -> io::Result<[String; 2]> {
+    let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
+    while head.len() < HEAD_BYTES_MAX && stream.read_buf(&mut head).await? > 0 {
+        let mut headers = [httparse::EMPTY_HEADER; 64];
+        let mut request = httparse::Request::new(&mut headers);
+        if request.parse(&head).map_err(io::Error::other)?.is_complete() {
+            return Ok([request.method, request.path].map(|it| it.unwrap_or_default().to_owned()));
+        }
+    }
+    Err(io::ErrorKind::InvalidData.into())
+}
+
+fn head(status: &str, length: u64) -> String {
+    format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")
+}
+
+fn open_file(path: &Path, allowed: Option<&ImagePaths>) -> Option<(std::fs::File, u64)> {
+    let file = crate::calls::open_allowed(path, allowed.unwrap_or(&ImagePaths::anywhere())).ok()?;
+    let length = file.metadata().ok()?.len();
+    Some((file, length))
+}
+
+pub(super) struct Server {
+    answers: Arc<Answers>,
+    scripts: Arc<dyn Scripts>,
+    allowed: ImagePaths,
+}
+
+impl Server {
+    pub(super) fn new(env: &NodeEnv, answers: Arc<Answers>) -> Self {
+        Self { answers, scripts: Arc::clone(&env.scripts), allowed: env.content.images().clone() }
+    }
+
+    /// Opens a file on a thread that may block.
+    async fn open(&self, resource: &Resource<'_>) -> Option<(std::fs::File, u64)> {
+        let (path, allowed) = match *resource {
+            Resource::OwnFile(path) => (path.to_owned(), None),
+            Resource::NamedFile(path) => (path.to_owned(), Some(self.allowed.clone())),
+            Resource::Script(name) => {
+                let scripts = Arc::clone(&self.scripts);
+                let all =
+                    tokio::task::spawn_blocking(move || scripts.os_definitions()).await.ok()?;
+                (Path::new(&usable(&all, &self.answers.metadata.os).ok()?.path).join(name), None)
+            }
+            Resource::Text(_) => return None,
+        };
+        tokio::task::spawn_blocking(move || open_file(&path, allowed.as_ref())).await.ok()?
+    }
+
+    async fn answer(&self, stream: &mut TcpStream) -> io::Result<()> {
+        let [method, target] = timeout(REQUEST_TIME, read_request(stream)).await??;
+        let (status, text) = match route(&self.answers, &method, &target) {
+            Ok(Resource::Text(text)) => ("200 OK", text),
+            Ok(resource) => match self.open(&resource).await {
+                Some((file, length)) => {
+                    self.answers.was_asked.store(true, Ordering::Relaxed);
+                    stream.write_all(head("200 OK", length).as_bytes()).await?;
+                    let mut file = tokio::fs::File::from_std(file).take(length);
+                    return tokio::io::copy(&mut file, stream).await.map(drop);
+                }
+                None => ("404 Not Found", String::new()),
+            },
+            Err(status) => (status, String::new()),
+        };
+        self.answers.was_asked.fetch_or(status == "200 OK", Ordering::Relaxed);
+        stream.write_all((head(status, text.len() as u64) + &text).as_bytes()).await
+    }
+
+    /// The node's own users can connect to the tap too, but not from the guest's address.
+    pub(super) async fn serve(
+        &self,
+        listener: std::net::TcpListener,
+        guest: Ipv4Addr,
+    ) -> io::Result<Infallible> {
+        let listener = TcpListener::from_std(listener)?;
+        loop {
+            if let Ok((mut stream, peer)) = listener.accept().await
+                && peer.ip() == guest
+            {
+                // Only the guest is affected, and it sees the connection close.
+                let _failed = timeout(ANSWER_TIME, self.answer(&mut stream)).await;
+            }
+            tokio::time::sleep(super::PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::metadata::Metadata;
+
+    use super::*;
+
+    fn answers() -> Answers {
+        let one = |name: &str| [(name.to_owned(), "1".to_owned())];
+        let (public, private) = (one("a").into(), one("b").into_iter().collect());
+        Answers {
+            metadata: Metadata { os: "noop".into(), public, private },
+            secret: one("c").into_iter().collect(),
+            package: None,
+            was_asked: false.into(),
+        }
+    }
+
+    // covers: X210
+    #[test]
+    fn parameters_have_their_visibility() {
+        let text = r#"{"a":["1","public"],"b":["1","private"],"c":["1","secret"]}"#;
+        let answers = answers();
+        let found = route(&answers, "GET", "/ganeti/latest/os/parameters.json");
+        assert_eq!(found, Ok(Resource::Text(text.into())));
+    }
+
+    #[test]
+    fn only_the_known_scripts_are_served() {
+        let answers = answers();
+        let script = route(&answers, "GET", "/ganeti/latest/os/scripts/create");
+        assert_eq!(script, Ok(Resource::Script("create")));
+        for target in ["/ganeti/latest/os/scripts/../hooks", "/ganeti/latest/os/package", "/"] {
+            assert_eq!(route(&answers, "GET", target), Err("404 Not Found"));
+        }
+        assert_eq!(route(&answers, "GET", "/ganeti/latest/write"), Err("405 Method Not Allowed"));
+    }
+}

@@ -1,0 +1,167 @@
+//! The metadata service (X210, C237): DHCP and HTTP on the communication interface of a guest.
+//!
+//! Each guest has its own sockets, which are bound to its tap. So it is told only its own
+//! parameters, whichever address it claims. They serve one request at a time, with a pause.
+
+mod dhcp;
+mod http;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use gantry_host::Command;
+use gantry_model::metadata::{Metadata, SERVICE_ADDRESS};
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{HypervisorKind, PrivateParams, SecretParams};
+use gantry_wire::ErrorChain;
+use nix::net::if_::if_nametoindex;
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn, sockopt};
+
+use crate::env::NodeEnv;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// After each request. With less, a guest could keep a thread of the daemon busy.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// How long a service outlasts its tap.
+const LOOK_PAUSE: Duration = Duration::from_secs(2);
+
+/// What one guest is told.
+pub(crate) struct Answers {
+    metadata: Metadata,
+    secret: PrivateParams,
+    /// The OS definition for a helper guest.
+    package: Option<PathBuf>,
+    was_asked: AtomicBool,
+}
+
+impl Answers {
+    fn of(spec: &GuestSpec) -> Self {
+        let metadata = spec.metadata.as_deref().cloned().unwrap_or_default();
+        let (secret, package, was_asked) = Default::default();
+        Self { metadata, secret, package, was_asked }
+    }
+
+    pub(crate) fn for_helper(spec: &GuestSpec, secret: &SecretParams, package: PathBuf) -> Self {
+        let secret = match secret {
+            SecretParams::Given(values) => values.clone(),
+            SecretParams::Sealed { .. } => PrivateParams::default(),
+        };
+        Self { secret, package: Some(package), ..Self::of(spec) }
+    }
+
+    pub(crate) fn was_asked(&self) -> bool {
+        self.was_asked.load(Ordering::Relaxed)
+    }
+}
+
+/// By the index of their tap, which Linux does not reuse.
+#[derive(Default)]
+pub(crate) struct Services(Mutex<BTreeMap<u32, Weak<Answers>>>);
+
+impl Services {
+    /// False if that tap is served already.
+    fn add(&self, index: u32, answers: &Arc<Answers>) -> bool {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, answers| answers.strong_count() > 0);
+        let own = Arc::downgrade(answers);
+        all.entry(index).or_insert_with(|| own.clone()).ptr_eq(&own)
+    }
+}
+
+fn bind(tap: &str, kind: SockType, address: SocketAddrV4) -> io::Result<OwnedFd> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let fd = socket::socket(AddressFamily::Inet, kind, flags, None)?;
+    socket::setsockopt(&fd, sockopt::BindToDevice, &tap.into())?;
+    socket::setsockopt(&fd, sockopt::ReuseAddr, &true)?;
+    socket::setsockopt(&fd, sockopt::Broadcast, &true)?;
+    socket::bind(fd.as_raw_fd(), &SockaddrIn::from(address))?;
+    if kind == SockType::Stream {
+        socket::listen(&fd, socket::Backlog::new(8)?)?;
+    }
+    Ok(fd)
+}
+
+/// Gives the tap the address of the service.
+async fn set_up(env: &NodeEnv, tap: &str) -> Result<[OwnedFd; 2], Failure> {
+    let ip = Command::new("/sbin/ip").args(["address", "replace"]);
+    let ip = ip.args([&format!("{SERVICE_ADDRESS}/32"), "scope", "link", "dev", tap]);
+    env.programs.run(ip.timeout(Duration::from_secs(30))).await?;
+    Ok([
+        bind(tap, SockType::Datagram, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 67))?,
+        bind(tap, SockType::Stream, SocketAddrV4::new(SERVICE_ADDRESS, 80))?,
+    ])
+}
+
+/// Serves a guest until its tap is gone.
+pub(crate) async fn serve(
+    env: &NodeEnv,
+    spec: &GuestSpec,
+    answers: Arc<Answers>,
+) -> Result<(), Failure> {
+    let nic = spec.nics.iter().find(|nic| nic.is_for_communication());
+    let nic = nic.ok_or("the guest has no communication interface")?;
+    let Some(IpAddr::V4(address)) = nic.ip else {
+        return Err("its communication interface has no IPv4 address".into());
+    };
+    let tap = gantry_hv::kvm::tap_name(nic);
+    let index = if_nametoindex(tap.as_str()).map_err(|_| "the guest has no tap")?;
+    if !env.metadata.add(index, &answers) {
+        return Ok(());
+    }
+    let [dhcp, http] = set_up(env, &tap).await?;
+    let server = http::Server::new(env, answers);
+    let work = async move {
+        let gone = async {
+            while if_nametoindex(tap.as_str()) == Ok(index) {
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            () = gone => return,
+            Err(error) = dhcp::serve(dhcp.into(), address) => error,
+            Err(error) = server.serve(http.into(), address) => error,
+        };
+        tracing::warn!(tap, %error, "the metadata service of a guest has ended");
+    };
+    let actor = env.node_actor.get().ok_or("the node is starting")?;
+    Ok(actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}))?)
+}
+
+/// Serves a guest that has a communication interface. Returns warnings: it runs anyway.
+pub(crate) async fn offer(env: &NodeEnv, spec: &GuestSpec) -> Vec<String> {
+    if spec.metadata.is_none() || spec.hvparams.kind() != HypervisorKind::Kvm {
+        return Vec::new();
+    }
+    let failure = serve(env, spec, Arc::new(Answers::of(spec))).await.err();
+    Vec::from_iter(failure.map(|it| format!("There is no metadata service: {}", ErrorChain(&*it))))
+}
+
+/// Serves the guests of an earlier run of the daemon.
+pub(crate) async fn resume(env: &NodeEnv) {
+    let starts = env.journal("read the last starts", |journal| journal.last_starts()).await;
+    let starts = starts.inspect_err(|error| {
+        tracing::warn!(
+            error = error.fault("read the last starts").one_line(),
+            "running guests get no metadata service"
+        );
+    });
+    let specs = starts.into_iter().flatten().map(|start| start.spec);
+    for spec in specs.filter(|spec| spec.metadata.is_some()) {
+        let guest = crate::calls::find_guest(env, spec.instance).await;
+        if guest.is_ok_and(|guest| guest.is_some_and(|it| it.epoch == spec.epoch)) {
+            for warning in offer(env, &spec).await {
+                tracing::warn!(instance = %spec.name, "{warning}");
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What long calls say while they run. The master fetches it for the job's log.
+//!
+//! The lines are only for people, so they are not journaled, and those of a lost answer are gone.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gantry_model::ids::InstanceUuid;
+use tokio::time::Instant;
+
+/// Most lines between two questions. The cluster keeps a job's log for weeks.
+const LINES_MAX: usize = 40;
+const LINE_CHARS_MAX: usize = 200;
+
+/// The shortest pause between two reports of progress.
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Unheard {
+    lines: VecDeque<String>,
+    has_gap: bool,
+}
+
+/// By instance: its lock lets only one job work on it.
+#[derive(Default)]
+pub(crate) struct Remarks(Mutex<BTreeMap<InstanceUuid, Unheard>>);
+
+impl Remarks {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Unheard>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops the oldest line if there are too many.
+    pub(crate) fn say(&self, instance: InstanceUuid, line: &str) {
+        let mut all = self.all();
+        let own = all.entry(instance).or_default();
+        own.lines.push_back(line.chars().take(LINE_CHARS_MAX).collect());
+        if own.lines.len() > LINES_MAX {
+            own.has_gap = own.lines.pop_front().is_some();
+        }
+    }
+
+    pub(crate) fn take(&self, instance: InstanceUuid) -> Vec<String> {
+        let Unheard { lines, has_gap } = self.all().remove(&instance).unwrap_or_default();
+        has_gap.then(|| "(some lines are left out)".to_owned()).into_iter().chain(lines).collect()
+    }
+}
+
+/// Reports progress less often the longer the work takes: about 25 times in its first hour.
+pub(crate) struct Reporter<'a> {
+    remarks: &'a Remarks,
+    instance: InstanceUuid,
+    begun: Instant,
+    next: Duration,
+}
+
+impl<'a> Reporter<'a> {
+    pub(crate) fn new(remarks: &'a Remarks, instance: InstanceUuid) -> Self {
+        Self { remarks, instance, begun: Instant::now(), next: REPORT_PAUSE }
+    }
+
+    pub(crate) fn report(&mut self, line: impl FnOnce() -> String) {
+        let elapsed = self.begun.elapsed();
+        if elapsed >= self.next {
+            self.next = elapsed + elapsed / 4 + REPORT_PAUSE;
+            self.remarks.say(self.instance, &line());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEB: InstanceUuid = InstanceUuid(uuid::Uuid::nil());
+
+    #[test]
+    fn a_flood_keeps_its_last_lines_and_shows_the_gap() {
+        let remarks = Remarks::default();
+        (0..100).for_each(|number| remarks.say(WEB, &number.to_string()));
+        let lines = remarks.take(WEB);
+        assert_eq!([&lines[0], &lines[1], &lines[40]], ["(some lines are left out)", "60", "99"]);
+        assert!(remarks.take(WEB).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_hour_of_work_has_few_reports() {
+        let remarks = Remarks::default();
+        let mut reporter = Reporter::new(&remarks, WEB);
+        for second in 0..3600 {
+            reporter.report(|| second.to_string());
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        let lines = remarks.take(WEB);
+        assert!(lines[0] == "5" && (20..30).contains(&lines.len()), "{lines:?}");
+    }
+}

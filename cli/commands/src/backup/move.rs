@@ -1,0 +1,379 @@
+//! `gantry backup move`, which replaces Ganeti's `move-instance` (C257)
+//!
+//! The guest never runs twice, wherever this command is interrupted: the old instance is marked
+//! offline before the new one exists, and the new one starts only when the old one is gone.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use gantry_model::exports::{HANDSHAKE, SECRET};
+use gantry_model::metadata::NIC_PREFIX;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::{Cluster, DiskTemplate};
+use gantry_model::opcodes::{
+    BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
+    InstanceStartup, OpRequest,
+};
+use gantry_model::params::{GivenParams, HvOverrides, PrivateParams};
+use gantry_model::query::Resource;
+use gantry_model::units::Millis;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::confirm::ask;
+use crate::context::{Context, Destination};
+use crate::error::CommandError;
+use crate::full_names;
+use crate::instance::{default_template, os_parameters};
+use crate::jobs::run_job;
+use crate::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
+use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
+use crate::parse::duration::parse_duration;
+use crate::parse::keyval::{KeyValues, parse_named_key_values};
+use crate::parse::nic::{NicOption, collect_nics, parse_nic};
+use crate::parse::params::{backend_overrides, hypervisor_overrides};
+use crate::parse::template::parse_template;
+use crate::records::records;
+
+/// Move instances to another cluster
+///
+/// Each guest is shut down, and its disks go directly from its node to the new one, which must
+/// reach that node's port, as must the new master. The other cluster checks first that it could run
+/// the guest. If anything fails before the old instance is removed, it runs again where it was.
+/// Snapshots and backups do not move.
+///
+/// Example: gantry backup move --to /root/for-east --to-endpoint east.example:1811 web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instances to move, one after the other
+    #[arg(value_name = "INSTANCE", required = true)]
+    instances: Vec<InstanceName>,
+    /// Directory with an administrator's certificate for the other cluster
+    ///
+    /// `gantry cluster issue-certificate --role admin` makes one there.
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
+    /// Address of a master candidate of the other cluster, if that directory has none
+    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    to_endpoint: Option<String>,
+    /// New name of the instance
+    #[arg(long, value_name = "NAME")]
+    dest_instance_name: Option<InstanceName>,
+    /// Node that runs it; by default, the other cluster chooses
+    #[arg(long, value_name = "NODE")]
+    dest_primary_node: Option<NodeName>,
+    /// Node for the replicas of its disks
+    #[arg(long, value_name = "NODE", requires = "dest_primary_node")]
+    dest_secondary_node: Option<NodeName>,
+    /// Its disk template; the default is the first one that the other cluster has enabled
+    #[arg(long, value_name = "NAME", value_parser = parse_template)]
+    dest_disk_template: Option<DiskTemplate>,
+    /// Allocator that chooses the nodes
+    #[arg(short = 'I', long, value_name = "NAME", conflicts_with = "dest_primary_node",
+        value_parser = allocator_argument)]
+    iallocator: Option<Allocator>,
+    /// Replace all its interfaces, as in `gantry instance add`
+    #[arg(long, value_name = "N:KEY=VALUE,...", value_parser = parse_nic)]
+    net: Vec<NicOption>,
+    /// Hypervisor parameters that change
+    #[arg(short = 'H', long, value_name = "HV[:KEY=VALUE,...]",
+        value_parser = parse_named_key_values)]
+    hypervisor_parameters: Option<(String, KeyValues)>,
+    /// Backend parameters that change
+    #[arg(short = 'B', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    backend_parameters: Option<KeyValuesArgument>,
+    /// OS parameters that change
+    #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    os_parameters: Option<KeyValuesArgument>,
+    /// Move it even if it violates the other cluster's instance policy
+    #[arg(long)]
+    ignore_ipolicy: bool,
+    /// Compress the data on their way, for slow networks: gzip, gzip-fast or gzip-slow
+    #[arg(long, value_name = "TOOL", default_value = "none")]
+    compress: String,
+    /// Time for the guest to shut down
+    #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
+    shutdown_timeout: Millis,
+    /// Keep the old instance, marked offline
+    #[arg(long)]
+    keep_source_instance: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+/// One instance on its way.
+struct Move {
+    name: InstanceName,
+    /// `up`, `down` or `offline`, before the move.
+    admin_state: String,
+    /// Without the handshake.
+    create: InstanceCreate,
+}
+
+async fn job(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<Value, CommandError> {
+    let with_reason = |op: OpRequest| {
+        let dry_run = op.common.dry_run;
+        ctx.request(op, &OpOptions { dry_run, ..OpOptions::default() })
+    };
+    let ops = ops.into_iter().map(with_reason).collect();
+    let end = run_job(ctx, ops, SubmitArgs::default()).await?;
+    Ok(end.and_then(|mut end| end.results.pop()).unwrap_or_default())
+}
+
+async fn job_in(
+    ctx: &mut Context<'_>,
+    other: &mut Destination,
+    op: impl Into<OpRequest>,
+) -> Result<(), CommandError> {
+    ctx.swap_cluster(other);
+    let ended = job(ctx, vec![op.into()]).await;
+    ctx.swap_cluster(other);
+    // The usual hints name commands that would ask this cluster.
+    let hints = vec!["this is the answer of the other cluster".to_owned()];
+    ended.map(drop).map_err(|error| CommandError { hints, ..error })
+}
+
+fn new_secret() -> PrivateParams {
+    let secret = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+    [(SECRET.to_owned(), secret)].into_iter().collect()
+}
+
+fn creation(
+    args: &Args,
+    name: &InstanceName,
+    template: DiskTemplate,
+) -> Result<InstanceCreate, CommandError> {
+    let hvparams = args.hypervisor_parameters.as_ref();
+    let hvparams = hvparams.map(|(kind, pairs)| hypervisor_overrides(kind, pairs)).transpose()?;
+    let beparams = args.backend_parameters.as_ref().map(|it| backend_overrides(&it.0));
+    Ok(InstanceCreate {
+        mode: CreateMode::RemoteImport,
+        start: false,
+        pnode: args.dest_primary_node.clone(),
+        snode: args.dest_secondary_node.clone(),
+        iallocator: args.iallocator.clone().and_then(Allocator::named),
+        nics: collect_nics(args.net.is_empty(), &args.net)?,
+        hypervisor: hvparams.as_ref().map(HvOverrides::kind),
+        hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
+        beparams: beparams.transpose()?.unwrap_or_default(),
+        osparams: os_parameters(args.os_parameters.as_ref())?,
+        ignore_ipolicy: args.ignore_ipolicy,
+        compress: args.compress.clone(),
+        ..InstanceCreate::new(args.dest_instance_name.as_ref().unwrap_or(name).clone(), template)
+    })
+}
+
+impl Move {
+    fn prepare(&self, offer: PrivateParams) -> BackupPrepare {
+        BackupPrepare { instance_name: self.name.clone(), offer, serial: None, preview: false }
+    }
+
+    /// `offered` is the result of an offer with that secret.
+    fn import(&self, secret: &PrivateParams, offered: &Value) -> InstanceCreate {
+        let part = |key: &str| Some((key.to_owned(), offered[key].as_str()?.to_owned()));
+        let source_handshake = secret.with(&HANDSHAKE.into_iter().filter_map(part).collect());
+        InstanceCreate { source_handshake, ..self.create.clone() }
+    }
+
+    /// Lets the other cluster check the import and the start while the guest still runs here.
+    async fn check(
+        &self,
+        ctx: &mut Context<'_>,
+        other: &mut Destination,
+    ) -> Result<(), CommandError> {
+        let preview = |offer| vec![BackupPrepare { preview: true, ..self.prepare(offer) }.into()];
+        let secret = new_secret();
+        let import = self.import(&secret, &job(ctx, preview(secret.clone())).await?);
+        let mut op = OpRequest::from(InstanceCreate { start: self.admin_state == "up", ..import });
+        op.common.dry_run = true;
+        let checked = job_in(ctx, other, op).await;
+        checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
+    }
+
+    fn mark(&self, offline: bool) -> OpRequest {
+        let op = InstanceSetParams::new(self.name.clone());
+        InstanceSetParams { offline: Some(offline), ..op }.into()
+    }
+
+    /// Returns the serial of the instance that was copied.
+    async fn copy(
+        &self,
+        ctx: &mut Context<'_>,
+        other: &mut Destination,
+        timeout: Millis,
+    ) -> Result<Option<u64>, CommandError> {
+        let secret = new_secret();
+        let shutdown = InstanceShutdown {
+            instance_name: self.name.clone(),
+            timeout: timeout.into(),
+            no_remember: false,
+            force: false,
+            ignore_offline_nodes: false,
+        };
+        let stops = [shutdown.into(), self.mark(true)];
+        let stops = stops.into_iter().filter(|_| self.admin_state != "offline");
+        let offered =
+            job(ctx, stops.chain([self.prepare(secret.clone()).into()]).collect()).await?;
+        job_in(ctx, other, self.import(&secret, &offered)).await?;
+        Ok(offered["serial"].as_u64())
+    }
+
+    /// The new instance is stopped, even if its job ends later.
+    async fn take_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        let names = [self.name.to_string()];
+        let table = ctx.client().await?.query(Resource::Instance, &["admin_state"], &names).await?;
+        if records(&table).any(|row| row.text("admin_state") == "offline") {
+            // The offer also ends with the next start.
+            let _withdrawn = job(ctx, vec![self.prepare(PrivateParams::default()).into()]).await;
+            if self.admin_state != "offline" {
+                job(ctx, vec![self.mark(false)]).await?;
+            }
+        }
+        if self.admin_state == "up" {
+            job(ctx, vec![InstanceStartup::new(self.name.clone()).into()]).await?;
+        }
+        Ok(())
+    }
+
+    async fn run(
+        &self,
+        ctx: &mut Context<'_>,
+        other: &mut Destination,
+        args: &Args,
+    ) -> Result<(), CommandError> {
+        let (name, new_name) = (&self.name, &self.create.instance_name);
+        ctx.say(&format!("Checking that the other cluster can take instance {name}"))?;
+        let untouched = format!("instance {name} was not touched");
+        self.check(ctx, other).await.map_err(|error| error.hint(untouched))?;
+        ctx.say(&format!("Moving instance {name}"))?;
+        ctx.hint_if_interrupted = Some(format!(
+            "if {name} is still here, cancel the job in the other cluster, remove {new_name} \
+             there, and set {name} online here; otherwise start it there"
+        ));
+        let serial = match self.copy(ctx, other, args.shutdown_timeout).await {
+            Ok(serial) => serial,
+            Err(error) => {
+                return Err(error.hint(match self.take_back(ctx).await {
+                    Ok(()) => {
+                        format!("instance {name} stays here, and is {} again", self.admin_state)
+                    }
+                    Err(_) => format!("instance {name} stays here, but may be offline or stopped"),
+                }));
+            }
+        };
+        let remove = InstanceRemove {
+            instance_name: name.clone(),
+            shutdown_timeout: args.shutdown_timeout.into(),
+            ignore_failures: false,
+        };
+        let remove = (!args.keep_source_instance).then(|| remove.into());
+        let withdraw = BackupPrepare { serial, ..self.prepare(PrivateParams::default()) };
+        let ops = [withdraw.into()].into_iter().chain(remove);
+        job(ctx, ops.collect()).await.map_err(|error| {
+            error.hint(format!(
+                "the other cluster has a stopped copy {new_name}; remove one of them"
+            ))
+        })?;
+        let next: Option<OpRequest> = match self.admin_state.as_str() {
+            "up" => Some(InstanceStartup::new(new_name.clone()).into()),
+            "offline" => Some(
+                InstanceSetParams {
+                    offline: Some(true),
+                    ..InstanceSetParams::new(new_name.clone())
+                }
+                .into(),
+            ),
+            _ => None,
+        };
+        if let Some(op) = next {
+            let hint =
+                format!("instance {new_name} has moved, and is stopped in the other cluster");
+            job_in(ctx, other, op).await.map_err(|error| error.hint(hint))?;
+        }
+        ctx.hint_if_interrupted = None;
+        ctx.say(&format!("Instance {new_name} is in the other cluster"))
+    }
+}
+
+/// Its id and name, the template for new instances, and the names that are taken.
+async fn look_at_other(
+    ctx: &mut Context<'_>,
+    args: &Args,
+) -> Result<(Cluster, DiskTemplate, Vec<String>), CommandError> {
+    let client = ctx.client().await?;
+    let template = match args.dest_disk_template {
+        Some(template) => template,
+        None => default_template(ctx).await?,
+    };
+    let table = client.query(Resource::Instance, &["name"], &[]).await?;
+    let names = records(&table).map(|row| row.text("name")).collect();
+    Ok((Cluster::clone(&client.cluster().await?.cluster), template, names))
+}
+
+async fn move_all(
+    ctx: &mut Context<'_>,
+    other: &mut Destination,
+    args: &Args,
+) -> Result<(), CommandError> {
+    let names: BTreeSet<_> =
+        full_names::instances(ctx, &args.instances).await?.into_iter().collect();
+    let texts: Vec<_> = names.iter().map(ToString::to_string).collect();
+    ctx.typed(Resource::Instance, &texts);
+    let (client, fields) =
+        (ctx.client().await?, ["name", "admin_state", "disk_template", "nic.names"]);
+    let table = client.query(Resource::Instance, &fields, &texts).await?;
+    ctx.swap_cluster(other);
+    let found = look_at_other(ctx, args).await;
+    ctx.swap_cluster(other);
+    let (cluster, template, taken) = found?;
+    if cluster.uuid == client.cluster().await?.cluster.uuid {
+        let refusal = CommandError::argument("--to names this cluster");
+        return Err(refusal.hint("`gantry instance move` moves an instance to another node"));
+    }
+    let mut moves = Vec::new();
+    for name in &names {
+        let row = records(&table).find(|row| row.text("name") == name.as_str());
+        let row = row.ok_or_else(|| CommandError::argument(format!("no instance {name}")))?;
+        let is_diskless = row.text("disk_template") == DiskTemplate::Diskless.as_str();
+        let mut create =
+            creation(args, name, if is_diskless { DiskTemplate::Diskless } else { template })?;
+        let mut nics = row.items("nic.names").iter().filter_map(Value::as_str);
+        create.instance_communication = nics.any(|it| it.starts_with(NIC_PREFIX));
+        if taken.iter().any(|it| it == create.instance_name.as_str()) {
+            let text = format!("cluster {} has an instance {}", cluster.name, create.instance_name);
+            return Err(
+                CommandError::argument(text).hint("choose a name with --dest-instance-name")
+            );
+        }
+        moves.push(Move { name: name.clone(), admin_state: row.text("admin_state"), create });
+    }
+    if !args.force {
+        let fate = if args.keep_source_instance { "stay offline" } else { "are removed" };
+        let question = format!(
+            "This will shut down and copy to cluster {}: {}. The originals {fate}, with their \
+             snapshots.\nContinue?",
+            cluster.name,
+            texts.join(", ")
+        );
+        ask(ctx, &question, "Move the instances").await?;
+    }
+    for one in &moves {
+        one.run(ctx, other, args).await?;
+    }
+    ctx.set_document(json!({ "cluster": cluster.name, "moved": texts }));
+    Ok(())
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    if args.instances.len() > 1 && (args.dest_instance_name.is_some() || !args.net.is_empty()) {
+        let text = "--dest-instance-name and --net are for a single instance";
+        return Err(CommandError::argument(text));
+    }
+    // Mistakes in the options are reported before any cluster is asked.
+    args.instances.iter().try_for_each(|it| creation(&args, it, DiskTemplate::File).map(drop))?;
+    let mut other = Destination::new(args.to.clone(), args.to_endpoint.clone());
+    let moved = move_all(ctx, &mut other, &args).await;
+    other.close().await;
+    moved
+}

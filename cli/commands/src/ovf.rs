@@ -1,0 +1,39 @@
+//! `gantry ovf`, `ovfconverter` (C259)
+
+use std::path::Path;
+
+use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
+pub(crate) use gantry_ovf::OvfCommand;
+use gantry_ovf::{Event, OvfError};
+use gantry_wire::ErrorChain;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+
+pub(crate) async fn run(ctx: &mut Context<'_>, command: OvfCommand) -> Result<(), CommandError> {
+    let state_dir = ctx.state_dir();
+    let is_own = state_dir != Path::new(DEFAULT_STATE_DIR);
+    let exports = if is_own { state_dir.join("export") } else { EXPORT_DIR.into() };
+    let (sender, mut events) = tokio::sync::mpsc::channel(16);
+    let work = tokio::task::spawn_blocking(move || {
+        gantry_ovf::run(&command, &exports, &mut |event| drop(sender.blocking_send(event)))
+    });
+    while let Some(event) = events.recv().await {
+        match event {
+            Event::Progress(line) => ctx.warn(&line)?,
+            Event::Warning(line) => ctx.warn(&format!("Warning: {line}"))?,
+        }
+    }
+    let lost =
+        |error| CommandError::new(CommandErrorKind::Internal, Failure::Bug(format!("{error}")));
+    let path = work.await.map_err(lost)?.map_err(|error| {
+        let text = ErrorChain(&error).to_string();
+        match error {
+            OvfError::Usage { .. } => CommandError::argument(text),
+            _ => CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text)),
+        }
+    })?;
+    ctx.set_document(json!({ "path": path.display().to_string() }));
+    ctx.say(&path.display().to_string())
+}

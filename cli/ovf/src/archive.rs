@@ -1,0 +1,107 @@
+//! OVA files: tar archives with the files of a package, without directories.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use tar::{EntryType, Header};
+
+use crate::error::OvfError;
+use crate::files;
+use crate::gzip::Gzip;
+
+/// Most members. Lower refuses packages with many translations; higher lets one use more inodes.
+const MEMBERS_MAX: usize = 256;
+
+/// Most bytes between the contents of two members. The library keeps long names and extended
+/// headers in memory, whatever their size.
+const HEADER_BYTES_MAX: u64 = 1 << 20;
+
+/// Fails when more than `left` bytes are read.
+struct Limited<'a> {
+    inner: &'a mut dyn Read,
+    left: &'a Cell<u64>,
+}
+
+impl Read for Limited<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let n_bytes = self.inner.read(bytes)?;
+        let left = self.left.get().checked_sub(n_bytes as u64);
+        self.left.set(left.ok_or(io::ErrorKind::InvalidData)?);
+        Ok(n_bytes)
+    }
+}
+
+/// Unpacks an archive into an empty directory, and returns the name of its descriptor.
+pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
+    let failed = OvfError::io("unpack", path);
+    let refuse = |problem: String| OvfError::invalid(path, problem);
+    // The library's errors repeat bytes of the file, so only the system's are passed on.
+    let damaged = |error: io::Error| match error.raw_os_error() {
+        Some(_) => failed(error),
+        None => refuse("it is damaged or not a tar archive; copy it again".to_owned()),
+    };
+    let file = File::open(path).map_err(&failed)?;
+    let mut content: Box<dyn Read> = match Gzip::recognizes(&file) {
+        true => Box::new(Gzip::decompress(file).map_err(&failed)?),
+        false => Box::new(file),
+    };
+    let left = Cell::new(HEADER_BYTES_MAX);
+    let mut archive = tar::Archive::new(Limited { inner: &mut content, left: &left });
+    let mut descriptors = Vec::new();
+    for (index, member) in archive.entries().map_err(damaged)?.enumerate() {
+        let mut member = member.map_err(damaged)?;
+        if index == MEMBERS_MAX {
+            return Err(refuse(format!("it must not have more than {MEMBERS_MAX} members")));
+        }
+        let name = String::from_utf8_lossy(&member.path_bytes()).into_owned();
+        let name = name.strip_prefix("./").unwrap_or(&name);
+        match member.header().entry_type() {
+            EntryType::Directory | EntryType::XGlobalHeader => continue,
+            EntryType::Regular if files::is_plain_name(name) && !dir.join(name).exists() => {}
+            _ => {
+                return Err(refuse(format!(
+                    "member {name:?} must be a regular file with a unique name and no directory"
+                )));
+            }
+        }
+        left.set(u64::MAX);
+        let written = files::write_sparse(&mut member, &files::create(&dir.join(name))?);
+        if written.map_err(&failed)? != member.size() {
+            return Err(refuse(format!("member {name:?} is incomplete; copy the file again")));
+        }
+        left.set(HEADER_BYTES_MAX);
+        // macOS adds a hidden companion to each file.
+        if name.to_ascii_lowercase().ends_with(".ovf") && !name.starts_with("._") {
+            descriptors.push(name.to_owned());
+        }
+    }
+    // Gzip verifies its checksum only at the end.
+    io::copy(&mut content.take(HEADER_BYTES_MAX), &mut io::sink()).map_err(&failed)?;
+    match <[String; 1]>::try_from(descriptors) {
+        Ok([descriptor]) => Ok(descriptor),
+        Err(all) => Err(refuse(format!("it must contain one .ovf file, but has {}", all.len()))),
+    }
+}
+
+/// Packs these files of `dir` in this order.
+pub(crate) fn pack(dir: &Path, names: &[String], path: &Path) -> Result<(), OvfError> {
+    let failed = OvfError::io("write", path);
+    let mut archive = tar::Builder::new(files::create(path)?);
+    for name in names {
+        let (file, mut header) = (files::open_in(dir, name)?, Header::new_ustar());
+        header.set_entry_type(EntryType::Regular);
+        let about = file.metadata().map_err(&failed)?;
+        header.set_size(about.len());
+        header.set_mtime(about.mtime().max(0).cast_unsigned());
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        archive.append_data(&mut header, name, file).map_err(&failed)?;
+        // Frees its space for the next one.
+        std::fs::remove_file(dir.join(name)).map_err(&failed)?;
+    }
+    archive.finish().map_err(failed)
+}

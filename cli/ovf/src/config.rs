@@ -1,0 +1,117 @@
+//! A machine as the `config.ini` of an export, and back.
+
+use gantry_model::exports::section::{BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED};
+use gantry_model::exports::{ExportConfig, LABEL, RAW_OS, Section};
+use gantry_model::objects::{DISKS_MAX, NICS_MAX};
+use gantry_model::params::BackendOverrides;
+use gantry_model::units::MiB;
+
+use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
+
+pub(crate) const FILE: &str = "config.ini";
+
+pub(crate) fn has_whole_disks(config: &ExportConfig) -> bool {
+    config.section(EXPORT).any(|(key, _)| key == LABEL)
+}
+
+pub(crate) fn dump_name(index: usize) -> String {
+    format!("disk{index}.raw")
+}
+
+/// The dumps must be raw, and as long as the capacities of their disks.
+pub(crate) fn write(machine: &Machine) -> ExportConfig {
+    let mut config = ExportConfig::default();
+    for (name, section) in [
+        (HYPERVISOR, &machine.hv_params),
+        (UNCHANGED, &machine.hv_defaults),
+        (BACKEND, &machine.backend),
+        (OS, &machine.os_params),
+    ] {
+        config.sections.insert(name.to_owned(), section.clone());
+    }
+    config.set(EXPORT, "version", "0");
+    config.set(EXPORT, "compression", "none");
+    config.set(EXPORT, OS, RAW_OS);
+    config.set(EXPORT, LABEL, machine.os.as_str());
+    let mut set = |key: &str, value: &str| config.set(INSTANCE, key, value);
+    set("name", &machine.name);
+    set("tags", &machine.tags.join(" "));
+    machine.hypervisor.iter().for_each(|name| set(HYPERVISOR, name));
+    machine.template.iter().for_each(|name| set("disk_template", name));
+    set("nic_count", &machine.nics.len().to_string());
+    for (index, nic) in machine.nics.iter().enumerate() {
+        for (key, _) in NIC_FIELDS {
+            let open = if key == "mac" { "auto" } else { "None" };
+            set(&format!("nic{index}_{key}"), nic.get(key).map_or(open, String::as_str));
+        }
+    }
+    set("disk_count", &machine.disks.len().to_string());
+    for (index, disk) in machine.disks.iter().enumerate() {
+        let mut set = |key: &str, value: &str| set(&format!("disk{index}_{key}"), value);
+        set("ivname", &format!("disk/{index}"));
+        set("dump", &dump_name(index));
+        set("dump_bytes", &disk.capacity_bytes.to_string());
+        set("size", &MiB::whole(disk.capacity_bytes).0.to_string());
+        set("name", disk.name.as_deref().unwrap_or("None"));
+        set("mode", disk.mode.as_deref().unwrap_or("rw"));
+    }
+    config
+}
+
+/// The images of the result are the dumps.
+pub(crate) fn read(config: &ExportConfig) -> Result<Machine, String> {
+    if config.get(EXPORT, "version") != Some("0") {
+        return Err("[export] must have version = 0; name the config.ini of an export".to_owned());
+    }
+    let text = |key: &str| config.get(INSTANCE, key).and_then(given);
+    let section = |name: &str| config.sections.get(name).cloned().unwrap_or_default();
+    let mut os_params = section(OS);
+    os_params.retain(|name, _| config.private.reveal(name).is_none());
+    let backend = BackendOverrides::names().filter_map(|name| {
+        let keys = [name, if name.ends_with("mem") { "memory" } else { name }];
+        let find = |key| config.get(BACKEND, key).or(config.get(INSTANCE, key));
+        Some((name.to_owned(), given(keys.into_iter().find_map(find)?)?))
+    });
+    let nic = |index| -> Option<Section> {
+        config.get(INSTANCE, &format!("nic{index}_mac"))?;
+        let field = |(key, _): (&str, _)| Some((key.into(), text(&format!("nic{index}_{key}"))?));
+        Some(NIC_FIELDS.into_iter().filter_map(field).collect())
+    };
+    let n_disks = number(config, "disk_count")?.unwrap_or(0);
+    if n_disks > DISKS_MAX.into() {
+        return Err(format!("disk_count must be at most {DISKS_MAX}"));
+    }
+    let os = config.get(EXPORT, if has_whole_disks(config) { LABEL } else { OS });
+    Ok(Machine {
+        name: text("name").unwrap_or_default(),
+        os: os.unwrap_or_default().to_owned(),
+        os_params,
+        hypervisor: text(HYPERVISOR),
+        hv_params: section(HYPERVISOR),
+        hv_defaults: section(UNCHANGED),
+        backend: backend.collect(),
+        template: text("disk_template"),
+        tags: text("tags").unwrap_or_default().split_whitespace().map(str::to_owned).collect(),
+        nics: (0..NICS_MAX).map_while(nic).collect(),
+        disks: (0..n_disks).map(|index| disk(config, index)).collect::<Result<_, _>>()?,
+    })
+}
+
+fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, String> {
+    let parse = |text: &str| text.parse().map_err(|_| format!("{key} {text:?} must be a number"));
+    config.get(INSTANCE, key).map(parse).transpose()
+}
+
+fn disk(config: &ExportConfig, index: u64) -> Result<Disk, String> {
+    let key = |name: &str| format!("disk{index}_{name}");
+    let text = |name: &str| config.get(INSTANCE, &key(name)).map(str::to_owned);
+    let missing = |name: &str| format!("{} is missing; export the instance again", key(name));
+    let size = number(config, &key("size"))?.ok_or_else(|| missing("size"))?;
+    let image = Image {
+        file: text("dump").ok_or_else(|| missing("dump"))?,
+        file_bytes: number(config, &key("dump_bytes"))?,
+        ..Image::default()
+    };
+    let capacity_bytes = MiB(size).bytes();
+    Ok(Disk { name: text("name"), mode: text("mode"), capacity_bytes, image: Some(image) })
+}

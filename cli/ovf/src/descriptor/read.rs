@@ -1,0 +1,218 @@
+//! Reads a machine from OVF 1 or 2.
+//!
+//! Names are compared without their namespaces, which differ between versions and vendors.
+
+use gantry_model::exports::Section;
+use gantry_model::units::MiB;
+use roxmltree::{Document, Node, ParsingOptions};
+
+use super::{ETHERNET, MEMORY, PROCESSOR};
+use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
+
+/// Largest descriptor. Those with licenses in many languages have about 1 MiB.
+pub(crate) const BYTES_MAX: usize = 4 << 20;
+
+/// Most elements and texts. Higher lets a hostile descriptor take more time and memory.
+const NODES_MAX: u32 = 50_000;
+
+/// An element that may be missing, in which case it has no children, attributes or text.
+#[derive(Clone, Copy)]
+struct Element<'a>(Option<Node<'a, 'a>>);
+
+impl<'a> Element<'a> {
+    fn children(self) -> impl Iterator<Item = Self> {
+        let all = self.0.into_iter().flat_map(|node| node.children());
+        all.filter(Node::is_element).map(|node| Self(Some(node)))
+    }
+
+    fn name(self) -> &'a str {
+        self.0.map_or("", |node| node.tag_name().name())
+    }
+
+    fn all(self, name: &'static str) -> impl Iterator<Item = Self> {
+        self.children().filter(move |child| child.name() == name)
+    }
+
+    fn child(self, name: &'static str) -> Self {
+        self.all(name).next().unwrap_or(Self(None))
+    }
+
+    fn attribute(self, name: &str) -> Option<&'a str> {
+        self.0?.attributes().find(|it| it.name() == name).map(|it| it.value())
+    }
+
+    /// The child `name` whose attribute `key` has this value.
+    fn find(self, name: &'static str, key: &str, value: Option<&str>) -> Self {
+        let found = self.all(name).find(|it| value.is_some() && it.attribute(key) == value);
+        found.unwrap_or(Self(None))
+    }
+
+    fn verbatim(self) -> &'a str {
+        self.0.and_then(|node| node.text()).unwrap_or_default()
+    }
+
+    /// The trimmed text of a child.
+    fn text(self, name: &'static str) -> &'a str {
+        self.child(name).verbatim().trim()
+    }
+
+    fn parameters(self) -> Section {
+        self.children().map(|it| (it.name().to_owned(), it.verbatim().to_owned())).collect()
+    }
+}
+
+pub(crate) fn read(text: &str) -> Result<Machine, String> {
+    let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
+    let document = Document::parse_with_options(text, options)
+        .map_err(|error| format!("its XML is refused: {}", error.to_string().escape_debug()))?;
+    let envelope = Element(Some(document.root_element()));
+    if envelope.child("VirtualSystemCollection").0.is_some() {
+        return Err("it has a VirtualSystemCollection; export each machine separately".to_owned());
+    }
+    let system = envelope.child("VirtualSystem");
+    if envelope.name() != "Envelope" || system.0.is_none() {
+        return Err("it must have an Envelope with a VirtualSystem (OVF 1 or 2)".to_owned());
+    }
+    let section = envelope.child("GanetiSection");
+    let mut machine = ganeti(section)?;
+    let name = Some(system.text("Name")).filter(|name| !name.is_empty());
+    machine.name = name.or(system.attribute("id")).unwrap_or_default().to_owned();
+    hardware(envelope, &mut machine)?;
+    if machine.hypervisor.is_none() && has_uefi(system) {
+        machine.hypervisor = Some("kvm".to_owned());
+        machine.hv_params.insert("firmware".to_owned(), "uefi".to_owned());
+    }
+    for element in envelope.child("DiskSection").all("Disk") {
+        let id = element.attribute("diskId");
+        let disk = disk(element, envelope.child("References"));
+        let disk = disk.map_err(|why| format!("Disk {:?}: {why}", id.unwrap_or_default()))?;
+        let own = section.child("Disks").find("Disk", "diskId", id);
+        let text = |name| Some(own.text(name).to_owned()).filter(|it| !it.is_empty());
+        machine.disks.push(Disk { name: text("Name"), mode: text("Mode"), ..disk });
+    }
+    Ok(machine)
+}
+
+fn ganeti(section: Element<'_>) -> Result<Machine, String> {
+    let version = section.text("Version");
+    if !["", "0"].contains(&version) {
+        return Err(format!("the Version of GanetiSection must be 0, not {version:?}"));
+    }
+    let (os, hypervisor) = (section.child("OperatingSystem"), section.child("Hypervisor"));
+    let mut backend = section.child("Backend").parameters();
+    backend.extend(given(section.text("AutoBalance")).map(|it| ("auto_balance".to_owned(), it)));
+    let nic = |nic: Element<'_>| {
+        let field = |(key, name): (&str, _)| Some((key.to_owned(), given(nic.text(name))?));
+        NIC_FIELDS.into_iter().filter_map(field).collect()
+    };
+    let tags = section.text("Tags").split(|it: char| it == ',' || it.is_whitespace());
+    Ok(Machine {
+        os: os.text(if os.child("Label").0.is_some() { "Label" } else { "Name" }).to_owned(),
+        os_params: os.child("Parameters").parameters(),
+        hypervisor: given(hypervisor.text("Name")),
+        hv_params: hypervisor.child("Parameters").parameters(),
+        hv_defaults: hypervisor.child("Defaults").parameters(),
+        backend,
+        template: given(section.text("DiskTemplate")),
+        tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
+        nics: section.child("Network").all("Nic").map(nic).collect(),
+        ..Machine::default()
+    })
+}
+
+/// Adds the processors, the memory and, unless Ganeti's section has them, the interfaces.
+fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), String> {
+    // An appliance may come in several sizes.
+    let sizes = envelope.child("DeploymentOptionSection");
+    let default = sizes.find("Configuration", "default", Some("true")).attribute("id");
+    let default = default.or(sizes.child("Configuration").attribute("id"));
+    let applies = |item: &Element<'_>| {
+        let has_default = |ids: &str| ids.split_whitespace().any(|id| Some(id) == default);
+        item.attribute("configuration").is_none_or(has_default)
+            && item.attribute("bound").is_none_or(|bound| bound == "normal")
+    };
+    let (lacks_nics, backend) = (machine.nics.is_empty(), &mut machine.backend);
+    let lowest = backend.get("minmem").and_then(|it| it.parse::<u64>().ok());
+    let items = envelope.child("VirtualSystem").child("VirtualHardwareSection").children();
+    for item in items.filter(applies) {
+        let quantity = item.text("VirtualQuantity");
+        match item.text("ResourceType") {
+            PROCESSOR => backend.extend(given(quantity).map(|it| ("vcpus".to_owned(), it))),
+            MEMORY => {
+                let units = Some(item.text("AllocationUnits")).filter(|it| !it.is_empty());
+                let memory = bytes(quantity, units.unwrap_or("MB"));
+                let mib = MiB::whole(memory.map_err(|why| format!("memory: {why}"))?).0;
+                backend.insert("maxmem".to_owned(), mib.to_string());
+                backend.insert("minmem".to_owned(), lowest.unwrap_or(mib).min(mib).to_string());
+            }
+            ETHERNET if lacks_nics => machine.nics.push(nic(item)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn nic(item: Element<'_>) -> Section {
+    let network = item.text("Connection").to_ascii_lowercase();
+    let mode = ["bridged", "routed"].into_iter().find(|mode| network.contains(mode));
+    // Vendors separate the bytes with colons, hyphens or nothing.
+    let digits = item.text("Address").replace([':', '-'], "").to_ascii_lowercase();
+    let pairs: Vec<_> = digits.as_bytes().chunks(2).map(String::from_utf8_lossy).collect();
+    let mac = given(&digits).map(|_| pairs.join(":"));
+    let fields = [("mode", mode.map(str::to_owned)), ("mac", mac)];
+    fields.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+}
+
+/// As VMware or VirtualBox records it.
+fn has_uefi(system: Element<'_>) -> bool {
+    let vmware = system.child("VirtualHardwareSection").find("Config", "key", Some("firmware"));
+    let virtualbox = system.child("Machine").child("Hardware").child("Firmware");
+    vmware.attribute("value") == Some("efi")
+        || virtualbox.attribute("type").is_some_and(|it| it.starts_with("EFI"))
+}
+
+fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, String> {
+    if disk.attribute("parentRef").is_some() {
+        return Err("parentRef is not supported; export the machine without snapshots".to_owned());
+    }
+    let units = disk.attribute("capacityAllocationUnits").unwrap_or("byte");
+    let capacity = bytes(disk.attribute("capacity").unwrap_or("0"), units);
+    let Some(id) = disk.attribute("fileRef") else {
+        return Ok(Disk { capacity_bytes: capacity?, ..Disk::default() });
+    };
+    let file = references.find("File", "id", Some(id));
+    let name = file.attribute("href").ok_or(format!("References must have a File {id:?}"))?;
+    if file.attribute("chunkSize").is_some() {
+        return Err(format!("join the chunks of {name:?} with cat, and remove its chunkSize"));
+    }
+    let is_gzip = match file.attribute("compression") {
+        None | Some("" | "identity") => false,
+        Some("gzip") => true,
+        Some(other) => return Err(format!("compression must be gzip, not {other:?}")),
+    };
+    let image = Image {
+        file: name.strip_prefix("./").unwrap_or(name).to_owned(),
+        file_bytes: file.attribute("size").and_then(|it| it.parse().ok()),
+        format: disk.attribute("format").unwrap_or_default().to_owned(),
+        is_gzip,
+    };
+    // The capacity may be a variable; the image knows its own.
+    Ok(Disk { capacity_bytes: capacity.unwrap_or(0), image: Some(image), ..Disk::default() })
+}
+
+/// An amount in units such as `byte * 2^20` or `MegaBytes`.
+fn bytes(amount: &str, units: &str) -> Result<u64, String> {
+    let power = |text: &str| {
+        let (base, exponent) = text.strip_prefix("byte*")?.split_once('^')?;
+        base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)
+    };
+    let factor = match units.to_ascii_lowercase().replace(' ', "").trim_end_matches('s') {
+        "b" | "byte" => Some(1),
+        "kb" | "kib" | "kilobyte" | "kibibyte" => Some(1 << 10),
+        "mb" | "mib" | "megabyte" | "mebibyte" => Some(1 << 20),
+        "gb" | "gib" | "gigabyte" | "gibibyte" => Some(1 << 30),
+        other => power(other),
+    };
+    let product = factor.and_then(|factor| amount.parse::<u64>().ok()?.checked_mul(factor));
+    product.ok_or_else(|| format!("{amount:?} {units:?} must be a size like \"8\" \"byte * 2^20\""))
+}

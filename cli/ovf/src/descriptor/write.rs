@@ -1,0 +1,183 @@
+//! Describes a machine in OVF 1.
+
+use gantry_model::exports::Section;
+
+use super::xml::Xml;
+use super::{DISK_DRIVE, ETHERNET, MEMORY, PROCESSOR, SCSI_CONTROLLER};
+use crate::machine::{Machine, NIC_FIELDS};
+
+const OVF: &str = "http://schemas.dmtf.org/ovf/envelope/1";
+const CIM: &str = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2";
+
+/// Lets other programs skip an element that they do not know.
+const OPTIONAL: (&str, &str) = ("ovf:required", "false");
+
+/// The SCSI controller's own address.
+const CONTROLLER_UNIT: usize = 7;
+
+/// An external descriptor lacks Ganeti's section.
+pub(crate) fn write(machine: &Machine, is_external: bool) -> String {
+    let mut xml = Xml::new();
+    let namespaces = [
+        ("xmlns", OVF),
+        ("xmlns:ovf", OVF),
+        ("xmlns:rasd", &format!("{CIM}/CIM_ResourceAllocationSettingData")),
+        ("xmlns:vssd", &format!("{CIM}/CIM_VirtualSystemSettingData")),
+        ("xmlns:vmw", "http://www.vmware.com/schema/ovf"),
+    ];
+    xml.open("Envelope", &namespaces);
+    disks(&mut xml, machine);
+    xml.open("NetworkSection", &[]);
+    xml.leaf("Info", "One network for each interface");
+    for (index, nic) in machine.nics.iter().enumerate() {
+        xml.empty("Network", &[("ovf:name", &network_name(index, nic))]);
+    }
+    xml.close();
+    if !is_external {
+        ganeti(&mut xml, machine);
+    }
+    xml.open("VirtualSystem", &[("ovf:id", &machine.name)]);
+    xml.leaf("Info", "An exported instance");
+    xml.leaf("Name", &machine.name);
+    // "Other 64-bit": VirtualBox would give an unknown system a 32-bit processor.
+    xml.open("OperatingSystemSection", &[("ovf:id", "102")]);
+    xml.leaf("Info", "The guest's operating system");
+    xml.close();
+    xml.open("VirtualHardwareSection", &[]);
+    xml.leaf("Info", "The guest's hardware");
+    xml.open("System", &[]);
+    xml.leaf("vssd:ElementName", "Hardware family");
+    xml.leaf("vssd:InstanceID", "0");
+    xml.leaf("vssd:VirtualSystemIdentifier", &machine.name);
+    xml.leaf("vssd:VirtualSystemType", if is_external { "vmx-10" } else { "ganeti-ovf" });
+    xml.close();
+    hardware(&mut xml, machine);
+    xml.finish()
+}
+
+/// Ganeti makes one interface of each network, and finds the mode in its name.
+fn network_name(index: usize, nic: &Section) -> String {
+    format!("{}{index}", nic.get("mode").map_or("network", String::as_str))
+}
+
+fn disks(xml: &mut Xml, machine: &Machine) {
+    let all = machine.disks.iter().enumerate();
+    let all = all.filter_map(|(index, disk)| Some((index, disk, disk.image.as_ref()?)));
+    xml.open("References", &[]);
+    for (index, _, image) in all.clone() {
+        let (id, size) = (format!("file{index}"), image.file_bytes.unwrap_or(0).to_string());
+        let mut attributes = vec![("ovf:id", &*id), ("ovf:href", &image.file), ("ovf:size", &size)];
+        attributes.extend(image.is_gzip.then_some(("ovf:compression", "gzip")));
+        xml.empty("File", &attributes);
+    }
+    xml.close();
+    xml.open("DiskSection", &[]);
+    xml.leaf("Info", "The guest's disks");
+    for (index, disk, image) in all {
+        let attributes = [
+            ("ovf:diskId", &*format!("disk{index}")),
+            ("ovf:fileRef", &format!("file{index}")),
+            ("ovf:capacity", &disk.capacity_bytes.to_string()),
+            ("ovf:format", &image.format),
+        ];
+        xml.empty("Disk", &attributes);
+    }
+    xml.close();
+}
+
+fn hardware(xml: &mut Xml, machine: &Machine) {
+    let mut n_items = 0;
+    let mut item = |kind: &str, name: &str, fields: &[(&str, &str)]| {
+        n_items += 1;
+        let id = n_items.to_string();
+        let own = [("ElementName", name), ("InstanceID", &id), ("ResourceType", kind)];
+        // The schema wants them in alphabetical order.
+        let sorted: Section =
+            own.iter().chain(fields).map(|it| (format!("rasd:{}", it.0), it.1.into())).collect();
+        xml.open("Item", &[]);
+        sorted.iter().for_each(|(name, text)| xml.leaf(name, text));
+        xml.close();
+        id
+    };
+    let amount = |name: &str| ("VirtualQuantity", machine.backend.get(name).map_or("", |it| it));
+    item(PROCESSOR, "Processors", &[amount("vcpus")]);
+    item(MEMORY, "Memory", &[("AllocationUnits", "byte * 2^20"), amount("maxmem")]);
+    let mut controller = String::new();
+    for index in 0..machine.disks.len() {
+        // A controller has 15 free addresses.
+        let (bus, slot) = (index / 15, index % 15);
+        if slot == 0 {
+            let fields = [("Address", &*bus.to_string()), ("ResourceSubType", "lsilogic")];
+            controller = item(SCSI_CONTROLLER, &format!("scsi{bus}"), &fields);
+        }
+        let fields = [
+            ("AddressOnParent", &*(slot + usize::from(slot >= CONTROLLER_UNIT)).to_string()),
+            ("HostResource", &format!("ovf:/disk/disk{index}")),
+            ("Parent", &controller),
+        ];
+        item(DISK_DRIVE, &format!("disk{index}"), &fields);
+    }
+    for (index, nic) in machine.nics.iter().enumerate() {
+        let network = network_name(index, nic);
+        let mut fields = vec![
+            ("AutomaticAllocation", "true"),
+            ("Connection", &network),
+            ("ResourceSubType", "E1000"),
+        ];
+        fields.extend(nic.get("mac").filter(|it| it.contains(':')).map(|it| ("Address", &**it)));
+        item(ETHERNET, &format!("nic{index}"), &fields);
+    }
+    if machine.hv_params.get("firmware").is_some_and(|it| it.starts_with("uefi")) {
+        xml.empty("vmw:Config", &[OPTIONAL, ("vmw:key", "firmware"), ("vmw:value", "efi")]);
+    }
+}
+
+fn ganeti(xml: &mut Xml, machine: &Machine) {
+    xml.open("gnt:GanetiSection", &[("xmlns:gnt", "http://ganeti"), OPTIONAL]);
+    xml.leaf("gnt:Version", "0");
+    optional(xml, "DiskTemplate", machine.template.as_ref());
+    optional(xml, "AutoBalance", machine.backend.get("auto_balance"));
+    xml.leaf("gnt:Tags", &machine.tags.join(" "));
+    parameters(xml, "gnt:Backend", &machine.backend);
+    xml.open("gnt:OperatingSystem", &[]);
+    // Ganeti gives the disks to the import script of this OS.
+    xml.leaf("gnt:Name", gantry_model::exports::RAW_OS);
+    xml.leaf("gnt:Label", &machine.os);
+    parameters(xml, "gnt:Parameters", &machine.os_params);
+    xml.close();
+    xml.open("gnt:Hypervisor", &[]);
+    optional(xml, "Name", machine.hypervisor.as_ref());
+    parameters(xml, "gnt:Parameters", &machine.hv_params);
+    parameters(xml, "gnt:Defaults", &machine.hv_defaults);
+    xml.close();
+    xml.open("gnt:Network", &[]);
+    for (index, nic) in machine.nics.iter().enumerate() {
+        xml.open("gnt:Nic", &[("ovf:name", &network_name(index, nic))]);
+        for (key, element) in NIC_FIELDS {
+            // Ganeti would turn these into `auto` if they were missing.
+            let none = ["ip", "network"].contains(&key).then(|| "None".to_owned());
+            optional(xml, element, nic.get(key).or(none.as_ref()));
+        }
+        xml.close();
+    }
+    xml.close();
+    xml.open("gnt:Disks", &[]);
+    for (index, disk) in machine.disks.iter().enumerate() {
+        xml.open("gnt:Disk", &[("ovf:diskId", &format!("disk{index}"))]);
+        optional(xml, "Name", disk.name.as_ref());
+        optional(xml, "Mode", disk.mode.as_ref());
+        xml.close();
+    }
+    xml.close();
+    xml.close();
+}
+
+fn optional(xml: &mut Xml, name: &str, text: Option<&String>) {
+    text.into_iter().for_each(|text| xml.leaf(&format!("gnt:{name}"), text));
+}
+
+fn parameters(xml: &mut Xml, element: &'static str, parameters: &Section) {
+    xml.open(element, &[]);
+    parameters.iter().for_each(|(name, value)| optional(xml, name, Some(value)));
+    xml.close();
+}

@@ -1,0 +1,59 @@
+//! Writes indented XML. `xmlwriter` is not used because it leaves `&` unescaped.
+
+pub(super) type Attributes<'a> = &'a [(&'a str, &'a str)];
+
+/// Names are written as they are; texts and values are escaped.
+pub(super) struct Xml {
+    text: String,
+    open: Vec<&'static str>,
+}
+
+impl Xml {
+    pub(super) fn new() -> Self {
+        Self { text: "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned(), open: Vec::new() }
+    }
+
+    /// Starts an element with children.
+    pub(super) fn open(&mut self, name: &'static str, attributes: Attributes<'_>) {
+        self.tag(name, attributes, ">\n");
+        self.open.push(name);
+    }
+
+    pub(super) fn close(&mut self) {
+        if let Some(name) = self.open.pop() {
+            self.tag(&format!("/{name}"), &[], ">\n");
+        }
+    }
+
+    pub(super) fn empty(&mut self, name: &str, attributes: Attributes<'_>) {
+        self.tag(name, attributes, "/>\n");
+    }
+
+    pub(super) fn leaf(&mut self, name: &str, text: &str) {
+        self.tag(name, &[], &format!(">{}</{name}>\n", escaped(text)));
+    }
+
+    /// Closes all open elements.
+    pub(super) fn finish(mut self) -> String {
+        while !self.open.is_empty() {
+            self.close();
+        }
+        self.text
+    }
+
+    fn tag(&mut self, name: &str, attributes: Attributes<'_>, end: &str) {
+        self.text += &format!("{}<{name}", "  ".repeat(self.open.len()));
+        for (name, value) in attributes {
+            self.text += &format!(" {name}=\"{}\"", escaped(value));
+        }
+        self.text += end;
+    }
+}
+
+fn escaped(text: &str) -> String {
+    let one = |it: char| match it {
+        '&' | '<' | '>' | '"' | '\t' | '\n' => format!("&#{};", u32::from(it)),
+        _ => it.to_string(),
+    };
+    text.chars().map(one).collect()
+}

@@ -1,0 +1,118 @@
+//! Converts the images of a package to raw dumps, and dumps to images.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use gantry_host::{BulkWriter, ImagePaths, tail};
+use gantry_model::units::MiB;
+use gantry_storage::{ImageFile, ImageProblem, StorageError};
+
+use crate::args::DiskFormat;
+use crate::error::OvfError;
+use crate::files;
+use crate::gzip::Gzip;
+use crate::machine::{Disk, Image};
+
+const QEMU_IMG: &str = "/usr/bin/qemu-img";
+
+/// Writes a disk of the package in `dir` to a new, flushed file of whole MiB. Returns its length.
+pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
+    let (dump, failed) = (files::create(path)?, OvfError::io("write", path));
+    if let Some(image) = &disk.image {
+        let file = open_image(dir, image, path.parent().unwrap_or(path))?;
+        fill(image, &file, &dump, path)?;
+    }
+    let bytes = dump.metadata().map_err(&failed)?.len().max(disk.capacity_bytes).max(1);
+    let bytes = MiB(bytes.div_ceil(MiB(1).bytes())).bytes();
+    dump.set_len(bytes).and_then(|()| dump.sync_all()).map_err(failed)?;
+    Ok(bytes)
+}
+
+/// A compressed image is unpacked into an unnamed file in `scratch`.
+fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfError> {
+    let file = files::open_in(dir, &image.file)?;
+    let found = files::length(&file, &image.file)?;
+    if let Some(listed) = image.file_bytes.filter(|listed| found < *listed) {
+        let problem = format!("it has {found} bytes instead of {listed}; copy the package again");
+        return Err(OvfError::invalid(&image.file, problem));
+    }
+    if !image.is_gzip {
+        return Ok(file);
+    }
+    let unpack = || {
+        let unpacked = tempfile::tempfile_in(scratch)?;
+        files::write_sparse(&mut Gzip::decompress(file)?, &unpacked).map(|_| unpacked)
+    };
+    unpack().map_err(OvfError::io("decompress", Path::new(&image.file)))
+}
+
+fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<(), OvfError> {
+    // A guest can write the header of any format to its disk, so a raw image is never probed.
+    if image.format == DiskFormat::Raw.uri() {
+        return copy(file, dump, path);
+    }
+    let is_named_raw = image.file.trim_end_matches(".gz").ends_with(".raw");
+    match probe(file).and_then(|found| found.to_raw(dump, path)) {
+        Ok(()) => Ok(()),
+        Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path),
+        Err(StorageError::UnfitImage { problem, .. }) => {
+            Err(OvfError::invalid(&image.file, format!("it {problem}")))
+        }
+        Err(error) => Err(OvfError::Image { file: image.file.clone(), source: Box::new(error) }),
+    }
+}
+
+/// Uses the open file, because someone may have replaced its name with a link.
+fn probe(file: &File) -> Result<ImageFile, StorageError> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    ImageFile::open(Path::new(&path), &ImagePaths::anywhere())
+}
+
+fn is_unknown(error: &StorageError) -> bool {
+    matches!(error, StorageError::UnfitImage { problem: ImageProblem::Unknown { .. }, .. })
+}
+
+/// Whether a dump begins with neither a partition table nor a file system.
+pub(crate) fn has_unknown_content(path: &Path) -> bool {
+    ImageFile::open(path, &ImagePaths::anywhere()).is_err_and(|error| is_unknown(&error))
+}
+
+fn copy(from: &File, to: &File, path: &Path) -> Result<(), OvfError> {
+    let copied = from.metadata().and_then(|it| BulkWriter::sparse(to).copy(from, it.len()));
+    copied.map_err(OvfError::io("write", path))
+}
+
+/// Writes a raw dump to a new image at an absolute path.
+pub(crate) fn to_image(dump: File, format: DiskFormat, path: &Path) -> Result<(), OvfError> {
+    let image = files::create(path)?;
+    if format == DiskFormat::Raw {
+        return copy(&dump, &image, path);
+    }
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "no deadline fits every disk, and the user's Ctrl-C has to reach the program"
+    )]
+    let mut command = std::process::Command::new(QEMU_IMG);
+    // With `-f raw`, QEMU does not interpret what the guest has written.
+    command.args(["convert", "-f", "raw", "-O", format.name()]);
+    if format == DiskFormat::Vmdk {
+        // The only kind that VMware accepts in a package.
+        command.args(["-o", "subformat=streamOptimized,adapter_type=lsilogic"]);
+    }
+    let output = command.arg("/proc/self/fd/0").arg(path).stdin(dump).output();
+    let output = output.map_err(OvfError::io("run (from qemu-utils)", Path::new(QEMU_IMG)))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = format!("qemu-img ended with {}: {}", output.status, tail(&output.stderr));
+    Err(OvfError::io("write", path)(io::Error::other(said)))
+}
+
+/// Writes the compressed content of a file to a new one.
+pub(crate) fn compress(file: File, path: &Path) -> Result<(), OvfError> {
+    let packed = files::create(path)?;
+    let written = Gzip::compress(file).and_then(|mut it| files::write_sparse(&mut it, &packed));
+    written.map(drop).map_err(OvfError::io("write", path))
+}

@@ -1,0 +1,75 @@
+//! Why a conversion failed.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use gantry_storage::StorageError;
+
+/// Why a conversion failed. The text does not repeat the source; print the whole chain.
+#[derive(Debug, thiserror::Error)]
+pub enum OvfError {
+    /// A file could not be read or written, or a program failed on it.
+    #[error("cannot {attempt} {path:?}")]
+    Io {
+        /// What was tried, as a verb.
+        attempt: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        /// The reason.
+        source: io::Error,
+    },
+    /// The content of a file is wrong, unsafe or not supported.
+    #[error("{file:?}: {problem}")]
+    Invalid {
+        /// The file that has the problem.
+        file: PathBuf,
+        /// What is wrong, and what to do.
+        problem: String,
+    },
+    /// The value of an option is wrong.
+    #[error("{option}: {problem}")]
+    Usage {
+        /// The option, with its dashes.
+        option: &'static str,
+        /// What is wrong, and what is allowed.
+        problem: String,
+    },
+    /// A file differs from the manifest.
+    #[error("{file:?} does not have the checksum that the manifest lists; copy the package again")]
+    Checksum {
+        /// Its name in the package.
+        file: String,
+    },
+    /// An image is damaged, or could not be written as a raw disk.
+    #[error("cannot convert the disk image {file:?}")]
+    Image {
+        /// Its name in the package.
+        file: String,
+        /// The reason.
+        source: Box<StorageError>,
+    },
+    /// The export script of an OS wrote the dump, in a format of its own.
+    #[error(
+        "dump {file:?} is not a whole disk; export the instance with `gnt-backup export --raw`"
+    )]
+    NotWholeDisk {
+        /// Its name in the export.
+        file: String,
+    },
+    /// The result would replace something.
+    #[error("{path:?} already exists; remove it, or use --name or --output-dir")]
+    Exists {
+        /// What exists.
+        path: PathBuf,
+    },
+}
+
+impl OvfError {
+    pub(crate) fn io(attempt: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io { attempt, path: path.to_owned(), source }
+    }
+
+    pub(crate) fn invalid(file: impl AsRef<Path>, problem: impl Into<String>) -> Self {
+        Self::Invalid { file: file.as_ref().to_owned(), problem: problem.into() }
+    }
+}

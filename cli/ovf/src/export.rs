@@ -1,0 +1,119 @@
+//! From an export to a package.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig};
+use gantry_model::names::InstanceName;
+use gantry_model::objects::FirmwareDisk;
+
+use crate::args::{DiskFormat, ExportArgs};
+use crate::error::OvfError;
+use crate::machine::{Disk, Image, Machine};
+use crate::staging::Staging;
+use crate::{Event, Report, archive, config, descriptor, disks, files, manifest};
+
+pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfError> {
+    if args.format == DiskFormat::Cow {
+        let problem = "QEMU 2.2 removed the format cow; use qcow2, vmdk or raw".to_owned();
+        return Err(OvfError::Usage { option: "--format", problem });
+    }
+    let path = std::path::absolute(&args.export).map_err(OvfError::io("open", &args.export))?;
+    let path = if path.is_dir() { path.join(config::FILE) } else { path };
+    let dir = path.parent().unwrap_or(&path);
+    let file = File::open(&path).map_err(OvfError::io("open", &path))?;
+    let config = ExportConfig::parse(&files::read_text(file, &path, CONFIG_BYTES_MAX)?);
+    let config = config.map_err(|why| OvfError::invalid(&path, why))?;
+    let mut machine = describe(args, &config).map_err(|why| OvfError::invalid(&path, why))?;
+    let is_raw = config::has_whole_disks(&config);
+    let dumps = machine.disks.iter_mut().map(|disk| open_dump(dir, disk, is_raw));
+    let dumps = dumps.collect::<Result<Vec<_>, _>>()?;
+
+    let [ovf, mf, ova] = ["ovf", "mf", "ova"].map(|it| format!("{}.{it}", machine.name));
+    let suffix = format!("{}{}", args.format.name(), if args.compress { ".gz" } else { "" });
+    let images: Vec<String> =
+        (0..dumps.len()).map(|index| format!("{}-disk{index}.{suffix}", machine.name)).collect();
+    // The descriptor appears last, when the package is complete.
+    let results = match args.ova {
+        true => vec![ova.clone()],
+        false => [&images[..], &[mf.clone(), ovf.clone()]].concat(),
+    };
+    let staging = Staging::new(args.output_dir.as_deref().unwrap_or(dir))?;
+    results.iter().try_for_each(|name| staging.check_free(name))?;
+    let work = staging.dir();
+    for ((disk, dump), name) in machine.disks.iter_mut().zip(dumps).zip(&images) {
+        report(Event::Progress(format!("Writing {name}")));
+        disk.image = Some(write_image(args, dump, work, name)?);
+    }
+    files::write_text(&work.join(&ovf), &descriptor::write(&machine, args.external))?;
+    report(Event::Progress("Computing the checksums".to_owned()));
+    let listed = [std::slice::from_ref(&ovf), &images].concat();
+    files::write_text(&work.join(&mf), &manifest::of(work, &listed)?)?;
+    if args.ova {
+        report(Event::Progress(format!("Packing {ova}")));
+        // The standard prescribes this order.
+        archive::pack(work, &[&[ovf, mf], &images[..]].concat(), &work.join(ova))?;
+    }
+    if config.private.names().next().is_some() {
+        report(Event::Warning("The private OS parameters are left out".to_owned()));
+    }
+    staging.publish(&results)
+}
+
+fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, String> {
+    let mut machine = config::read(config)?;
+    let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
+    machine.name = name.map_err(|error| format!("{error}; use --name"))?.into();
+    for name in ["vcpus", "maxmem"] {
+        let value = machine.backend.get(name).and_then(|it| it.parse::<u32>().ok());
+        value.filter(|it| *it > 0).ok_or(format!("set {name} in [backend] to a number above 0"))?;
+    }
+    if args.external {
+        // Other hypervisors would show them to the guest as ordinary disks.
+        machine.disks.retain(|disk| FirmwareDisk::named(disk.name.as_deref()).is_none());
+    } else {
+        machine.check_parameters()?;
+    }
+    let text = descriptor::write(&machine, args.external);
+    match text.lines().find(|line| line.contains(char::is_control)) {
+        Some(line) => Err(format!("remove the control characters from {:?}", line.trim())),
+        None => Ok(machine),
+    }
+}
+
+/// Only the length tells whether an OS script has copied a whole disk.
+fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError> {
+    let Image { file, file_bytes, .. } = disk.image.take().unwrap_or_default();
+    let dump = files::open_in(dir, &file)?;
+    let (found, whole) = (files::length(&dump, &file)?, disk.capacity_bytes);
+    let written = file_bytes.unwrap_or(if is_raw { found.max(whole) } else { found });
+    if found != written {
+        let problem = format!("it has {found} bytes instead of {written}; copy the export again");
+        return Err(OvfError::invalid(file, problem));
+    }
+    if !is_raw && found != whole {
+        return Err(OvfError::NotWholeDisk { file });
+    }
+    disk.capacity_bytes = found.max(whole);
+    Ok(dump)
+}
+
+fn write_image(args: &ExportArgs, dump: File, dir: &Path, name: &str) -> Result<Image, OvfError> {
+    let path = dir.join(name);
+    match (args.compress, args.format) {
+        (false, format) => disks::to_image(dump, format, &path)?,
+        (true, DiskFormat::Raw) => disks::compress(dump, &path)?,
+        (true, format) => {
+            let plain = path.with_extension("");
+            disks::to_image(dump, format, &plain)?;
+            disks::compress(File::open(&plain).map_err(OvfError::io("open", &plain))?, &path)?;
+            std::fs::remove_file(&plain).map_err(OvfError::io("remove", &plain))?;
+        }
+    }
+    Ok(Image {
+        file: name.to_owned(),
+        file_bytes: Some(files::length(&files::open_in(dir, name)?, name)?),
+        format: args.format.uri().to_owned(),
+        is_gzip: args.compress,
+    })
+}

@@ -1,0 +1,79 @@
+//! Opens and writes the files of a package or export.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use gantry_host::BulkWriter;
+use rustix::fs::{Mode, OFlags};
+
+use crate::error::OvfError;
+
+/// Bytes that are copied at once. Lower takes more calls; higher finds fewer holes.
+pub(crate) const PIECE_BYTES: usize = 64 * 1024;
+
+/// Whether a name from a stranger stays in its directory, and is no URL.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    !["", ".", ".."].contains(&name)
+        && !name.contains(|it: char| it.is_control() || "/\\:".contains(it))
+}
+
+/// Opens a regular file that is directly in `dir`.
+pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, OvfError> {
+    if !is_plain_name(name) {
+        let problem = "a reference must be a plain file name, without a directory or URL";
+        return Err(OvfError::invalid(name, problem));
+    }
+    // Without NONBLOCK, opening a pipe would wait forever.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let irregular = || OvfError::invalid(name, "it must be a regular file, not a link or device");
+    let failed = OvfError::io("open", Path::new(name));
+    let file = match rustix::fs::open(dir.join(name), flags, Mode::empty()) {
+        Err(rustix::io::Errno::LOOP) => return Err(irregular()),
+        opened => File::from(opened.map_err(|errno| failed(errno.into()))?),
+    };
+    if file.metadata().map_err(failed)?.is_file() { Ok(file) } else { Err(irregular()) }
+}
+
+pub(crate) fn length(file: &File, name: &str) -> Result<u64, OvfError> {
+    Ok(file.metadata().map_err(OvfError::io("read", Path::new(name)))?.len())
+}
+
+pub(crate) fn read_text(file: File, path: &Path, bytes_max: usize) -> Result<String, OvfError> {
+    let mut bytes = Vec::new();
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(OvfError::io("read", path))?;
+    if bytes.len() > bytes_max {
+        return Err(OvfError::invalid(path, format!("it must not exceed {bytes_max} bytes")));
+    }
+    String::from_utf8(bytes).map_err(|_| OvfError::invalid(path, "it must be text in UTF-8"))
+}
+
+/// Creates a file that only its owner can read, because disks contain secrets.
+pub(crate) fn create(path: &Path) -> Result<File, OvfError> {
+    let created = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
+    created.map_err(OvfError::io("create", path))
+}
+
+pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), OvfError> {
+    let written = write_sparse(&mut text.as_bytes(), &create(path)?);
+    written.map(drop).map_err(OvfError::io("write", path))
+}
+
+/// Fills a new file, with holes for zeros, and returns its length. Fails before the file system
+/// is full.
+pub(crate) fn write_sparse(from: &mut dyn Read, to: &File) -> io::Result<u64> {
+    let (writer, zeros) = (BulkWriter::sparse(to), vec![0; PIECE_BYTES]);
+    let (mut done, mut piece) = (0, Vec::with_capacity(PIECE_BYTES));
+    loop {
+        piece.clear();
+        let n_bytes = from.take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
+        if n_bytes == 0 {
+            return to.set_len(done).map(|()| done);
+        }
+        if piece != zeros[..n_bytes] {
+            writer.write(done, &piece)?;
+        }
+        done += n_bytes as u64;
+    }
+}

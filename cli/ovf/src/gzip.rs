@@ -1,0 +1,51 @@
+//! Runs `gzip`, confined, as a filter.
+
+use std::fs::File;
+use std::io::{self, PipeReader, Read, Seek};
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use gantry_host::{Command, Confined};
+
+/// How long gzip may produce nothing. Lower fails on busy disks; higher waits for one that hangs.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+
+/// The output of gzip. If gzip fails, so does reading the end.
+pub(crate) struct Gzip {
+    program: Option<Confined>,
+    output: PipeReader,
+}
+
+impl Gzip {
+    pub(crate) fn recognizes(file: &File) -> bool {
+        let mut head = [0; 3];
+        file.read_exact_at(&mut head, 0).is_ok() && head == [0x1f, 0x8b, 8]
+    }
+
+    pub(crate) fn compress(file: File) -> io::Result<Self> {
+        Self::start("-cn", file)
+    }
+
+    pub(crate) fn decompress(file: File) -> io::Result<Self> {
+        Self::start("-cd", file)
+    }
+
+    fn start(flags: &str, mut file: File) -> io::Result<Self> {
+        file.rewind()?;
+        let (output, pipe) = io::pipe()?;
+        let command = Command::new("/usr/bin/gzip").arg(flags).timeout(SILENCE_MAX);
+        let program = Confined::start(command, file.into(), pipe.into());
+        Ok(Self { program: Some(program.map_err(io::Error::other)?), output })
+    }
+}
+
+impl Read for Gzip {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let n_bytes = self.output.read(bytes)?;
+        if let Some(program) = self.program.take_if(|_| n_bytes == 0 && !bytes.is_empty()) {
+            program.end().map_err(io::Error::other)?;
+        }
+        self.program.iter().for_each(|program| program.progress().made());
+        Ok(n_bytes)
+    }
+}

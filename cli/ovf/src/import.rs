@@ -1,0 +1,150 @@
+//! From a package to an export.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use gantry_host::durable;
+use gantry_model::exports::CONFIG_BYTES_MAX;
+use gantry_model::names::InstanceName;
+use gantry_model::params::HypervisorKind;
+
+use crate::args::ImportArgs;
+use crate::error::OvfError;
+use crate::machine::Machine;
+use crate::staging::Staging;
+use crate::{Event, Report, archive, config, descriptor, disks, files, manifest, options};
+
+pub(crate) fn run(
+    args: &ImportArgs,
+    exports: &Path,
+    report: Report<'_>,
+) -> Result<PathBuf, OvfError> {
+    // Mistakes in the options are reported before a large package is unpacked.
+    options::apply(args, &mut Machine::default())?;
+    let output = args.output_dir.as_deref().unwrap_or(exports);
+    let staging = Staging::new(output)?;
+    args.name.iter().try_for_each(|name| staging.check_free(name.as_str()))?;
+    let (dir, ovf) = locate(&args.package, &staging, report)?;
+    let text = files::open_in(&dir, &ovf)?;
+    let text = files::read_text(text, Path::new(&ovf), descriptor::BYTES_MAX)?;
+    let mut machine = descriptor::read(&text).map_err(|why| OvfError::invalid(&ovf, why))?;
+    let had_disks = !machine.disks.is_empty();
+    let changed = changed_parameters(&machine);
+    options::apply(args, &mut machine)?;
+    let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
+    let name = name.map_err(|error| OvfError::invalid(&ovf, format!("{error}; use --name")))?;
+    machine.name = name.into();
+    machine
+        .check()
+        .and_then(|()| config_text(&machine))
+        .map_err(|it| OvfError::invalid(&ovf, it))?;
+    staging.check_free(&machine.name)?;
+    verify(&dir, &ovf, &machine, report)?;
+
+    let export = staging.dir().join(&machine.name);
+    create_dir(&export)?;
+    write_dumps(&dir, &mut machine, &export, report)?;
+    let text = config_text(&machine).map_err(|why| OvfError::invalid(&ovf, why))?;
+    let path = export.join(config::FILE);
+    durable::write(&path, text.as_bytes()).map_err(OvfError::io("write", &path))?;
+    let export = staging.publish(&[machine.name])?;
+
+    let mut warn = |text: String| report(Event::Warning(text));
+    if had_disks && machine.disks.iter().all(|disk| disk.image.is_none()) {
+        warn("The export contains no disk image of the package".to_owned());
+    }
+    if !changed.is_empty() {
+        warn(format!(
+            "The package sets hypervisor parameters that can give a guest access to the node; \
+             check them in config.ini: {changed:?}"
+        ));
+    }
+    let is_inside = |(new, all): (PathBuf, PathBuf)| new.starts_with(all);
+    if !export.canonicalize().ok().zip(exports.canonicalize().ok()).is_some_and(is_inside) {
+        warn(format!("Move the export to {} for `gnt-backup import`", exports.display()));
+    }
+    Ok(export)
+}
+
+fn create_dir(path: &Path) -> Result<(), OvfError> {
+    DirBuilder::new().mode(0o700).create(path).map_err(OvfError::io("create", path))
+}
+
+/// The directory with the files of the package, and the name of its descriptor.
+fn locate(
+    package: &Path,
+    staging: &Staging,
+    report: Report<'_>,
+) -> Result<(PathBuf, String), OvfError> {
+    let has_extension = |it: &str| package.extension().is_some_and(|x| x.eq_ignore_ascii_case(it));
+    if has_extension("ova") {
+        report(Event::Progress(format!("Unpacking {package:?}")));
+        // No instance has this name.
+        let dir = staging.dir().join(".package");
+        create_dir(&dir)?;
+        return archive::unpack(package, &dir).map(|ovf| (dir, ovf));
+    }
+    match package.parent().zip(package.file_name()).filter(|_| has_extension("ovf")) {
+        Some((dir, name)) => Ok((dir.to_owned(), name.to_string_lossy().into_owned())),
+        None => Err(OvfError::invalid(package, "the name of a package must end in .ovf or .ova")),
+    }
+}
+
+fn verify(dir: &Path, ovf: &str, machine: &Machine, report: Report<'_>) -> Result<(), OvfError> {
+    let images = machine.disks.iter().filter_map(|disk| Some(disk.image.as_ref()?.file.as_str()));
+    let used: Vec<&str> = images.chain([ovf]).collect();
+    used.iter().try_for_each(|name| files::open_in(dir, name).map(drop))?;
+    let companion = |extension: &str| {
+        let name = Path::new(ovf).with_extension(extension);
+        dir.join(&name).symlink_metadata().ok().map(|_| name.to_string_lossy().into_owned())
+    };
+    if let Some(name) = companion("cert") {
+        report(Event::Warning(format!("The signature in {name:?} is not verified")));
+    }
+    companion("mf").map_or(Ok(()), |name| manifest::verify(dir, &name, &used, report))
+}
+
+fn write_dumps(
+    dir: &Path,
+    machine: &mut Machine,
+    export: &Path,
+    report: Report<'_>,
+) -> Result<(), OvfError> {
+    for (index, disk) in machine.disks.iter_mut().enumerate() {
+        report(Event::Progress(format!("Writing disk {index}")));
+        let path = export.join(config::dump_name(index));
+        disk.capacity_bytes = disks::to_dump(dir, disk, &path)?;
+        // Ganeti's converter also wraps the dumps of OS scripts as if they were disks.
+        if index == 0 && disk.image.is_some() && disks::has_unknown_content(&path) {
+            let text = "Disk 0 has no partition table or known file system, so it may not boot";
+            report(Event::Warning(text.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+fn config_text(machine: &Machine) -> Result<String, String> {
+    let text = config::write(machine).to_text();
+    // Ganeti would take a carriage return for the end of a line.
+    let is_unsafe = |it: char| it.is_control() && it != '\n' && it != '\t';
+    if let Some(line) = text.split('\n').find(|line| line.contains(is_unsafe)) {
+        return Err(format!("{line:?} must not contain control characters"));
+    }
+    match text.len() <= CONFIG_BYTES_MAX {
+        true => Ok(text),
+        false => Err(format!("its parameters must not exceed {CONFIG_BYTES_MAX} bytes")),
+    }
+}
+
+/// The hypervisor parameters that differ from their defaults and may name files or programs.
+fn changed_parameters(machine: &Machine) -> Vec<String> {
+    let kind = machine.hypervisor.as_deref().and_then(HypervisorKind::from_word);
+    let specs = kind.map_or(&[][..], HypervisorKind::specs);
+    let is_risky = |(name, value): &(&String, &String)| {
+        let is_free = value.contains('/') || name.ends_with("_extra") || name.starts_with("extra_");
+        is_free && specs.iter().any(|it| it.name == *name && it.default.to_text() != **value)
+    };
+    let all = machine.hv_params.iter().chain(&machine.hv_defaults);
+    all.filter(is_risky).map(|(name, _)| name.clone()).collect()
+}

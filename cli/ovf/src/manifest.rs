@@ -1,0 +1,75 @@
+//! The `.mf` file of a package: one checksum per file.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+use ring::digest::{self, Algorithm};
+
+use crate::error::OvfError;
+use crate::files::{self, PIECE_BYTES};
+use crate::{Event, Report};
+
+/// Largest manifest: hundreds of files. Higher only takes more memory.
+const MANIFEST_BYTES_MAX: usize = 64 * 1024;
+
+/// The manifest for these files of `dir`.
+pub(crate) fn of(dir: &Path, names: &[String]) -> Result<String, OvfError> {
+    let line = |name: &String| {
+        checksum(dir, name, &digest::SHA256).map(|sum| format!("SHA256({name})= {sum}\n"))
+    };
+    names.iter().map(line).collect()
+}
+
+/// Checks all files that the manifest lists, and warns about those in `used` that it omits.
+pub(crate) fn verify(
+    dir: &Path,
+    manifest: &str,
+    used: &[&str],
+    report: Report<'_>,
+) -> Result<(), OvfError> {
+    let file = files::open_in(dir, manifest)?;
+    let text = files::read_text(file, Path::new(manifest), MANIFEST_BYTES_MAX)?;
+    let mut listed = BTreeMap::new();
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        let Some((algorithm, name, sum)) = entry(line) else {
+            let problem = format!("line {number} must be SHA1, SHA256 or SHA512(FILE)= CHECKSUM");
+            return Err(OvfError::invalid(manifest, problem));
+        };
+        listed.insert(name, (algorithm, sum));
+    }
+    for (name, (algorithm, sum)) in &listed {
+        report(Event::Progress(format!("Verifying the checksum of {name:?}")));
+        if !checksum(dir, name, algorithm)?.eq_ignore_ascii_case(sum) {
+            return Err(OvfError::Checksum { file: (*name).to_owned() });
+        }
+    }
+    for name in used.iter().filter(|name| !listed.contains_key(**name)) {
+        report(Event::Warning(format!("The manifest has no checksum for {name:?}")));
+    }
+    Ok(())
+}
+
+fn entry(line: &str) -> Option<(&'static Algorithm, &str, &str)> {
+    let (algorithm, rest) = line.split_once('(')?;
+    let (name, sum) = rest.rsplit_once(')')?;
+    let algorithm = match algorithm.trim() {
+        "SHA1" => &digest::SHA1_FOR_LEGACY_USE_ONLY,
+        // OpenSSL 3 prints the longer names.
+        "SHA256" | "SHA2-256" => &digest::SHA256,
+        "SHA512" | "SHA2-512" => &digest::SHA512,
+        _ => return None,
+    };
+    Some((algorithm, name, sum.trim().strip_prefix('=')?.trim()))
+}
+
+fn checksum(dir: &Path, name: &str, algorithm: &'static Algorithm) -> Result<String, OvfError> {
+    let mut file = files::open_in(dir, name)?;
+    let (mut sum, mut piece) = (digest::Context::new(algorithm), vec![0; PIECE_BYTES]);
+    loop {
+        match file.read(&mut piece).map_err(OvfError::io("read", Path::new(name)))? {
+            0 => return Ok(sum.finish().as_ref().iter().map(|it| format!("{it:02x}")).collect()),
+            n_bytes => sum.update(&piece[..n_bytes]),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! A hidden directory in which a result is built, so that it appears complete or not at all.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use gantry_host::durable;
+use tempfile::TempDir;
+
+use crate::error::OvfError;
+
+/// Dropping it removes everything that was not published.
+pub(crate) struct Staging {
+    hidden: TempDir,
+    output: PathBuf,
+    // After `hidden`, which has to be dropped first.
+    _created: Created,
+}
+
+/// Directories that did not exist before, innermost first.
+struct Created(Vec<PathBuf>);
+
+impl Drop for Created {
+    fn drop(&mut self) {
+        // Fails if they contain a result.
+        let _in_use = self.0.iter().try_for_each(fs::remove_dir);
+    }
+}
+
+impl Staging {
+    pub(crate) fn new(output: &Path) -> Result<Self, OvfError> {
+        let failed = OvfError::io("create a directory in", output);
+        let output = std::path::absolute(output).map_err(&failed)?;
+        let missing = output.ancestors().take_while(|dir| !dir.exists());
+        let created = Created(missing.map(Path::to_owned).collect());
+        durable::create_dir(&output).map_err(&failed)?;
+        let mut builder = tempfile::Builder::new();
+        let hidden = builder.prefix(".ovf-").permissions(Permissions::from_mode(0o700));
+        let hidden = hidden.tempdir_in(&output).map_err(&failed)?;
+        Ok(Self { hidden, output, _created: created })
+    }
+
+    /// An absolute path.
+    pub(crate) fn dir(&self) -> &Path {
+        self.hidden.path()
+    }
+
+    /// Fails early if publishing would.
+    pub(crate) fn check_free(&self, name: &str) -> Result<(), OvfError> {
+        let path = self.output.join(name);
+        if path.symlink_metadata().is_ok() { Err(OvfError::Exists { path }) } else { Ok(()) }
+    }
+
+    /// Moves all these entries to the output directory or none, and returns the last one's path.
+    pub(crate) fn publish(self, names: &[String]) -> Result<PathBuf, OvfError> {
+        let mut path = PathBuf::new();
+        for (n_moved, name) in names.iter().enumerate() {
+            path = self.output.join(name);
+            if let Err(error) = move_new(&self.dir().join(name), &path) {
+                for name in &names[..n_moved] {
+                    let _best_effort = fs::rename(self.output.join(name), self.dir().join(name));
+                }
+                return Err(match error.kind() {
+                    ErrorKind::AlreadyExists => OvfError::Exists { path },
+                    _ => OvfError::io("create", &path)(error),
+                });
+            }
+        }
+        durable::sync_parent(&path).map_err(OvfError::io("flush", &self.output))?;
+        Ok(path)
+    }
+}
+
+/// Claims the name first, because NFS has no rename that refuses to replace.
+fn move_new(from: &Path, to: &Path) -> io::Result<()> {
+    File::open(from)?.sync_all()?;
+    let is_dir = from.is_dir();
+    if is_dir { fs::create_dir(to) } else { File::create_new(to).map(drop) }?;
+    fs::rename(from, to).inspect_err(|_| {
+        let _best_effort = if is_dir { fs::remove_dir(to) } else { fs::remove_file(to) };
+    })
+}

@@ -1,0 +1,87 @@
+//! Exports become packages, and come back the same.
+
+use std::fs;
+
+use crate::rig::{Rig, config_in, content, names_in};
+
+const CONFIG: &str = "\
+[export]\nversion = 0\nos = noop\nos_label = debian+stable
+[instance]\nname = db.example\nhypervisor = kvm\ndisk_template = drbd\ntags = a b:c
+nic_count = 2
+nic0_mac = aa:00:00:00:00:01\nnic0_mode = routed\nnic0_link = 100\nnic0_ip = 192.0.2.7
+nic1_mac = aa:00:00:00:00:02\nnic1_network = lan\nnic1_name = <back>\nnic1_vlan = .12
+disk_count = 3
+disk0_dump = one\ndisk0_size = 2\ndisk0_name = root\ndisk0_mode = rw
+disk1_dump = two\ndisk1_size = 1\ndisk1_name = a&b\ndisk1_mode = ro
+disk2_dump = three\ndisk2_size = 1\ndisk2_name = efivars
+[backend]\nvcpus = 3\nminmem = 256\nmaxmem = 512\nauto_balance = False\nspindle_use = 2
+[hypervisor]\nfirmware = uefi\nkernel_path = \nkernel_args = \"a\" <b> &amp; 5%%
+[gantry_hypervisor_defaults]\nacpi = True
+[os]\nscript =  first\n\t\tsecond \nword = shadowed
+[os_private]\nword = hunter2
+";
+
+/// The guest has written the header of an image with a backing file to its second disk.
+fn rig() -> Rig {
+    let rig = Rig::new();
+    rig.write("in/config.ini", CONFIG);
+    rig.write("in/one", content());
+    rig.shell("qemu-img create -f qcow2 -F raw -b one two; truncate -s 1M two three");
+    rig
+}
+
+// covers: C259
+#[test]
+fn a_round_trip_keeps_parameters_interfaces_and_disks() {
+    for format in ["raw", "vmdk", "qcow2"] {
+        for options in ["", "--ova", "--compress", "--ova --compress"] {
+            let mut rig = rig();
+            let package = rig.run(&format!("export @in -f {format} {options}")).unwrap();
+            let export = rig.run(&format!("import {}", package.display())).unwrap();
+            let (mut old, new) = (config_in(&rig.path("in")), config_in(&export));
+            old.sections.get_mut("os").unwrap().remove("word");
+            for name in ["backend", "hypervisor", "gantry_hypervisor_defaults", "os"] {
+                assert_eq!(old.sections[name], new.sections[name]);
+            }
+            for name in ["export", "instance"] {
+                for (key, value) in old.section(name).filter(|it| !it.0.ends_with("_dump")) {
+                    assert_eq!(new.get(name, key), Some(value.as_str()), "{key}");
+                }
+            }
+            for ((_, old), (_, new)) in old.dumps().zip(new.dumps()) {
+                let old = fs::read(rig.path("in").join(old)).unwrap();
+                assert!(old == fs::read(export.join(new)).unwrap(), "{format} {options} {new}");
+            }
+        }
+    }
+}
+
+#[test]
+fn other_programs_can_read_the_package_and_find_no_secret() {
+    let mut rig = rig();
+    let package = rig.run("export @in/config.ini -f vmdk -n vm --output-dir @out").unwrap();
+    rig.shell("cd ../out; sha256sum -c vm.mf; qemu-img compare vm-disk0.vmdk ../in/one");
+    let text = fs::read_to_string(package).unwrap();
+    assert!(text.contains("gnt:") && !text.contains("hunter2") && !text.contains("word"));
+    rig.refuses("export @in -f vmdk -n vm --output-dir @out", "already exists");
+
+    rig.run("export @in -f vmdk -n vm --ova --external --output-dir @far").unwrap();
+    assert_eq!(names_in(&rig.path("far")), ["vm.ova"]);
+    assert_eq!(rig.shell("tar -tf ../far/vm.ova"), "vm.ovf\nvm.mf\nvm-disk0.vmdk\nvm-disk1.vmdk\n");
+    let text = rig.shell("tar -xOf ../far/vm.ova vm.ovf");
+    assert!(!text.contains("gnt") && text.contains("\"efi\""), "{text}");
+}
+
+#[test]
+fn only_complete_whole_disks_are_exported() {
+    let mut rig = rig();
+    rig.refuses("export @in -f cow", "use qcow2");
+    rig.edit("in/config.ini", "os = noop\nos_label", "os");
+    rig.run("export @in -f raw --output-dir @out").unwrap();
+    rig.shell("truncate -s 10K one");
+    rig.refuses("export @in -f raw", "gnt-backup export --raw");
+    rig.write("in/config.ini", CONFIG);
+    rig.refuses("export @in -f raw", "10240 bytes instead of 2097152");
+    rig.edit("in/config.ini", "= one", "= ../in/one");
+    rig.refuses("export @in -f raw", "plain file name");
+}

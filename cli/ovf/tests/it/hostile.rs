@@ -1,0 +1,93 @@
+//! Packages that reach outside themselves, or are damaged, are refused without leaving anything.
+
+use crate::rig::{Rig, descriptor};
+
+const IMPORT: &str = "import @in/vm.ovf";
+
+#[test]
+fn references_stay_in_the_package() {
+    let mut rig = Rig::with_package();
+    rig.shell("ln -s ../plain link; mkfifo pipe");
+    let absolute = rig.path("plain").display().to_string();
+    for (href, words) in [
+        ("../plain", "plain file name"),
+        (&absolute, "plain file name"),
+        ("http://192.0.2.1/a.vmdk", "plain file name"),
+        ("link", "regular file"),
+        ("pipe", "regular file"),
+        ("missing", "cannot open \"missing\""),
+    ] {
+        rig.write("in/vm.ovf", descriptor(href));
+        rig.refuses(IMPORT, words);
+    }
+    rig.write("in/vm.ovf", descriptor("a.vmdk"));
+    rig.shell("sha1sum --tag ../plain > vm.mf");
+    rig.refuses(IMPORT, "plain file name");
+}
+
+#[test]
+fn images_that_name_other_files_or_are_cut_short_are_refused() {
+    let mut rig = Rig::with_package();
+    for (script, words) in [
+        ("qemu-img create -f qcow2 -F raw -b ../plain x", "it has a backing file"),
+        ("qemu-img create -f qcow2 -o data_file=y x 1M", "its data is in another file"),
+        ("qemu-img create -f vmdk -o subformat=monolithicFlat x 1M", "only a descriptor"),
+        ("qemu-img convert -O qcow2 ../plain x; truncate -s 300K x", "its end is missing"),
+        ("echo '<html>' > x", "a text file"),
+    ] {
+        rig.shell(script);
+        rig.write("in/vm.ovf", descriptor("x"));
+        rig.refuses(IMPORT, words);
+    }
+    rig.shell("gzip -c a.vmdk | head -c -4 > x");
+    rig.edit("in/vm.ovf", "o:href", "o:compression='gzip' o:href");
+    rig.refuses(IMPORT, "cannot decompress \"x\"");
+}
+
+#[test]
+fn members_stay_in_the_archive() {
+    let mut rig = Rig::with_package();
+    rig.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
+    for (members, words) in [
+        ("../plain", "must be a regular file"),
+        ("$PWD/a.vmdk", "must be a regular file"),
+        ("soft", "must be a regular file"),
+        ("a.vmdk hard", "must be a regular file"),
+        ("--hard-dereference vm.ovf", "unique name"),
+        ("other.ovf", "one .ovf file, but has 2"),
+        ("a.vmdk; truncate -s 8K ../vm.ova", "incomplete"),
+        ("; yes | head -c 2000 > ../vm.ova", "not a tar archive"),
+    ] {
+        rig.shell(&format!("tar -Pcf ../vm.ova vm.ovf {members}"));
+        rig.refuses("import @vm.ova", words);
+    }
+    let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    header.set_size(0);
+    archive.append_data(&mut header, "n".repeat(2 << 20), std::io::empty()).unwrap();
+    rig.write("vm.ova", archive.into_inner().unwrap());
+    rig.refuses("import @vm.ova", "it is damaged");
+}
+
+#[test]
+fn descriptors_are_limited() {
+    let mut rig = Rig::with_package();
+    let good = descriptor("a.vmdk");
+    let with_os = |parameters: &str| {
+        let os =
+            format!("<OperatingSystem><Parameters>{parameters}</Parameters></OperatingSystem>");
+        good.replace("<References>", &format!("<GanetiSection>{os}</GanetiSection><References>"))
+    };
+    for (text, words) in [
+        (format!("<!DOCTYPE a [<!ENTITY b 'c'>]>{good}"), "DTD"),
+        (good.clone() + &" ".repeat(4 << 20), "must not exceed"),
+        ("<a>".repeat(100_000), "its XML is refused"),
+        (good.replace("Shop", "../up"), "use --name"),
+        (good.replace("2^20", "2^99"), "must be a size"),
+        (good.replace("VirtualSystem", "VirtualSystemCollection"), "each machine separately"),
+        (with_os("<a>b&#13;[hypervisor]</a>"), "control characters"),
+        (with_os(&format!("<a>{}</a>", "b".repeat(300_000))), "parameters must not exceed"),
+    ] {
+        rig.write("in/vm.ovf", text);
+        rig.refuses(IMPORT, words);
+    }
+}

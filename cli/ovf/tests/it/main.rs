@@ -1,0 +1,7 @@
+//! Runs the converter through its command line, with the real `qemu-img` and `gzip`.
+#![cfg(test)]
+
+mod export;
+mod hostile;
+mod import;
+mod rig;

@@ -1,0 +1,129 @@
+//! A temporary directory with `in`, the input, and `exports`, which does not exist yet.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use gantry_model::exports::ExportConfig;
+use gantry_ovf::{Event, OvfCommand, OvfError};
+
+#[derive(Parser)]
+struct Line {
+    #[command(subcommand)]
+    command: OvfCommand,
+}
+
+pub(crate) struct Rig {
+    root: tempfile::TempDir,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Two MiB, mostly zeros, with a boot signature.
+pub(crate) fn content() -> Vec<u8> {
+    let mut bytes = vec![0; 2 << 20];
+    bytes[510..512].copy_from_slice(&[0x55, 0xaa]);
+    bytes[1_500_000..1_500_005].copy_from_slice(b"hello");
+    bytes
+}
+
+/// A descriptor in VMware's style, whose first disk is `href`.
+pub(crate) fn descriptor(href: &str) -> String {
+    format!(
+        r#"<Envelope xmlns="urn:o" xmlns:o="urn:o" xmlns:r="urn:r">
+        <References><File o:id="f" o:href="{href}"/></References>
+        <DiskSection>
+          <Disk o:diskId="a" o:fileRef="f" o:capacity="${{size}}"/>
+          <Disk o:diskId="b" o:capacity="3" o:capacityAllocationUnits="byte * 2^20"/>
+        </DiskSection>
+        <DeploymentOptionSection>
+          <Configuration o:id="big"/><Configuration o:id="small" o:default="true"/>
+        </DeploymentOptionSection>
+        <VirtualSystem o:id="Shop"><VirtualHardwareSection>
+          <Item o:configuration="small">
+            <r:ResourceType>3</r:ResourceType><r:VirtualQuantity>2</r:VirtualQuantity></Item>
+          <Item o:configuration="big">
+            <r:ResourceType>3</r:ResourceType><r:VirtualQuantity>8</r:VirtualQuantity></Item>
+          <Item><r:ResourceType>4</r:ResourceType><r:VirtualQuantity>1</r:VirtualQuantity>
+            <r:AllocationUnits>GigaBytes</r:AllocationUnits></Item>
+          <Item><r:ResourceType>10</r:ResourceType><r:Connection>Bridged</r:Connection>
+            <r:Address>00505601AB02</r:Address></Item>
+          <EthernetPortItem><r:ResourceType>10</r:ResourceType>
+            <r:Connection>NAT</r:Connection></EthernetPortItem>
+          <Config o:key="firmware" o:value="efi"/>
+        </VirtualHardwareSection></VirtualSystem></Envelope>"#
+    )
+}
+
+pub(crate) fn config_in(export: &Path) -> ExportConfig {
+    ExportConfig::parse(&fs::read_to_string(export.join("config.ini")).unwrap()).unwrap()
+}
+
+pub(crate) fn names_in(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
+    let mut names: Vec<_> =
+        entries.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+impl Rig {
+    pub(crate) fn new() -> Self {
+        let rig = Self { root: tempfile::tempdir().unwrap(), warnings: Vec::new() };
+        fs::create_dir(rig.path("in")).unwrap();
+        rig
+    }
+
+    /// With the package `in/vm.ovf`, whose image is `in/a.vmdk`.
+    pub(crate) fn with_package() -> Self {
+        let rig = Self::new();
+        rig.write("plain", content());
+        rig.shell("qemu-img convert -O vmdk -o subformat=streamOptimized ../plain a.vmdk");
+        rig.write("in/vm.ovf", descriptor("a.vmdk"));
+        rig
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    pub(crate) fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::write(self.path(name), bytes).unwrap();
+    }
+
+    pub(crate) fn edit(&self, name: &str, old: &str, new: &str) {
+        let text = fs::read_to_string(self.path(name)).unwrap();
+        assert!(text.contains(old), "{old}");
+        self.write(name, text.replace(old, new));
+    }
+
+    /// Runs a script in `in`, and returns its output.
+    pub(crate) fn shell(&self, script: &str) -> String {
+        #[expect(clippy::disallowed_methods, reason = "makes and checks files independently")]
+        let mut shell = std::process::Command::new("/bin/sh");
+        let output = shell.args(["-ec", script]).current_dir(self.path("in")).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// A word that starts with `@` is a path in the temporary directory.
+    pub(crate) fn run(&mut self, line: &str) -> Result<PathBuf, OvfError> {
+        let word = |it: &str| it.strip_prefix('@').map_or(it.into(), |name| self.path(name));
+        let words = ["ovf"].into_iter().chain(line.split_whitespace()).map(word);
+        let command = Line::try_parse_from(words).unwrap().command;
+        gantry_ovf::run(&command, &self.path("exports"), &mut |event| {
+            if let Event::Warning(text) = event {
+                self.warnings.push(text);
+            }
+        })
+    }
+
+    /// The command fails with these words, and leaves all files as they were.
+    #[track_caller]
+    pub(crate) fn refuses(&mut self, line: &str, words: &str) {
+        let list = "find .. -type d -print -o -printf '%p %s %T@\n' | sort";
+        let before = self.shell(list);
+        let error = self.run(line).expect_err(words).to_string();
+        assert!(error.contains(words), "{error}");
+        assert_eq!(self.shell(list), before);
+    }
+}
