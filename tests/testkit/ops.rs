@@ -165,6 +165,7 @@ pub fn remove(name: &str) -> InstanceRemove {
         instance_name: instance_name(name),
         shutdown_timeout: SHUTDOWN_TIMEOUT.into(),
         ignore_failures: false,
+        serial: None,
     }
 }
 

@@ -132,7 +132,12 @@ impl Exports {
         // So that an import notices a copy that was cut short.
         for (key, file) in config.dumps() {
             let dump = dump_in(if is_new { &new } else { &done }, file)?;
-            complete.set("instance", format!("{key}_bytes"), dump.metadata()?.len());
+            let bytes = dump.metadata()?.len();
+            // A script may skip other disks, such as one for swap.
+            if bytes == 0 && key == "disk0_dump" {
+                return Err(io::Error::other("the export script wrote nothing for disk 0"));
+            }
+            complete.set("instance", format!("{key}_bytes"), bytes);
         }
         let text = complete.to_text();
         if is_new {

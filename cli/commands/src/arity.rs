@@ -131,7 +131,8 @@ fn expected(command: &Command) -> String {
         Some(0) => "no arguments".to_owned(),
         Some(most) if most == least => format!("{least} argument(s)"),
         Some(most) => format!("only {most} argument(s)"),
-        None => format!("at least {least} argument(s)"),
+        // It can be required unless an option is given.
+        None => format!("at least {} argument(s)", least.max(1)),
     }
 }
 

@@ -22,7 +22,14 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
     let (dump, failed) = (files::create(path)?, OvfError::io("write", path));
     if let Some(image) = &disk.image {
         let file = open_image(dir, image, path.parent().unwrap_or(path))?;
-        fill(image, &file, &dump, path)?;
+        // Nothing else tells that a raw image was cut short. Capacities are rounded up to MiB.
+        let is_raw = fill(image, &file, &dump, path)?;
+        let (found, whole) = (dump.metadata().map_err(&failed)?.len(), disk.capacity_bytes);
+        if is_raw && image.file_bytes.is_none() && found + MiB(1).bytes() <= whole {
+            let problem =
+                format!("it is shorter than its disk of {whole} bytes; copy the package again");
+            return Err(OvfError::invalid(&image.file, problem));
+        }
     }
     let bytes = dump.metadata().map_err(&failed)?.len().max(disk.capacity_bytes).max(1);
     let bytes = MiB(bytes.div_ceil(MiB(1).bytes())).bytes();
@@ -48,15 +55,16 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfErro
     unpack().map_err(OvfError::io("decompress", Path::new(&image.file)))
 }
 
-fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<(), OvfError> {
+/// Returns whether the image is raw.
+fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, OvfError> {
     // A guest can write the header of any format to its disk, so a raw image is never probed.
     if image.format == DiskFormat::Raw.uri() {
-        return copy(file, dump, path);
+        return copy(file, dump, path).map(|()| true);
     }
     let is_named_raw = image.file.trim_end_matches(".gz").ends_with(".raw");
     match probe(file).and_then(|found| found.to_raw(dump, path)) {
-        Ok(()) => Ok(()),
-        Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path),
+        Ok(()) => Ok(is_named_raw),
+        Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
         Err(StorageError::UnfitImage { problem, .. }) => {
             Err(OvfError::invalid(&image.file, format!("it {problem}")))
         }

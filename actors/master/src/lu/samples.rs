@@ -159,7 +159,7 @@ pub(super) fn with_mirrored_down() -> Rig {
 
 pub(super) fn remove() -> InstanceRemove {
     let (shutdown_timeout, ignore_failures) = (SHUTDOWN_TIMEOUT, false);
-    InstanceRemove { instance_name: web1(), shutdown_timeout, ignore_failures }
+    InstanceRemove { instance_name: web1(), shutdown_timeout, ignore_failures, serial: None }
 }
 
 pub(super) fn failover() -> InstanceFailover {

@@ -55,6 +55,9 @@ opcode! {
         serial: Option<u64>,
         /// Only its description is offered or withdrawn, for a dry run there. It may be running.
         preview: bool,
+        /// An offer marks the instance offline, which it must not be yet, so that only one move
+        /// can own the mark. A withdrawal removes the mark.
+        mark: bool,
     }
     only {
         mode: "remote",

@@ -123,6 +123,8 @@ opcode! {
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Go on when the guest cannot be stopped or a disk cannot be removed.
         ignore_failures: bool,
+        /// Fail if the instance no longer has this serial. Not in Ganeti.
+        serial: Option<u64>,
     }
 }
 

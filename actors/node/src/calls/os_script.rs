@@ -229,6 +229,7 @@ async fn run(
     if failure.is_some() {
         await_end(env, &log).await;
     }
+    on_log(env, &log, cut_to_limit).await?;
     let (script, os) = (call.script.as_str(), &call.os);
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
@@ -312,6 +313,16 @@ async fn watch(
             show_output(call, env, n_shown, false).await;
         }
         before = now;
+    }
+}
+
+/// A script can print much more between two looks.
+fn cut_to_limit(log: &Path) -> io::Result<()> {
+    match log.metadata() {
+        Ok(about) if about.len() > LOG_BYTES_MAX => {
+            std::fs::File::options().write(true).open(log)?.set_len(LOG_BYTES_MAX)
+        }
+        _ => Ok(()),
     }
 }
 

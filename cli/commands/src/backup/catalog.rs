@@ -1,19 +1,19 @@
 //! `gantry backup catalog`
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use gantry_model::backups::BackupInfo;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::query::{Cell, FieldKind, Resource};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_query;
 use crate::options::{ListArgs, OpOptions, UnitsArgs};
-use crate::records::records;
+use crate::records::{Record, records};
 use crate::repository::RepositoryArg;
 use crate::rows::{Column, column, show_usual_rows_in};
 
@@ -73,11 +73,14 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 /// An instance whose backups always fail has no row that could look old.
 async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(), CommandError> {
-    let saved: BTreeSet<_> =
-        rows.iter().filter_map(|it| Some(it.instance.as_ref()?.as_str())).collect();
-    let table = ctx.client().await?.query(Resource::Instance, &["name"], &[]).await?;
-    let names = records(&table).map(|row| row.text("name").to_string());
-    let missing: Vec<_> = names.filter(|name| !saved.contains(name.as_str())).collect();
+    let saved: BTreeMap<_, _> =
+        rows.iter().filter_map(|it| Some((it.instance.as_ref()?.as_str(), it.id.0))).collect();
+    let table = ctx.client().await?.query(Resource::Instance, &["name", "ctime"], &[]).await?;
+    // An older backup belongs to an earlier instance with that name.
+    let lacks_one = |row: &Record<'_>| {
+        saved.get(row.text("name").as_str()).copied() < row.value("ctime").and_then(Value::as_u64)
+    };
+    let missing: Vec<_> = records(&table).filter(lacks_one).map(|row| row.text("name")).collect();
     if missing.is_empty() {
         return Ok(());
     }

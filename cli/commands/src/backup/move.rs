@@ -105,8 +105,10 @@ pub(crate) struct Args {
 /// One instance on its way.
 struct Move {
     name: InstanceName,
-    /// `up`, `down` or `offline`, before the move.
+    /// `up`, `down` or `offline`, just before the move.
     admin_state: String,
+    /// Its serial once it is offered.
+    serial: Option<u64>,
     /// Without the handshake.
     create: InstanceCreate,
 }
@@ -166,7 +168,8 @@ fn creation(
 
 impl Move {
     fn prepare(&self, offer: PrivateParams) -> BackupPrepare {
-        BackupPrepare { instance_name: self.name.clone(), offer, serial: None, preview: false }
+        let (instance_name, serial) = (self.name.clone(), self.serial);
+        BackupPrepare { instance_name, offer, serial, preview: false, mark: false }
     }
 
     /// `offered` is the result of an offer with that secret.
@@ -191,18 +194,20 @@ impl Move {
         checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
     }
 
-    fn mark(&self, offline: bool) -> OpRequest {
-        let op = InstanceSetParams::new(self.name.clone());
-        InstanceSetParams { offline: Some(offline), ..op }.into()
+    /// Earlier moves and the question may have taken long.
+    async fn refresh(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        let names = [self.name.to_string()];
+        let table = ctx.client().await?.query(Resource::Instance, &["admin_state"], &names).await?;
+        self.admin_state = records(&table).map(|row| row.text("admin_state")).collect();
+        Ok(())
     }
 
-    /// Returns the serial of the instance that was copied.
     async fn copy(
-        &self,
+        &mut self,
         ctx: &mut Context<'_>,
         other: &mut Destination,
         timeout: Millis,
-    ) -> Result<Option<u64>, CommandError> {
+    ) -> Result<(), CommandError> {
         let secret = new_secret();
         let shutdown = InstanceShutdown {
             instance_name: self.name.clone(),
@@ -211,24 +216,21 @@ impl Move {
             force: false,
             ignore_offline_nodes: false,
         };
-        let stops = [shutdown.into(), self.mark(true)];
-        let stops = stops.into_iter().filter(|_| self.admin_state != "offline");
-        let offered =
-            job(ctx, stops.chain([self.prepare(secret.clone()).into()]).collect()).await?;
-        job_in(ctx, other, self.import(&secret, &offered)).await?;
-        Ok(offered["serial"].as_u64())
+        let mark = self.admin_state != "offline";
+        let offer = BackupPrepare { mark, ..self.prepare(secret.clone()) }.into();
+        let ops = mark.then(|| shutdown.into()).into_iter().chain([offer]);
+        let offered = job(ctx, ops.collect()).await?;
+        self.serial = offered["serial"].as_u64();
+        job_in(ctx, other, self.import(&secret, &offered)).await
     }
 
-    /// The new instance is stopped, even if its job ends later.
+    /// The new instance is stopped, even if its job ends later. Only the mark of this move is
+    /// removed: another one may stand for a guest that runs elsewhere, and prevents the start.
     async fn take_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
-        let names = [self.name.to_string()];
-        let table = ctx.client().await?.query(Resource::Instance, &["admin_state"], &names).await?;
-        if records(&table).any(|row| row.text("admin_state") == "offline") {
-            // The offer also ends with the next start.
-            let _withdrawn = job(ctx, vec![self.prepare(PrivateParams::default()).into()]).await;
-            if self.admin_state != "offline" {
-                job(ctx, vec![self.mark(false)]).await?;
-            }
+        if self.serial.is_some() {
+            let mark = self.admin_state != "offline";
+            let withdraw = BackupPrepare { mark, ..self.prepare(PrivateParams::default()) };
+            job(ctx, vec![withdraw.into()]).await?;
         }
         if self.admin_state == "up" {
             job(ctx, vec![InstanceStartup::new(self.name.clone()).into()]).await?;
@@ -237,38 +239,35 @@ impl Move {
     }
 
     async fn run(
-        &self,
+        &mut self,
         ctx: &mut Context<'_>,
         other: &mut Destination,
         args: &Args,
     ) -> Result<(), CommandError> {
-        let (name, new_name) = (&self.name, &self.create.instance_name);
+        let (name, new_name) = (self.name.clone(), self.create.instance_name.clone());
         ctx.say(&format!("Checking that the other cluster can take instance {name}"))?;
         let untouched = format!("instance {name} was not touched");
+        self.refresh(ctx).await?;
         self.check(ctx, other).await.map_err(|error| error.hint(untouched))?;
         ctx.say(&format!("Moving instance {name}"))?;
         ctx.hint_if_interrupted = Some(format!(
             "if {name} is still here, cancel the job in the other cluster, remove {new_name} \
              there, and set {name} online here; otherwise start it there"
         ));
-        let serial = match self.copy(ctx, other, args.shutdown_timeout).await {
-            Ok(serial) => serial,
-            Err(error) => {
-                return Err(error.hint(match self.take_back(ctx).await {
-                    Ok(()) => {
-                        format!("instance {name} stays here, and is {} again", self.admin_state)
-                    }
-                    Err(_) => format!("instance {name} stays here, but may be offline or stopped"),
-                }));
-            }
-        };
+        if let Err(error) = self.copy(ctx, other, args.shutdown_timeout).await {
+            return Err(error.hint(match self.take_back(ctx).await {
+                Ok(()) => format!("instance {name} stays here, and is {} again", self.admin_state),
+                Err(_) => format!("instance {name} stays here, but may be offline or stopped"),
+            }));
+        }
         let remove = InstanceRemove {
             instance_name: name.clone(),
             shutdown_timeout: args.shutdown_timeout.into(),
             ignore_failures: false,
+            serial: self.serial,
         };
         let remove = (!args.keep_source_instance).then(|| remove.into());
-        let withdraw = BackupPrepare { serial, ..self.prepare(PrivateParams::default()) };
+        let withdraw = self.prepare(PrivateParams::default());
         let ops = [withdraw.into()].into_iter().chain(remove);
         job(ctx, ops.collect()).await.map_err(|error| {
             error.hint(format!(
@@ -320,8 +319,7 @@ async fn move_all(
         full_names::instances(ctx, &args.instances).await?.into_iter().collect();
     let texts: Vec<_> = names.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &texts);
-    let (client, fields) =
-        (ctx.client().await?, ["name", "admin_state", "disk_template", "nic.names"]);
+    let (client, fields) = (ctx.client().await?, ["name", "disk_template", "nic.names"]);
     let table = client.query(Resource::Instance, &fields, &texts).await?;
     ctx.swap_cluster(other);
     let found = look_at_other(ctx, args).await;
@@ -346,7 +344,7 @@ async fn move_all(
                 CommandError::argument(text).hint("choose a name with --dest-instance-name")
             );
         }
-        moves.push(Move { name: name.clone(), admin_state: row.text("admin_state"), create });
+        moves.push(Move { name: name.clone(), admin_state: String::new(), serial: None, create });
     }
     if !args.force {
         let fate = if args.keep_source_instance { "stay offline" } else { "are removed" };
@@ -358,7 +356,7 @@ async fn move_all(
         );
         ask(ctx, &question, "Move the instances").await?;
     }
-    for one in &moves {
+    for one in &mut moves {
         one.run(ctx, other, args).await?;
     }
     ctx.set_document(json!({ "cluster": cluster.name, "moved": texts }));

@@ -6,6 +6,7 @@ use gantry_model::images::image_of;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
+use gantry_model::os::whole;
 use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
 use gantry_model::units::{MiB, Millis};
@@ -262,11 +263,18 @@ impl Args {
             like::fill(given, other.hvparams);
         }
         like::fill(&mut new.backend_parameters.get_or_insert_default().0, other.beparams);
-        let takes_image = self.image.is_none() && !new.disks.is_empty();
-        other.osparams.retain(|(key, _)| key != "os-image" || takes_image);
         let osparams = &mut new.os_parameters.get_or_insert_default().0;
+        let names_file = self.image.is_some() || osparams.iter().any(|(key, _)| key == "os-image");
+        let own_os = Some(other.os.clone()).filter(|os| !os.is_empty());
+        let is_replaced = names_file && image_of(&other.os).is_some();
+        self.os_type = self.os_type.take().or(own_os.filter(|_| !is_replaced));
+        let os = self.os_type.as_deref().unwrap_or_default();
+        let takes_image =
+            !names_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
+        // Another OS has other parameters.
+        let is_same_os = whole(os) == whole(&other.os);
+        other.osparams.retain(|(key, _)| if key == "os-image" { takes_image } else { is_same_os });
         like::fill(osparams, other.osparams);
-        self.os_type = self.os_type.take().or(Some(other.os).filter(|os| !os.is_empty()));
         // Like the other one, it has nothing to install.
         self.no_install |= self.image.is_none()
             && self.os_type.is_none()

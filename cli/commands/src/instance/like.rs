@@ -3,6 +3,7 @@
 //! Deliberately absent: the data on its disks, its addresses, its nodes, and its private
 //! parameters.
 
+use gantry_model::images::image_of;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
@@ -95,6 +96,9 @@ fn read(row: &Record<'_>) -> Option<Definition> {
         set.map(|(key, value)| (key.clone(), KeyValue::Text(text(value)))).collect()
     };
     let tags = row.items("tags").iter().map(leaf);
+    // The column shows the file of an instance that has no OS like a stored image.
+    let has_file = row.value("custom_osparams").is_some_and(|all| all.get("os-image").is_some());
+    let os = row.value("os").map(text).filter(|os| !has_file || image_of(os).is_none());
     Some(Definition {
         template: parse_template(&row.text("disk_template")).ok()?,
         disks: (0..row.items("disk.sizes").len()).map(disk).collect::<Option<_>>()?,
@@ -102,7 +106,7 @@ fn read(row: &Record<'_>) -> Option<Definition> {
         hypervisor: row.text("hypervisor"),
         hvparams: parameters("custom_hvparams"),
         beparams: parameters("custom_beparams"),
-        os: row.value("os").map(text).unwrap_or_default(),
+        os: os.unwrap_or_default(),
         osparams: parameters("custom_osparams"),
         tags: tags.filter(|tag| !tag.starts_with(HOME_TAG)).collect(),
     })

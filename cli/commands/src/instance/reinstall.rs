@@ -15,9 +15,8 @@ use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Reinstall instances
 ///
-/// The first disk of each instance is overwritten with an image: the one given with os-image, or
-/// the one that the instance was installed from. All data on this disk is lost. The instances must
-/// be stopped.
+/// The OS is installed again: its image is copied to the first disk, or its create script runs. All
+/// data on the disks that it writes to is lost. The instances must be stopped.
 ///
 /// Example: gantry instance reinstall -O os-image=/srv/debian.raw web1
 #[derive(Clone, Debug, clap::Args)]
@@ -36,7 +35,7 @@ pub(crate) struct Args {
     /// Choose the OS or image from a list
     #[arg(long, conflicts_with = "os_type")]
     select_os: bool,
-    /// OS parameters; os-image=PATH names the image
+    /// OS parameters that change; os-image=PATH names the image, and KEY=default removes one
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
     #[command(flatten)]

@@ -51,6 +51,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         instance_name: name,
         shutdown_timeout: args.shutdown_timeout.into(),
         ignore_failures: args.ignore_failures,
+        serial: None,
     };
     let request = ctx.request(op, &args.job.op());
     run_one(ctx, request, args.job.submit).await?;

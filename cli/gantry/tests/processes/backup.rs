@@ -105,7 +105,7 @@ fn the_scripts_of_the_os_write_and_read_the_dump() {
 #[test]
 fn private_parameters_are_exported_only_on_request() {
     let cluster = Cluster::of_one();
-    define(&cluster, 1, "", r#"printf %s "$OSP_KEY" 1<>"$IMPORT_DEVICE""#);
+    define(&cluster, 1, "echo dump", r#"printf %s "$OSP_KEY" 1<>"$IMPORT_DEVICE""#);
     run(&cluster, "os modify -O key=usual tiny").success();
     add(&cluster, "-o tiny --no-nics --os-parameters-private key=sesame");
     let config = || std::fs::read_to_string(exports(&cluster, 1).join("web1.t/config.ini"));
@@ -276,4 +276,14 @@ fn an_export_returns_from_an_ova() {
     run(&cluster, &format!("ovf import -n web2.t {package}")).success();
     run(&cluster, "backup import -t file web2.t").success();
     assert!(content(&cluster, "web2.t") == data);
+}
+
+#[test]
+fn an_instance_is_not_removed_after_an_empty_dump() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "", "");
+    let data = add(&cluster, "-o tiny");
+    let refused = run(&cluster, "backup export -f --remove-instance -n node1.t web1.t");
+    assert!(refused.failure(1).contains("wrote nothing"), "{refused}");
+    assert!(content(&cluster, "web1.t") == data && !listed(&cluster).contains("web1.t"));
 }

@@ -257,3 +257,41 @@ fn an_image_with_a_password_in_its_url_is_refused() {
     let refused = add(&Cluster::of_one(), "--image https://me:sesame@127.0.0.1/a.raw");
     assert!(refused.failure(1).contains("without a password"));
 }
+
+#[test]
+fn an_instance_like_one_from_a_file_gets_that_file() {
+    let cluster = Cluster::of_one();
+    let (dir, state_dir) = (cluster.place.join("images"), &cluster.node(1).state_dir);
+    let image = dir.join("base.raw");
+    std::fs::create_dir_all(&dir).expect("made");
+    let data = [0x55, 0xaa].repeat(2048);
+    std::fs::write(&image, &data).expect("written");
+    std::fs::write(state_dir.join("image-paths"), format!("{}\n", dir.display())).expect("written");
+    add(&cluster, &format!("--image {}", image.display())).success();
+    run(&cluster, "instance add --no-start --like web1.t web2.t").success();
+    assert!(crate::backup::content(&cluster, "web2.t").starts_with(&data));
+}
+
+#[test]
+fn a_parameter_is_checked_when_it_is_stored() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "");
+    add(&cluster, "-o tiny+big").success();
+    for (line, why) in [
+        ("os modify -O colour=red tiny+big", "no parameter colour"),
+        ("os modify --os-parameters-private colour=red tiny", "no parameter colour"),
+        ("instance modify -O colour=red web1.t", "no parameter colour"),
+        ("instance modify -O fs-type=xfs web1.t", "only ext4"),
+    ] {
+        assert!(run(&cluster, line).failure(1).contains(why), "{line}");
+    }
+}
+
+#[test]
+fn a_reinstall_removes_parameters_on_request() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, r#"echo "told $OSP_KEY$OSP_WORD.""#);
+    add(&cluster, "-o tiny+big -O key=own --os-parameters-private word=sesame").success();
+    let again = run(&cluster, "instance reinstall -f -O key=default,word=default web1.t");
+    assert!(again.success().contains("told ."), "{again}");
+}

@@ -171,3 +171,16 @@ fn of_a_running_guest_only_the_changes_are_read() {
     run(&cluster, "backup restore -t file --no-start --from web1.t web2.t").success();
     assert!(content(&cluster, "web2.t") == content(&cluster, "web1.t"));
 }
+
+#[test]
+fn the_backup_of_a_removed_instance_does_not_count_for_a_new_one_of_its_name() {
+    let cluster = with_instance(1);
+    let old = back_up(&cluster, "first");
+    assert!(!run(&cluster, "backup catalog").to_string().contains("no backup here"));
+    run(&cluster, "instance remove -f web1.t").success();
+    run(&cluster, "instance add -t file -s 4M --no-install --no-nics -H fake web1.t").success();
+    assert!(run(&cluster, "backup catalog").to_string().contains("no backup here: web1.t"));
+    assert!(run(&cluster, "backup restore-disks -f web1.t").failure(1).contains("--from web1.t"));
+    run(&cluster, "backup restore-disks -f --from web1.t web1.t").success();
+    assert!(content(&cluster, "web1.t") == old);
+}

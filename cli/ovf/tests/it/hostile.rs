@@ -91,3 +91,11 @@ fn descriptors_are_limited() {
         rig.refuses(IMPORT, words);
     }
 }
+
+#[test]
+fn a_raw_image_that_is_shorter_than_its_disk_is_refused() {
+    let mut rig = Rig::with_package();
+    rig.shell("head -c 600000 ../plain > x.raw");
+    rig.write("in/vm.ovf", descriptor("x.raw").replace("${size}", "2097152"));
+    rig.refuses(IMPORT, "shorter than its disk of 2097152 bytes");
+}

@@ -4,6 +4,7 @@
 //! changed, which include all new ones of Gantry, are in a section that Ganeti ignores.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::DiskKind;
 use gantry_model::errors::Fault;
 use gantry_model::exports::section::{BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED};
 use gantry_model::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
@@ -12,7 +13,9 @@ use gantry_model::names::InstanceName;
 use gantry_model::objects::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
 };
-use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest};
+use gantry_model::opcodes::{
+    CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest, PARAMETER_DEFAULT,
+};
 use gantry_model::params::{
     BackendOverrides, CLUSTER_ONLY, GivenParams, HvOverrides, HypervisorKind, ParameterSet as _,
 };
@@ -259,7 +262,9 @@ fn fill_os(
     }
     let names = config.private.names().filter(|name| !given.iter().any(|it| it == name));
     let revealed = |name: &str| Some((name.to_owned(), config.private.reveal(name)?.to_owned()));
-    op.osparams_private = op.osparams_private.with(&names.filter_map(revealed).collect());
+    let private = op.osparams_private.with(&names.filter_map(revealed).collect());
+    op.osparams_private = private.without_value(PARAMETER_DEFAULT);
+    op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }
 
 /// An instance that returns under its name also gets its MAC addresses back.
@@ -387,7 +392,15 @@ fn fill_disks(
         checked.map_err(|why| wrong_input(format!("disk {index}: {why}")))?;
         dumps.push(old.map(|old| old.file));
     }
-    if !exported.is_empty() {
+    // A move removes the original afterwards.
+    let holds_data = op.disk_template.rules().kind != DiskKind::Record;
+    let loses_data = !exported.is_empty() || (!holds_data && !dumps.is_empty());
+    if loses_data && op.mode == CreateMode::RemoteImport {
+        return Err(wrong_input(format!(
+            "with disk template {}, the instance would lose disks; choose another one",
+            op.disk_template
+        )));
+    } else if !exported.is_empty() {
         warnings.push(format!(" - WARNING: {} of the exported disks are left out", exported.len()));
     }
     Ok(dumps)

@@ -63,6 +63,7 @@ fn removal(op: &BackupExport) -> InstanceRemove {
         instance_name: op.instance_name.clone(),
         shutdown_timeout: op.shutdown_timeout,
         ignore_failures: op.ignore_remove_failures,
+        serial: None,
     }
 }
 

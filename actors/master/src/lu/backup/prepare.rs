@@ -5,6 +5,7 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
 use gantry_model::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
 use gantry_model::facts::{FactQuery, Facts};
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::config::{Contents, of_instance};
 use super::export::check_readable;
+use crate::lu::instance::check_serial;
 use crate::lu::mirror::Replicas;
 use crate::lu::{LogicalUnit, guest, wrong_input, wrong_state};
 
@@ -33,7 +35,6 @@ pub struct Plan {
 
 impl LogicalUnit for BackupPrepare {
     type Plan = Plan;
-    const UPDATES_CONFIG: bool = false;
 
     fn arguments(&self) -> Result<(), Fault> {
         let secret = self.offer.reveal(SECRET).unwrap_or_default();
@@ -41,6 +42,8 @@ impl LogicalUnit for BackupPrepare {
             return Err(wrong_input(format!(
                 "offer needs a random {SECRET} of at least {SECRET_CHARS_MIN} characters"
             )));
+        } else if self.mark && self.preview {
+            return Err(wrong_input("mark and preview cannot be used together"));
         }
         Ok(())
     }
@@ -56,12 +59,15 @@ impl LogicalUnit for BackupPrepare {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?.as_ref();
         let name = &instance.name;
-        if self.serial.is_some_and(|serial| serial != instance.serial.0) {
-            return Err(wrong_state(format!("instance {name} has changed since it was offered")));
-        }
+        check_serial(instance, self.serial)?;
         if !self.preview {
-            if instance.admin_state != AdminState::Offline {
-                return Err(wrong_state(format!("instance {name} must be marked offline")));
+            let marks = self.mark && self.offer.reveal(SECRET).is_some();
+            let needed = if marks { AdminState::Down } else { AdminState::Offline };
+            if instance.admin_state != needed {
+                let (needed, present) = (needed.as_str(), instance.admin_state.as_str());
+                return Err(wrong_state(format!(
+                    "instance {name} is marked {present}, not {needed}"
+                )));
             }
             guest::check_stopped(state, facts, instance, "move it to another cluster")?;
         }
@@ -89,18 +95,28 @@ impl LogicalUnit for BackupPrepare {
         let disks = if self.preview { Vec::new() } else { instance.volumes(node) };
         let replicas = Replicas::among(disks.clone(), node);
         let withdraw = Act::call(node, NodeExport::Withdraw { instance: instance.uuid });
-        let Some(config) = config.clone().map(Box::new) else {
-            return [vec![Step::new("withdraw the offer", withdraw)], replicas.follow()].concat();
+        let set = |state, expected| {
+            let (instance, change) = (instance.uuid, InstanceChange::AdminState(state));
+            Act::change(ConfigDelta::InstanceChange { instance, expected, change })
         };
+        let mark = |step: Step| Vec::from_iter(self.mark.then_some(step));
+        let Some(config) = config.clone().map(Box::new) else {
+            let online = Step::new("mark it online", set(AdminState::Down, Some(instance.serial)));
+            let withdraw = Step::new("withdraw the offer", withdraw);
+            return [vec![withdraw], replicas.follow(), mark(online)].concat();
+        };
+        let offline = Step::new("mark it offline", set(AdminState::Offline, Some(instance.serial)));
+        let offline = mark(offline.undone_by(set(AdminState::Down, None)));
         let secret = self.offer.clone();
         let offer = NodeExport::OfferAbroad { instance: instance.uuid, secret, config, disks };
         let offer = Step::new("offer the instance", Act::call(node, offer)).undone_by(withdraw);
-        [replicas.use_alone(), vec![offer]].concat()
+        [offline, replicas.use_alone(), vec![offer]].concat()
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
         let Plan { instance, address, authority, .. } = plan;
-        let (node, serial) = (instance.primary.to_string(), instance.serial.0);
+        let (node, serial) =
+            (instance.primary.to_string(), instance.serial.0 + u64::from(self.mark));
         Ok(json!({ "node": node, "address": address, "authority": authority, "serial": serial }))
     }
 }

@@ -36,6 +36,14 @@ fn pairs(
     } else if let Some(index) = op.disks.iter().find(|it| **it as usize >= n_disks.min(n_stored)) {
         return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
     }
+    let is_stored = |disk: &Disk| found.dump_bytes.contains_key(&disk.uuid.to_string());
+    if op.source.is_none() && !instance.disks.iter().any(is_stored) {
+        return Err(wrong_input(format!(
+            "the backup was made of other disks, perhaps those of an earlier instance with this \
+             name; --from {} restores it anyway",
+            instance.name
+        )));
+    }
     let chosen =
         (0..).zip(&instance.disks).filter(|it| op.disks.is_empty() || op.disks.contains(&it.0));
     let pair = |(index, disk): (u32, &Disk)| {

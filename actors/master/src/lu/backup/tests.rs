@@ -9,8 +9,8 @@ use crate::lu::rig::{Rig, all_steps};
 use crate::lu::samples::backups::with_repository;
 use crate::lu::samples::disks::with_drbd;
 use crate::lu::samples::exports::{
-    export, import, preview, with_export, with_helpers, with_kvm, with_offline, with_running,
-    zeroing_export,
+    claim, export, import, prepare, preview, remote_import, with_export, with_helpers, with_kvm,
+    with_offline, with_running, zeroing_export,
 };
 use crate::lu::samples::model::op;
 
@@ -184,4 +184,28 @@ fn kvm_refuses_a_read_only_disk_before_it_is_made() {
     rig.nodes.exports.values_mut().for_each(|config| config.set("instance", "disk1_mode", "ro"));
     let op = import(json!({ "hypervisor": "kvm", "start": false }));
     assert!(refusal(&rig, &op).contains("mode of disk 1"));
+}
+
+#[test]
+fn a_move_is_refused_if_it_would_lose_a_disk() {
+    let records = json!({ "disk_template": "fake-mirrored", "snode": "node2" });
+    for fields in [json!({ "disk_template": "diskless" }), records] {
+        let text = refusal(&with_export(), &remote_import(fields));
+        assert!(text.contains("would lose disks"), "{text}");
+    }
+}
+
+#[test]
+fn a_move_cannot_claim_an_instance_that_is_marked_offline() {
+    assert!(refusal(&with_offline(), &claim()).contains("marked offline, not down"));
+}
+
+#[test]
+fn a_move_neither_releases_nor_removes_an_instance_that_has_changed() {
+    let rig = with_offline();
+    let serial = rig.state.instances.values().next().expect("one").serial.0 - 1;
+    let remove = op("INSTANCE_REMOVE", json!({ "instance_name": "web1", "serial": serial }));
+    for op in [prepare(json!({ "mark": true, "serial": serial })), remove] {
+        assert!(refusal(&rig, &op).contains("has changed"));
+    }
 }

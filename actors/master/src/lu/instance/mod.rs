@@ -43,3 +43,16 @@ pub(super) use self::create::check_disk;
 
 pub(super) use growth::check_finished;
 pub(super) use osparams::OS_IMAGE;
+
+/// Nobody has started or changed it since it had this serial.
+pub(super) fn check_serial(
+    instance: &gantry_model::objects::Instance,
+    serial: Option<u64>,
+) -> Result<(), gantry_model::errors::Fault> {
+    match serial.is_none_or(|serial| serial == instance.serial.0) {
+        true => Ok(()),
+        false => {
+            Err(super::wrong_state(format!("instance {} has changed meanwhile", instance.name)))
+        }
+    }
+}

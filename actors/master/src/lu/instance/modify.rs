@@ -20,6 +20,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
+use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
@@ -56,6 +57,8 @@ pub struct Plan {
     detached: Vec<DetachedDisk>,
     /// The new disks that exist already.
     attached: Vec<DiskUuid>,
+    /// Lets the OS check its parameters.
+    verify: Option<Step>,
     /// What happens to existing disks before new ones are created.
     before: Vec<Step>,
     /// What fills the new disks.
@@ -135,6 +138,13 @@ fn unless_forced(
     }
 }
 
+/// Whether there is something for the OS to check. A parameter can always be removed.
+fn sets_os(op: &InstanceSetParams) -> bool {
+    op.os_name.is_some()
+        || op.osparams.iter().flatten().any(|(_, value)| value != PARAMETER_DEFAULT)
+        || op.osparams_private.clone().without_value(PARAMETER_DEFAULT).names().next().is_some()
+}
+
 /// The disks that only the first instance has.
 fn only_in<'a>(one: &'a Instance, other: &'a Instance) -> impl Iterator<Item = &'a Disk> {
     one.disks.iter().filter(|disk| other.disks.iter().all(|kept| kept.uuid != disk.uuid))
@@ -181,8 +191,7 @@ impl LogicalUnit for InstanceSetParams {
             queries.extend(
                 [FactQuery::Node, guest::guest_query(instance)].map(|q| (instance.primary, q)),
             );
-            queries
-                .extend(self.os_name.iter().map(|_| (instance.primary, FactQuery::OsDefinitions)));
+            queries.extend(sets_os(self).then_some((instance.primary, FactQuery::OsDefinitions)));
         }
         Ok(queries)
     }
@@ -205,9 +214,11 @@ impl LogicalUnit for InstanceSetParams {
         let mut plan = changed(self, state, facts)?;
         super::snapshots::check_none(&plan.old, only_in(&plan.old, &plan.new))?;
         crate::lu::exclusive::check(state, plan.new.nodes(), plan.changed())?;
-        if self.os_name.is_some() {
-            let checked =
-                os::check_change((state, facts), (&plan.new, &plan.node), self.force_variant);
+        if sets_os(self) {
+            // A variant that was forced once stays accepted.
+            let force_variant = self.force_variant || self.os_name.is_none();
+            let checked = os::check_change((state, facts), (&plan.new, &plan.node), force_variant);
+            let checked = checked.map(|verify| plan.verify = verify.filter(|_| !self.force));
             plan.lines.extend(unless_forced(self, &plan.node, checked)?);
         }
         if !plan.changes_guest() {
@@ -235,7 +246,8 @@ impl LogicalUnit for InstanceSetParams {
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
         let Plan { old, new, node, .. } = plan;
-        let mut steps = Vec::from_iter(links::reserve(new, plan.changed(), Some(old)));
+        let mut steps = Vec::from_iter(plan.verify.clone());
+        steps.extend(links::reserve(new, plan.changed(), Some(old)));
         steps.extend(plan.before.iter().cloned());
         for disk in plan.created() {
             steps.push(create_disk(new, node, disk));
@@ -296,6 +308,7 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
         touched: Vec::new(),
         detached: Vec::new(),
         attached: Vec::new(),
+        verify: None,
         before: Vec::new(),
         copies: Vec::new(),
         switches: false,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, SecretParams};
 
 /// The OS parameter that names an image for disk 0.
@@ -18,6 +19,17 @@ fn refuse(text: String) -> Result<(), Fault> {
 pub(super) fn check_image(place: &str) -> Result<(), Fault> {
     gantry_model::images::check_place(place)
         .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
+}
+
+/// The private parameters after a change. A removal counts whichever way it is given.
+pub(super) fn changed_private<'a>(
+    old: &PrivateParams,
+    public: impl Iterator<Item = (&'a String, &'a String)>,
+    private: &PrivateParams,
+) -> PrivateParams {
+    let removed = public.filter(|(_, value)| *value == PARAMETER_DEFAULT);
+    let removed = removed.map(|(name, value)| (name.clone(), value.clone())).collect();
+    old.with(&removed).with(private).without_value(PARAMETER_DEFAULT)
 }
 
 /// What an instance or an opcode has of them: the names.

@@ -13,14 +13,16 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::images::{image_of, is_download};
 use gantry_model::objects::{AdminState, Disk, Instance, Node};
-use gantry_model::opcodes::{HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall};
+use gantry_model::opcodes::{
+    HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
+};
 use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::imaging::Imaging;
-use super::osparams::{OS_IMAGE, OsParams, check_image};
+use super::osparams::{OS_IMAGE, OsParams, changed_private, check_image};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input};
@@ -48,7 +50,10 @@ impl LogicalUnit for InstanceReinstall {
 
     fn arguments(&self) -> Result<(), Fault> {
         OsParams::new(&self.osparams, &self.osparams_private, &self.osparams_secret).check()?;
-        self.osparams.get(OS_IMAGE).map_or(Ok(()), |it| check_image(it))
+        self.osparams
+            .get(OS_IMAGE)
+            .filter(|it| *it != PARAMETER_DEFAULT)
+            .map_or(Ok(()), |it| check_image(it))
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -95,7 +100,11 @@ impl LogicalUnit for InstanceReinstall {
         let osparams = osparams(self, instance);
         self.os_type.iter().try_for_each(|os| os::check_allowed(state, os))?;
         let os = self.os_type.clone().unwrap_or_else(|| instance.os.clone());
-        let private = instance.osparams_private.with(&self.osparams_private);
+        let private = changed_private(
+            &instance.osparams_private,
+            self.osparams.iter(),
+            &self.osparams_private,
+        );
         let all = OsParams::new(&osparams, &private, &self.osparams_secret);
         all.check().and_then(|()| all.check_owner(&os))?;
         let differs = os != instance.os
@@ -184,6 +193,7 @@ fn osparams(op: &InstanceReinstall, instance: &Instance) -> BTreeMap<String, Str
         osparams.remove(OS_IMAGE);
     }
     osparams.extend(op.osparams.clone());
+    osparams.retain(|_, value| value != PARAMETER_DEFAULT);
     osparams
 }
 

@@ -15,7 +15,7 @@ use gantry_model::images::image_of;
 use gantry_model::metadata::Metadata;
 use gantry_model::node_calls::InstanceRunOsScript;
 use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node, Volume};
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, PARAMETER_DEFAULT};
 use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole};
 use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
 use gantry_model::steps::{Act, Step};
@@ -47,15 +47,31 @@ pub(super) fn check_allowed(state: &ClusterState, os: &str) -> Result<(), Fault>
     }
 }
 
-/// Whether the OS that an instance is given could be installed on it, with its parameters.
+/// Whether the OS of an instance could be installed on it, with its parameters. Returns the step
+/// that lets the OS check their values.
 pub(super) fn check_change(
     known: (&ClusterState, &Facts),
     (instance, node): (&Instance, &Node),
     force_variant: bool,
-) -> Result<(), Fault> {
-    if has_scripts(&instance.os, instance.disk_template, instance.disks.len()) {
-        let secret = SecretParams::default();
-        Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?;
+) -> Result<Option<Step>, Fault> {
+    if !has_scripts(&instance.os, instance.disk_template, instance.disks.len()) {
+        return Ok(None);
+    }
+    let secret = SecretParams::default();
+    Ok(Scripts::to_install(known, (instance, node), &secret, (force_variant, None))?.verify())
+}
+
+/// Whether the definitions on the master know these defaults. An OS may be installed later.
+pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Result<(), Fault> {
+    for definition in all.iter().filter(|it| usable(all, &it.name).is_ok_and(|used| used == *it)) {
+        let is_its = |os: &str| whole(os) == definition.name;
+        for (_, public) in op.osparams.iter().flatten().filter(|(os, _)| is_its(os)) {
+            let set = public.iter().filter(|(_, value)| *value != PARAMETER_DEFAULT);
+            check_parameters(definition, set.map(|(name, _)| name.as_str()))?;
+        }
+        for (_, private) in op.osparams_private_cluster.iter().flatten().filter(|it| is_its(it.0)) {
+            check_parameters(definition, private.clone().without_value(PARAMETER_DEFAULT).names())?;
+        }
     }
     Ok(())
 }
@@ -135,7 +151,14 @@ impl Scripts {
         }
         let public = guest::cluster(state)?.settings.os.filled(&instance.os, &instance.osparams);
         let hidden = scripts.call.private.names().chain(secret.names());
-        check_parameters(&definition, public.keys().map(String::as_str).chain(hidden))?;
+        let checked =
+            check_parameters(&definition, public.keys().map(String::as_str).chain(hidden));
+        checked.map_err(|fault| {
+            wrong_input(format!(
+                "{}; the value {PARAMETER_DEFAULT} removes a stored one",
+                fault.message
+            ))
+        })?;
         Ok(scripts)
     }
 

@@ -45,6 +45,10 @@ pub(in crate::lu) fn prepare(more: Value) -> OpCode {
     with_fields("BACKUP_PREPARE", json!({}), more)
 }
 
+pub(in crate::lu) fn claim() -> OpCode {
+    prepare(json!({ "offer": { "secret": "5e".repeat(16) }, "mark": true }))
+}
+
 pub(in crate::lu) fn preview() -> OpCode {
     prepare(json!({ "offer": { "secret": "5e".repeat(16) }, "preview": true }))
 }
@@ -56,9 +60,11 @@ pub(in crate::lu) fn with_offline() -> Rig {
     rig
 }
 
-fn remote_import() -> OpCode {
+pub(in crate::lu) fn remote_import(more: Value) -> OpCode {
     let handshake = json!({ "node": "n", "address": "a:1", "authority": "f", "secret": "s" });
-    import(json!({ "mode": "remote-import", "source_handshake": handshake }))
+    let mut fields = json!({ "mode": "remote-import", "source_handshake": handshake });
+    more.as_object().into_iter().flatten().for_each(|(key, it)| fields[key] = it.clone());
+    import(fields)
 }
 
 pub(in crate::lu) fn zeroing_export() -> OpCode {
@@ -93,9 +99,11 @@ pub(super) fn all() -> Vec<Sample> {
         named("export and remove", export(json!({ "remove_instance": true })), with_running()),
         named("export after zeroing", zeroing_export(), with_helpers()),
         named("offer", prepare(json!({ "offer": { "secret": "5e".repeat(16) } })), with_offline()),
+        named("mark and offer", claim(), with_stopped(DiskTemplate::Drbd)),
+        named("withdraw and unmark", prepare(json!({ "mark": true })), with_offline()),
         named("offer a preview", preview(), with_drbd()),
         named("withdraw an offer", prepare(json!({})), with_offline()),
-        named("import from another cluster", remote_import(), Rig::new()),
+        named("import from another cluster", remote_import(json!({})), Rig::new()),
         named("import", import(json!({})), with_export()),
         named("import anywhere", import(json!({ "pnode": null })), with_export()),
         named("list exports", op("BACKUP_QUERY", json!({})), with_export()),

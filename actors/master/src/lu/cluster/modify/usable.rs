@@ -11,7 +11,7 @@ use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
-use crate::lu::need;
+use crate::lu::{need, os};
 
 /// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
 /// nodes.
@@ -25,7 +25,12 @@ pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeU
     });
     let allocator =
         allocator_question(op).and_then(|question| Some((state.master?, question.into())));
-    of_nodes.chain(allocator).collect()
+    let definitions = state.master.filter(|_| sets_os_defaults(op));
+    of_nodes.chain(allocator).chain(definitions.map(|it| (it, FactQuery::OsDefinitions))).collect()
+}
+
+fn sets_os_defaults(op: &ClusterSetParams) -> bool {
+    op.osparams.is_some() || op.osparams_private_cluster.is_some()
 }
 
 /// Refuses what no node can use. Returns a warning for each node that cannot, or does not answer.
@@ -37,6 +42,9 @@ pub(super) fn check(
     let master = state.master.and_then(|master| state.nodes.get(&master));
     if let (Some(question), Some(master)) = (allocator_question(op), master) {
         need(facts, master, &question)?;
+    }
+    if let Some(master) = master.filter(|_| sets_os_defaults(op)) {
+        os::check_defaults(op, need(facts, master, &Question::os_definitions())?)?;
     }
     let Some(guest) = state.cluster.as_ref().and_then(|cluster| guest_with(op, cluster)) else {
         return Ok(Vec::new());

@@ -7,7 +7,7 @@ use gantry_model::params::SecretParams;
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
-use crate::lu::instance::osparams::{OS_IMAGE, OsParams, check_image};
+use crate::lu::instance::osparams::{OS_IMAGE, OsParams, changed_private, check_image};
 use crate::lu::parameters::change_hvparam;
 use crate::lu::{firmware, guest, wrong_input, wrong_state};
 
@@ -66,10 +66,15 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
         plan.note(format!("os/{name}"), value);
     }
     for name in op.osparams_private.names() {
-        plan.note(format!("os_private/{name}"), "<redacted>");
+        let is_removed = op.osparams_private.reveal(name) == Some(PARAMETER_DEFAULT);
+        plan.note(
+            format!("os_private/{name}"),
+            if is_removed { PARAMETER_DEFAULT } else { "<redacted>" },
+        );
     }
-    let private = plan.new.osparams_private.with(&op.osparams_private);
-    plan.new.osparams_private = private.without_value(PARAMETER_DEFAULT);
+    let public = op.osparams.iter().flatten();
+    plan.new.osparams_private =
+        changed_private(&plan.new.osparams_private, public, &op.osparams_private);
     let (new, secret) = (&plan.new, SecretParams::default());
     let all = OsParams::new(&new.osparams, &new.osparams_private, &secret);
     all.check().and_then(|()| all.check_owner(&new.os))
