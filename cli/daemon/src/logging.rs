@@ -11,21 +11,24 @@ use std::{fmt, io};
 use gantry_model::ids::with_names;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, MakeWriter, SubscriberBuilder};
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Set by systemd for what writes to the journal: device and inode of the stream.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
 /// Writes the log to standard error, where the service manager keeps it: INFO and above unless
-/// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `EnvFilter`). Called again,
+/// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `Targets`). Called again,
 /// it does nothing.
 pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
-    let filter = EnvFilter::try_from_env("GANTRY_LOG").unwrap_or_else(|_| usual(level, debug));
+    let chosen = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
+    let filter = chosen.unwrap_or_else(|| usual(level, debug));
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_max_level(Level::TRACE)
         .with_writer(|| Named(std::io::stderr()))
         // Said with eprintln!, which panics when standard error takes nothing: a full disk under
         // the log file would take the threads of a daemon that could go on.
@@ -39,27 +42,28 @@ pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
         (true, _) => {
             let builder = builder.with_writer(std::io::stderr).json();
             if is_journal {
-                builder.map_event_format(Prioritised).try_init()
+                builder.map_event_format(Prioritised).finish().with(filter).try_init()
             } else {
-                builder.try_init()
+                builder.finish().with(filter).try_init()
             }
         }
-        (false, true) => for_journal(builder).try_init(),
-        (false, false) => builder.with_ansi(false).try_init(),
+        (false, true) => for_journal(builder).finish().with(filter).try_init(),
+        (false, false) => builder.with_ansi(false).finish().with(filter).try_init(),
     };
 }
 
 /// Raft's own details are not for operators. Its API also logs the errors that it returns, such as
 /// one for each request that meets its shutdown; the store reports those where it handles them.
-fn usual(level: Option<&str>, debug: u8) -> EnvFilter {
+fn usual(level: Option<&str>, debug: u8) -> Targets {
     const RAFT: &str = "openraft=error,openraft::raft=off";
-    EnvFilter::new(match (level, debug) {
+    let text = match (level, debug) {
         (Some("debug"), _) | (None, 1) => "debug,openraft=warn".to_owned(),
         (Some("info"), _) | (None, 0) => format!("info,{RAFT}"),
         (Some(level @ ("warn" | "error")), _) => format!("{level},{RAFT}"),
         (Some(level), _) => level.to_owned(),
         (None, _) => "trace".to_owned(),
-    })
+    };
+    text.parse().unwrap_or_else(|_| Targets::new().with_default(Level::INFO))
 }
 
 /// The configuration whose nodes and instances are named in the log.
@@ -183,13 +187,16 @@ mod tests {
         let journal = Journal::default();
         let writer = journal.clone();
         let builder = tracing_subscriber::fmt()
-            .with_env_filter(usual(None, 0))
+            .with_max_level(Level::TRACE)
             .with_target(false)
             .with_writer(move || writer.clone());
-        tracing::subscriber::with_default(for_journal(builder).finish(), || {
-            tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
-            tracing::error!(target: "openraft::core::raft_core", "cannot write");
-        });
+        tracing::subscriber::with_default(
+            for_journal(builder).finish().with(usual(None, 0)),
+            || {
+                tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
+                tracing::error!(target: "openraft::core::raft_core", "cannot write");
+            },
+        );
         assert_eq!(*journal.0.lock().expect("not poisoned"), b"<3>ERROR cannot write\n");
     }
 

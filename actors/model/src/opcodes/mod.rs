@@ -100,7 +100,7 @@ macro_rules! opcodes {
         $(#[$next_doc:meta])* $next:ident = $next_id:literal, since $next_level:literal;
     }) => {
         /// An opcode with its parameters. The wire name is Ganeti's own OP_ID.
-        #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+        #[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[expect(clippy::large_enum_variant, reason = "a variant is the opcode's struct itself")]
         pub enum OpCode {
@@ -110,6 +110,17 @@ macro_rules! opcodes {
             #[serde(rename = $next_id)]
             #[cfg_attr(feature = "schema", schemars(skip))]
             $next($next),
+        }
+
+        // A derived one is inlined, which adds 20 kB to every crate that calls it.
+        impl Clone for OpCode {
+            fn clone(&self) -> Self {
+                match self {
+                    $(Self::$name(op) => Self::$name(op.clone()),)*
+                    #[cfg(feature = "next-version")]
+                    Self::$next(op) => Self::$next(op.clone()),
+                }
+            }
         }
 
         impl OpCode {
