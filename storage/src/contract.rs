@@ -22,6 +22,7 @@ use gantry_model::node_calls::{
 use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
+use gantry_model::verify::{Checkup, Examination};
 
 use crate::error::StorageError;
 use crate::groups::VolumeGroups;
@@ -169,6 +170,15 @@ pub trait Storage: Send + Sync + 'static {
     /// When that cannot be found out.
     fn troubles(&self) -> BoxFuture<'_, Result<Vec<(DiskUuid, DiskTrouble)>, StorageError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Adds what is wrong with its own tools, for `gnt-cluster verify`. It changes nothing.
+    fn examine<'a>(
+        &'a self,
+        _checkup: &'a Checkup,
+        _found: &'a mut Examination,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
     }
 
     /// The space of one pool, measured now.

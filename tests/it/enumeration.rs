@@ -31,6 +31,8 @@ fn command_stem(stem: &str) -> &str {
         "instance/relocate" => "instance/move",
         "instance/take_snapshot" => "instance/snapshot",
         "backup/prepare" => "backup/move",
+        "cluster/verify_config" | "cluster/verify_group" => "cluster/verify",
+        "group/verify_disks" => "cluster/verify_disks",
         "test/delay" => "debug/delay",
         "test/allocator" => "debug/iallocator",
         "tags/set" => "tags/add",

@@ -16,6 +16,15 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let found = state.find_instance(name.as_str())?;
             agree("instance", &found.name, &found.uuid, uuid)
         }
+        Expected::PrimaryOut { instance, offline } => {
+            let node = state.nodes.get(&state.find_instance(instance.as_str())?.primary);
+            if node.is_some_and(|node| if *offline { node.offline } else { node.drained }) {
+                return Ok(());
+            }
+            let mark = if *offline { "offline" } else { "drained" };
+            let text = format!("the primary node of instance {instance} is no longer {mark}");
+            Err(Fault::new(FaultCode::WrongState, text))
+        }
         Expected::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
             agree("node", &found.name, &found.uuid, uuid)

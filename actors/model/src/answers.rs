@@ -15,6 +15,7 @@ use crate::oob::OobAnswer;
 use crate::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use crate::steps::StepResult;
 use crate::storage_units::VolumeReport;
+use crate::verify::{DiskDefect, Examination};
 
 /// All texts of one answer. The log keeps them for weeks, and each stands there twice. Lower cuts
 /// what many failing scripts say; higher lets one node fill the log and the memory of the master.
@@ -178,6 +179,25 @@ fn shorten_definitions(all: &mut Vec<crate::os::OsDefinition>, room: &mut Room) 
     all.iter_mut().flat_map(|it| &mut it.parameters).for_each(|(_, text)| room.text(text));
 }
 
+impl Examination {
+    fn shorten(&mut self, room: &mut Room) {
+        self.drbd_version.iter_mut().chain([&mut self.version]).for_each(|it| room.text(it));
+        room.list(&mut self.problems, |room, problem| {
+            room.text(&mut problem.text);
+            room.text(&mut problem.fix);
+        });
+        shorten_definitions(&mut self.definitions, &mut Room::new());
+        Room::new().texts(&mut self.unknown_volumes);
+        self.unknown_replicas.truncate(POOLS_MAX);
+        self.disks.truncate(VOLUMES_MAX);
+        for (_, defect) in &mut self.disks {
+            if let DiskDefect::Unknown(why) = defect {
+                room.text(why);
+            }
+        }
+    }
+}
+
 impl Fact {
     /// Cut to [`ANSWER_BYTES_MAX`] and [`GUESTS_MAX`]. The answer of a program that chooses nodes
     /// stays as it is: only the master runs it, and it is not kept.
@@ -215,6 +235,7 @@ impl Fact {
                     own.chain(parameters).for_each(|text| room.text(text));
                 }
             }
+            Self::Examination(found) => found.shorten(&mut room),
             Self::OsDefinitions(all) => shorten_definitions(all, &mut room),
             Self::Exports(names) => {
                 names.truncate(GUESTS_MAX);

@@ -17,12 +17,16 @@ use crate::report::{GuestReport, NodeInfo};
 use crate::storage_units::{ProviderReport, StorageKind, StorageUnit, VolumeReport};
 use crate::trust::{AuthorityRecord, SealedSecret};
 use crate::units::{MiB, Timestamp};
+use crate::verify::{Checkup, Examination};
 
 /// How long a program that chooses nodes may take: as in Ganeti.
 pub const ALLOCATOR_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// How long a look into a repository may take. A catalog reads one object for each row.
 pub const REPOSITORY_TIME: Duration = Duration::from_secs(10 * 60);
+
+/// How long a node may take for a checkup. Ceph and providers need a program for each disk.
+pub const CHECKUP_TIME: Duration = Duration::from_secs(60);
 
 /// What is asked of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -60,6 +64,8 @@ pub enum FactQuery {
         /// If the node's last measurement has found this much, it need not measure again.
         enough: Option<MiB>,
     },
+    /// Whether it has all that the configuration expects of it.
+    Checkup(Box<Checkup>),
     /// Its storage units of this kind.
     StorageUnits(StorageKind),
     /// Its logical volumes, also those that are no disks of instances.
@@ -146,6 +152,8 @@ pub enum Fact {
         /// Space left.
         free: MiB,
     },
+    /// The result of a checkup.
+    Examination(Box<Examination>),
     /// The units.
     StorageUnits(Vec<StorageUnit>),
     /// The volumes, in parts.

@@ -44,3 +44,4 @@ mod text;
 pub mod transitions;
 pub mod trust;
 pub mod units;
+pub mod verify;

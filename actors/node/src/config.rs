@@ -16,6 +16,7 @@ use gantry_model::messages::{FollowMaster, LogHeld};
 use gantry_model::names::NodeName;
 use gantry_model::objects::MasterIp;
 use gantry_model::units::Timestamp;
+use gantry_model::verify::{Checkup, Problem};
 use gantry_storage::{Content, StorageRegistry};
 
 use crate::crash::CrashPoints;
@@ -108,6 +109,12 @@ pub trait Machine: Send + Sync + 'static {
     fn reset_switch(&self) -> std::io::Result<std::fs::File> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
+
+    /// What it lacks of the bridges, addresses and programs in a checkup, or for the daemon itself.
+    /// A machine that is not a real one lacks nothing.
+    fn problems(&self, _checkup: &Checkup, _state_dir: &Path) -> Vec<Problem> {
+        Vec::new()
+    }
 }
 
 /// The machine that this runs on.
@@ -125,6 +132,10 @@ impl Machine for ThisMachine {
 
     fn reset_switch(&self) -> std::io::Result<std::fs::File> {
         std::fs::OpenOptions::new().write(true).open("/proc/sysrq-trigger")
+    }
+
+    fn problems(&self, checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
+        crate::checkup::machine::problems(checkup, state_dir)
     }
 }
 
@@ -190,6 +201,11 @@ pub trait Membership: Send + Sync + 'static {
         authority: &'a str,
         issued_from: Timestamp,
     ) -> BoxFuture<'a, Result<bool, Fault>>;
+
+    /// When the first of the stored certificates expires, asked of the disk; nothing without any.
+    fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Knows this master and whom not to obey from now on, durably, and holds the log or does not:
     /// with the certificate that goes with it, and by restarting the daemon's actors. Done again,

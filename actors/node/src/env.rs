@@ -60,6 +60,8 @@ pub(crate) struct NodeEnv {
     /// Sockets at which delays wait.
     pub(crate) delays: DelaySockets,
     pub(crate) remarks: crate::remarks::Remarks,
+    /// Held while a checkup looks at the storage.
+    pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
     /// Guests that are being stopped.
     pub(crate) stops: Stops,
     /// Guests that other nodes send here.
@@ -115,6 +117,7 @@ impl NodeEnv {
             resources_changed: Notify::new(),
             delays: DelaySockets::default(),
             remarks: Default::default(),
+            checkup_turn: Arc::default(),
             stops: Stops::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),

@@ -50,6 +50,11 @@ pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) ->
         FactQuery::StorageRoom { template, pool, enough } => {
             storage_room(&env, *template, pool, *enough).await
         }
+        FactQuery::Checkup(checkup) => {
+            // In a box, because every question would otherwise be as large as this rare one.
+            let found = Box::pin(crate::checkup::examine(&env, checkup)).await;
+            Ok(Fact::Examination(Box::new(found)))
+        }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
         FactQuery::Providers => crate::calls::providers(&env).await,
         FactQuery::OsDefinitions => {

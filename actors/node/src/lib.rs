@@ -12,6 +12,7 @@ mod actors;
 mod allocator;
 mod arrivals;
 mod calls;
+mod checkup;
 mod config;
 mod console;
 mod crash;

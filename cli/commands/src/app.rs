@@ -36,7 +36,7 @@ use crate::top::{
 use crate::usage_list::usage_list;
 
 /// The names of links that make this program behave as a Ganeti command.
-pub const LINKS: [Program; 22] = [
+pub const LINKS: [Program; 23] = [
     Program::Cluster,
     Program::Node,
     Program::Group,
@@ -59,6 +59,7 @@ pub const LINKS: [Program; 22] = [
     Program::Hinfo,
     Program::Hsqueeze,
     Program::Hscan,
+    Program::Harep,
 ];
 
 /// The noun of the placement tools.

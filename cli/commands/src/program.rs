@@ -55,11 +55,13 @@ pub enum Program {
     Hsqueeze,
     /// `hscan`.
     Hscan,
+    /// `harep`.
+    Harep,
 }
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -83,6 +85,7 @@ impl Program {
         Self::Hinfo,
         Self::Hsqueeze,
         Self::Hscan,
+        Self::Harep,
     ];
 
     /// Its name.
@@ -112,6 +115,7 @@ impl Program {
             Self::Hinfo => "hinfo",
             Self::Hsqueeze => "hsqueeze",
             Self::Hscan => "hscan",
+            Self::Harep => "harep",
         }
     }
 

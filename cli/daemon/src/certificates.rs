@@ -219,6 +219,13 @@ impl Certificates {
         }))
     }
 
+    /// When the first of the stored certificates expires.
+    pub(crate) async fn expiry(self: &Arc<Self>) -> Result<Option<Timestamp>, Fault> {
+        let stored = self.stored().await?;
+        let ends = stored.iter().map(|stored| stored.credentials.lifetime().not_after_unix_s);
+        Ok(ends.min().map(|seconds| Timestamp(seconds.saturating_mul(1_000_000))))
+    }
+
     async fn look_once(self: &Arc<Self>) -> Result<Looked, Fault> {
         let view = self.ask(QueryTrust {}, "fetch the cluster's trusted authorities").await?;
         let mut looked = Looked::Well;

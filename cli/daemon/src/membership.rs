@@ -152,6 +152,10 @@ impl Membership for NodeMembership {
         self.certificates.is_renewed(authority, issued_from).boxed()
     }
 
+    fn expiry(&self) -> BoxFuture<'_, Result<Option<Timestamp>, Fault>> {
+        self.certificates.expiry().boxed()
+    }
+
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
         self.follow(order).boxed()
     }

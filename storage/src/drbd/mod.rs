@@ -21,6 +21,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
 use gantry_model::objects::{DiskTemplate, MirrorRole, MirrorState, Volume};
+use gantry_model::verify::{Checkup, Examination};
 
 use self::resource::Resource;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
@@ -134,6 +135,14 @@ impl Storage for DrbdStorage {
             let all = resource::all(&*self.runner).await?.into_iter();
             Ok(all.filter_map(|(disk, status)| Some((disk, status.of_disk()?))).collect())
         })
+    }
+
+    fn examine<'a>(
+        &'a self,
+        checkup: &'a Checkup,
+        found: &'a mut Examination,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(resource::examine(&*self.runner, checkup, found))
     }
 
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {

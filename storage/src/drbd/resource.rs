@@ -11,6 +11,7 @@ use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::disks::{DRBD_HELPER, DrbdLink};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{DiskLocation, DiskTemplate, Replica, Volume};
+use gantry_model::verify::{Checkup, Code, Examination, Problem};
 
 use super::options;
 use super::status::{Network, Status};
@@ -106,6 +107,51 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
         )));
     }
     Ok(())
+}
+
+/// Finds what would make [`load`] fail, and replicas that nobody expects. It loads nothing.
+pub(super) async fn examine(
+    runner: &dyn CommandRunner,
+    checkup: &Checkup,
+    found: &mut Examination,
+) {
+    let mut report =
+        |code, text, fix: &str| found.problems.push(Problem::new(code, text, fix.into()));
+    if !Path::new(DRBDSETUP).exists() {
+        return report(
+            Code::NodeDrbd,
+            "drbdsetup is missing".into(),
+            "run `apt install drbd-utils`",
+        );
+    }
+    let Some(version) = of_module("version") else {
+        let trial = Command::new("/sbin/modprobe").args(["--dry-run", "drbd"]);
+        if let Err(error) = runner.run(trial.timeout(LIST_TIME)).await {
+            let text = format!("DRBD's module cannot be loaded: {error}");
+            report(Code::NodeDrbd, text, "install it, and try `modprobe drbd`");
+        }
+        return;
+    };
+    if !version.starts_with("8.4.") && !is_9() {
+        let text = format!("DRBD {version} is not supported");
+        report(Code::NodeDrbd, text, "install version 8.4 or 9, and reboot the node");
+    }
+    found.drbd_version = Some(version);
+    let running = match all(runner).await {
+        Ok(running) => running,
+        Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
+    };
+    let actual = of_module("parameters/usermode_helper").unwrap_or_default();
+    let wanted = checkup.drbd_helper.as_deref().unwrap_or(HELPER);
+    if actual != wanted && (actual != DEFAULT_HELPER || !running.is_empty()) {
+        let fix = format!(
+            "run `printf {wanted} >{MODULE}/parameters/usermode_helper` there, and put `options \
+             drbd usermode_helper={wanted}` into /etc/modprobe.d/drbd.conf"
+        );
+        report(Code::NodeDrbdHelper, format!("DRBD's usermode helper is {actual}"), &fix);
+    }
+    let is_unknown = |disk: &DiskUuid| checkup.disks.iter().all(|known| known.uuid != *disk);
+    found.unknown_replicas.extend(running.into_iter().map(|(disk, _)| disk).filter(is_unknown));
 }
 
 /// All replicas that run on this node.

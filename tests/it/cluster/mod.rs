@@ -38,5 +38,6 @@ mod slow_disk;
 mod spread;
 mod submission;
 mod transitions;
+mod verify;
 mod watcher;
 mod witness;

@@ -17,11 +17,11 @@ use gantry_model::messages::{
     ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp,
     InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, OpenDisplay, PauseWatcher,
     PlanJob, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields,
-    QueryFlight, QueryGuestAddresses, QueryHistory, QueryJobs, QueryLinks, QueryLocalGuests,
-    QueryLocks, QueryNews, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks,
-    ReleaseMasterIp, Report, ReportLocal, RunShell, SearchTags, StartLocally, StopLocally,
-    SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path, job_path,
-    local_path, locks_path, master_ip_path,
+    QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks,
+    QueryLocalGuests, QueryLocks, QueryNews, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole,
+    ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, RunShell, SearchTags, StartLocally,
+    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path,
+    job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -56,9 +56,8 @@ fn entry<M: Message>(to: &ActorPath) -> Entry {
 /// Every message of the cluster, with a receiver that has it in its protocol.
 fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Vec<Entry> {
     let (to, locks) = (cluster_path(), locks_path());
-    let node = node_path(cluster.node(MachineNumber(2)));
-    let master_ip = master_ip_path(cluster.node(MachineNumber(2)));
-    let guest = instance_path(instance);
+    let (second, guest) = (cluster.node(MachineNumber(2)), instance_path(instance));
+    let (node, master_ip) = (node_path(second), master_ip_path(second));
     vec![
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
@@ -76,6 +75,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<TellHosted>(&job_path(job)),
         entry::<QueryCluster>(&to),
         entry::<SearchTags>(&to),
+        entry::<QueryHealth>(&to),
         entry::<QueryActors>(&to),
         entry::<MasterFailover>(&to),
         entry::<PauseWatcher>(&to),
@@ -320,6 +320,12 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
     });
     vec![
         ("CLUSTER_REDIST_CONF", json!({})),
+        ("CLUSTER_VERIFY", json!({})),
+        ("CLUSTER_VERIFY_CONFIG", json!({})),
+        ("CLUSTER_VERIFY_GROUP", json!({ "group_name": "default" })),
+        ("CLUSTER_VERIFY_DISKS", json!({})),
+        ("GROUP_VERIFY_DISKS", json!({ "group_name": "default" })),
+        ("CLUSTER_REPAIR_DISK_SIZES", json!({})),
         ("NODE_POWERCYCLE", json!({ "node_name": node })),
         ("RESTRICTED_COMMAND", json!({ "nodes": [node], "command": "df" })),
         ("CLUSTER_RENAME", json!({ "name": "new.example" })),

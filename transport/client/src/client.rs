@@ -356,6 +356,17 @@ impl Client {
         self.read(&cluster_path(), &QueryCluster { at: self.at }).await
     }
 
+    /// What is wrong with the cluster, or with one node group.
+    ///
+    /// # Errors
+    /// When the group does not exist, or there is no answer.
+    pub async fn health(
+        &self,
+        group: Option<gantry_model::names::GroupName>,
+    ) -> Result<gantry_model::verify::Verdict, ClientError> {
+        self.read(&cluster_path(), &gantry_model::messages::QueryHealth { group }).await
+    }
+
     /// Looks for a pattern in the tags of everything.
     ///
     /// # Errors

@@ -23,7 +23,7 @@ mod tags;
 
 pub use filter::{CompareAs, FilterCheck, FilterField};
 pub use homes::Homes;
-pub use instance::{cut_off_instances, down_instances};
+pub use instance::{Condition, condition, cut_off_instances, down_instances};
 pub use nice_sort::nice_key;
 pub use page::NAMED_ROWS_MAX;
 pub use picture::{NodePicture, Picture};

@@ -120,6 +120,22 @@ pub(super) async fn before(
     Ok((walk.state, note))
 }
 
+/// The events from `position` of the history on, newest first. Only the last [`EVENTS_MAX`]
+/// records are read.
+pub(super) async fn since(
+    context: &MasterContext,
+    state: &ClusterState,
+    position: u64,
+) -> Result<Vec<Event>, Fault> {
+    let lowest = position.max(state.history.count.saturating_sub(EVENTS_MAX as u64));
+    let (mut walk, mut events) = (Walk::new(context, state, lowest), Vec::new());
+    while let Some(record) = walk.next().await? {
+        events.extend(walk.pass(&record)?);
+        tokio::task::yield_now().await;
+    }
+    Ok(events)
+}
+
 /// Keeps what concerns objects of this name; false if nothing does.
 fn narrow(event: &mut Event, wanted: &str) -> bool {
     let is_it = |name: &str| {

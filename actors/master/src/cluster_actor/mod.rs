@@ -11,6 +11,7 @@ mod certificates;
 mod events;
 mod export;
 mod failover;
+mod health;
 mod join;
 mod level;
 mod plan;
@@ -38,8 +39,8 @@ use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, Join,
     MasterFailover, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
-    QueryDistrust, QueryFields, QueryHistory, QueryJobs, QueryNews, QueryTable, QueryTrust, Report,
-    ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob, job_path,
+    QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryNews, QueryTable,
+    QueryTrust, Report, ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob, job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -70,6 +71,7 @@ pub(crate) struct ClusterActor {
     writes_transitions: bool,
     watcher: Watcher,
     reconnecting: Reconnecting,
+    health: Arc<health::Health>,
     scheduler: Scheduler,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     untold: BTreeSet<JobId>,
@@ -105,6 +107,7 @@ impl ClusterActor {
             writes_transitions: false,
             watcher: Watcher::default(),
             reconnecting: Reconnecting::default(),
+            health: Arc::default(),
             scheduler: Scheduler::default(),
             untold: BTreeSet::new(),
             silent: BTreeSet::new(),
@@ -236,6 +239,7 @@ impl Actor for ClusterActor {
             .on::<QueryHistory>()
             .on::<QueryNews>()
             .on::<SearchTags>()
+            .on::<QueryHealth>()
             .on::<QueryActors>()
             .on::<WaitJob>()
             .on::<CancelJob>()
@@ -273,6 +277,7 @@ impl Actor for ClusterActor {
         self.expect_reports(ctx);
         self.expire_unanswered(ctx);
         self.watch_instances(ctx);
+        self.watch_health(Default::default(), ctx);
         self.run_backup_rounds(Default::default(), ctx);
         self.raise_level(ctx);
         self.begin_jobs(ctx);

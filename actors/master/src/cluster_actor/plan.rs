@@ -217,6 +217,7 @@ fn chosen(query: &FactQuery, now: &ClusterState) -> Option<&'static str> {
         | FactQuery::Guests
         | FactQuery::Mirror(_)
         | FactQuery::DiskRoom(_)
+        | FactQuery::Checkup(_)
         | FactQuery::StorageUnits(_)
         | FactQuery::Volumes
         | FactQuery::Providers

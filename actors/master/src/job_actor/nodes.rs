@@ -192,6 +192,7 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
 fn patience(queries: &[FactQuery]) -> Duration {
     let work = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
+        FactQuery::Checkup(_) => gantry_model::facts::CHECKUP_TIME,
         FactQuery::Catalog { .. }
         | FactQuery::Victims { .. }
         | FactQuery::Backup { .. }

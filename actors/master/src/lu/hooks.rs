@@ -175,6 +175,25 @@ pub(super) fn decide<U: LogicalUnit>(
     (!runs.is_empty()).then(|| Box::new(HookPlan { hook, env, env_after, runs, alone }))
 }
 
+/// The scripts after `hook`, for a unit that runs them itself because they decide its answer.
+pub(super) fn as_own_steps(
+    (op, hook): (&OpCode, &Hook),
+    env: HookEnv,
+    state: &ClusterState,
+    facts: &Facts,
+) -> HookPlan {
+    let run = |node: &NodeUuid| {
+        let (when, node_name) = (HookMoment::After, state.nodes.get(node)?.name.clone());
+        let scripts = scripts_of(facts, *node, hook.name, when);
+        let run = HookRun { when, node: *node, node_name, scripts, time: HOOKS_TIME };
+        (!run.scripts.is_empty()).then_some(run)
+    };
+    let (mut all, env_after) = (common(op, Some(hook), state), env.clone().named("GANETI_POST_"));
+    all.extend(env.named("GANETI_"));
+    let runs = hook.post.iter().filter_map(run).collect();
+    HookPlan { hook: hook.name.to_owned(), env: all, env_after, runs, alone: false }
+}
+
 /// Whether nobody else can do anything while a unit is at work.
 fn holds_all<U: LogicalUnit>(unit: &U, state: &ClusterState) -> bool {
     let all = (LockName::bgl(), LockChange::Hold(LockMode::Exclusive));

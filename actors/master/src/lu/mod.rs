@@ -36,6 +36,7 @@ mod samples;
 mod storage;
 mod tags;
 mod test;
+pub(crate) mod verify;
 
 use std::panic::AssertUnwindSafe;
 

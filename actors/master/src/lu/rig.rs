@@ -385,6 +385,7 @@ impl Rig {
                 Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
+            FactQuery::Checkup(checkup) => self.nodes.examine(node, checkup),
             FactQuery::StorageUnits(_) => Fact::StorageUnits(Vec::new()),
             FactQuery::Providers => Fact::Providers(Vec::new()),
             FactQuery::OsDefinitions => Fact::OsDefinitions(vec![debian()]),

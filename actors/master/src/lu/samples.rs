@@ -444,6 +444,7 @@ pub(super) fn all() -> Vec<Sample> {
             on_one_node(),
             on_two_nodes(),
             model::all(),
+            model::of_verify(),
             disks::all(),
             exports::all(),
             images::all(),

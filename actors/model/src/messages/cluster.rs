@@ -372,6 +372,13 @@ pub struct Versions {
     pub vcs: String,
 }
 
+/// Asks what is wrong with the cluster (row C10).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryHealth {
+    /// Only this group, and not the cluster's configuration.
+    pub group: Option<crate::names::GroupName>,
+}
+
 /// Looks for a pattern in the tags of everything (row C23).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SearchTags {
@@ -539,6 +546,7 @@ super::messages! {
     ChangeJobPriority = "cluster.change-job-priority", Operate, Result<PriorityChanged, Fault>;
     JobTouched = "job.touched", Consensus, ();
     QueryCluster = "cluster.query", Read, Result<ClusterInfo, Fault>;
+    QueryHealth = "cluster.query-health", Read, Result<crate::verify::Verdict, Fault>;
     SearchTags = "cluster.search-tags", Read, Result<Vec<FoundTag>, Fault>;
     QueryActors = "node.query-actors", Read, Result<Vec<ActorRow>, Fault>;
     PauseWatcher = "cluster.pause-watcher", Operate, Result<Option<Timestamp>, Fault>;

@@ -14,9 +14,9 @@ pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
     ChangeJobPriority, ChangeQueue, ClusterInfo, ExportState, FAILOVER_WAIT, Fields, FoundTag,
     JobChange, JobTouched, Join, Joined, LogHolders, MasterFailover, MasterIpStanding, NewJob,
-    PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryJobs,
-    QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
-    Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
+    PauseWatcher, PlanJob, PriorityChanged, QueryActors, QueryCluster, QueryFields, QueryHealth,
+    QueryJobs, QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue,
+    TokenIssued, Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
 };
 pub use events::{
     Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews, USER_SOURCE,

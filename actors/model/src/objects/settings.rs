@@ -31,6 +31,8 @@ pub struct ClusterSettings {
     pub use_external_mip_script: bool,
     /// Volume group of disks on LVM.
     pub vg_name: Option<String>,
+    /// Logical volumes that `verify` accepts: regular expressions for the whole `group/name`.
+    pub reserved_lvs: Vec<String>,
     /// What DRBD calls in user space.
     pub drbd_helper: Option<String>,
     /// Where volumes of Gluster are mounted.

@@ -109,6 +109,8 @@ opcode! {
         instance_communication_network: Option<String>,
         zeroing_image: Option<String>,
         compression_tools: Option<Vec<String>>,
+        /// Logical volumes that `verify` accepts: regular expressions for the whole `group/name`.
+        reserved_lvs: Option<Vec<String>>,
         /// Operating systems that `gnt-os list` leaves out from now on, or shows again.
         hidden_os: Option<Vec<(ListChange, String)>>,
         /// In the same way, those that new instances must not have.

@@ -116,6 +116,8 @@ fields! {
     DefaultsChange: "hypervisors with an object of parameters", such as {};
     NicOverrides: "an object with mode, link and vlan", such as {};
     PolicyChange: "an object as in the policy of a cluster", such as {};
+    crate::verify::Code: "an error code such as ENODERPC", such as "ENODERPC";
+    crate::verify::Skippable: "nplusone_mem or hvparam_assessment", such as "nplusone_mem";
     JobPlacement: "master or spread", such as "master";
     MasterIpChoice: "an IP address, or none", such as "none";
     PrivateParams: "an object of strings", such as {}, else Self::default();
@@ -253,6 +255,12 @@ impl Role<Option<NodeName>> for Existing {
 
     fn find<'a>(name: &'static str, value: &'a mut Option<NodeName>, found: &mut Found<'a>) {
         found.nodes.extend(value.iter_mut().map(|node| (name, node)));
+    }
+}
+
+impl Role<Vec<InstanceName>> for Existing {
+    fn find<'a>(name: &'static str, value: &'a mut Vec<InstanceName>, found: &mut Found<'a>) {
+        found.instances.extend(value.iter_mut().map(|instance| (name, instance)));
     }
 }
 

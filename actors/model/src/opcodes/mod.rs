@@ -21,6 +21,7 @@ mod repository;
 mod request;
 mod tags;
 mod test;
+mod verify;
 
 pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, CreateMode};
 pub use cluster::{
@@ -67,6 +68,10 @@ pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
 pub use test::{AllocatorDirection, AllocatorMode, DELAY_MAX, TestAllocator, TestDelay};
+pub use verify::{
+    ClusterRepairDiskSizes, ClusterVerify, ClusterVerifyConfig, ClusterVerifyDisks,
+    ClusterVerifyGroup, GroupVerifyDisks,
+};
 
 use serde::{Deserialize, Serialize};
 #[cfg(test)]
@@ -244,6 +249,18 @@ opcodes! {
     ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename";
     /// Runs the hooks for a changed configuration.
     ClusterRedistConf = "OP_CLUSTER_REDIST_CONF", "cluster/redist_conf";
+    /// Submits the jobs that verify the cluster.
+    ClusterVerify = "OP_CLUSTER_VERIFY", "cluster/verify";
+    /// Verifies the configuration.
+    ClusterVerifyConfig = "OP_CLUSTER_VERIFY_CONFIG", "cluster/verify_config";
+    /// Verifies a node group.
+    ClusterVerifyGroup = "OP_CLUSTER_VERIFY_GROUP", "cluster/verify_group";
+    /// Submits the jobs that verify all disks.
+    ClusterVerifyDisks = "OP_CLUSTER_VERIFY_DISKS", "cluster/verify_disks";
+    /// Verifies the disks of a node group.
+    GroupVerifyDisks = "OP_GROUP_VERIFY_DISKS", "group/verify_disks";
+    /// Records the real sizes of disks.
+    ClusterRepairDiskSizes = "OP_CLUSTER_REPAIR_DISK_SIZES", "cluster/repair_disk_sizes";
     /// Gives the master its address.
     ClusterActivateMasterIp = "OP_CLUSTER_ACTIVATE_MASTER_IP", "cluster/activate_master_ip";
     /// Takes it down.

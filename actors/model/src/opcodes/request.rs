@@ -61,11 +61,18 @@ impl Dependency {
     }
 }
 
-/// An id that was given beside the name of something: what has that name must be it (O97).
+/// What must still hold when an opcode has its locks. Usually that is an id that was given beside
+/// the name of something: what has that name must be it (O97).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Expected {
+    /// The primary node of an instance is out of service. Ganeti's form of opcodes cannot say this.
+    PrimaryOut {
+        instance: InstanceName,
+        /// Whether it is offline, rather than drained.
+        offline: bool,
+    },
     /// Of an instance.
     Instance {
         /// Its name.
@@ -152,6 +159,7 @@ impl OpRequest {
                 Expected::Instance { name, uuid } => {
                     (field_of(&found.instances, name), json!(uuid))
                 }
+                Expected::PrimaryOut { .. } => continue,
                 Expected::Node { name, uuid } => (field_of(&found.nodes, name), json!(uuid)),
             };
             let Some(twin) = field.map(id_field) else { continue };

@@ -201,7 +201,14 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
         ("master netmask", or_none(set.master_netmask.as_ref())),
         ("use external master IP address setup script", Info::flag(set.use_external_mip_script)),
         ("lvm volume group", or_none(set.vg_name.as_ref())),
-        ("lvm reserved volumes", Info::text("(none)")),
+        (
+            "lvm reserved volumes",
+            Info::text(if set.reserved_lvs.is_empty() {
+                "(none)".to_owned()
+            } else {
+                set.reserved_lvs.join(", ")
+            }),
+        ),
         ("drbd usermode helper", or_none(set.drbd_helper.as_ref())),
         ("file storage path", Info::text(&cluster.file_storage_dir)),
         ("shared file storage path", Info::text(&cluster.shared_file_storage_dir)),

@@ -20,10 +20,13 @@ mod queue;
 mod redist_conf;
 mod rename;
 mod renew_crypto;
+mod repair_disk_sizes;
 mod revoke_certificate;
 mod search_tags;
 mod show_ispecs_cmd;
 mod tags;
+mod verify;
+mod verify_disks;
 mod version;
 mod watcher;
 
@@ -41,6 +44,9 @@ pub(crate) enum ClusterCommand {
     Init(Box<init::Args>),
     #[command(visible_alias = "show")]
     Info(info::Args),
+    Verify(verify::Args),
+    VerifyDisks(verify_disks::Args),
+    RepairDiskSizes(repair_disk_sizes::Args),
     Getmaster(getmaster::Args),
     MasterFailover(master_failover::Args),
     MasterPing(master_ping::Args),
@@ -73,6 +79,9 @@ impl ClusterCommand {
         match self {
             Self::Init(args) => init::run(ctx, *args).await,
             Self::Info(args) => info::run(ctx, args).await,
+            Self::Verify(args) => verify::run(ctx, args).await,
+            Self::VerifyDisks(args) => verify_disks::run(ctx, args).await,
+            Self::RepairDiskSizes(args) => repair_disk_sizes::run(ctx, args).await,
             Self::Getmaster(_) => getmaster::run(ctx).await,
             Self::MasterFailover(args) => master_failover::run(ctx, args).await,
             Self::Modify(args) => modify::run(ctx, *args).await,

@@ -9,6 +9,7 @@ mod commands;
 mod completions;
 mod getopt;
 mod hail;
+mod harep;
 mod hbal;
 mod hcheck;
 mod hinfo;
@@ -52,6 +53,8 @@ pub(crate) enum PlacementCommand {
     Hsqueeze(hsqueeze::Args),
     #[command(infer_long_args = true)]
     Hscan(hscan::Args),
+    #[command(infer_long_args = true)]
+    Harep(harep::Args),
 }
 
 impl PlacementCommand {
@@ -70,6 +73,7 @@ impl PlacementCommand {
             Self::Hinfo(args) => hinfo::run(ctx, args).await,
             Self::Hsqueeze(args) => hsqueeze::run(ctx, args).await,
             Self::Hscan(args) => hscan::run(ctx, args).await,
+            Self::Harep(args) => harep::run(ctx, args).await,
         }
     }
 }

@@ -15,8 +15,9 @@ use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CancelJob, ChangeJobPriority, ChangeQueue,
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher,
     PlanJob, PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
-    QueryFlight, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable, ReadConsole, RunShell,
-    SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WriteConsole, local_path,
+    QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable,
+    ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WriteConsole,
+    local_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::Ran;
@@ -339,8 +340,7 @@ impl FakeCluster {
                 let (names, archived, filter, from) = (Vec::new(), false, None, None);
                 let asked =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
-                let table = table_of(&asked);
-                reply::<QueryFields>(&table.map(|table| Fields {
+                reply::<QueryFields>(&table_of(&asked).map(|table| Fields {
                     fields: table.fields,
                     unknown_fields: table.unknown_fields,
                 }))
@@ -349,6 +349,7 @@ impl FakeCluster {
             QueryCluster::WIRE_NAME => reply::<QueryCluster>(&Ok(cluster())),
             PauseWatcher::WIRE_NAME => pause_watcher(&decode(body).expect("decodes")),
             QueryHistory::WIRE_NAME => reply::<QueryHistory>(&Ok(Default::default())),
+            QueryHealth::WIRE_NAME => reply::<QueryHealth>(&Ok(Default::default())),
             QueryNews::WIRE_NAME => reply::<QueryNews>(&Ok(Default::default())),
             PutFile::WIRE_NAME => reply::<PutFile>(&Ok(())),
             RunShell::WIRE_NAME => reply::<RunShell>(&Ok(Ran { status: 0, output: "ok\n".into() })),

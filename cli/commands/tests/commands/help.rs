@@ -98,6 +98,8 @@ fn every_opcode_has_a_command() {
             "tags/set" => "instance/add-tags".to_owned(),
             "tags/del" => "instance/remove-tags".to_owned(),
             "test/allocator" => "debug/iallocator".to_owned(),
+            "cluster/verify_config" | "cluster/verify_group" => "cluster/verify".to_owned(),
+            "group/verify_disks" => "cluster/verify-disks".to_owned(),
             "test/delay" => "debug/delay".to_owned(),
             stem => stem.replace('_', "-"),
         };

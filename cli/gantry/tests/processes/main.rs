@@ -43,3 +43,4 @@ mod service;
 mod takeover;
 mod takeovers;
 mod tracing;
+mod verify;

@@ -81,6 +81,14 @@ impl CertificateLifetime {
     }
 }
 
+/// Until when a certificate in PEM is valid, in seconds since 1970; nothing if it cannot be read.
+#[must_use]
+pub fn valid_until(certificate_pem: &str) -> Option<u64> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
+    let (_, read) = X509Certificate::from_der(&block.contents).ok()?;
+    Some(CertificateLifetime::of(&read).not_after_unix_s)
+}
+
 /// From when on a certificate is valid, in seconds since 1970; nothing if it cannot be read.
 pub(crate) fn valid_from(certificate_der: &[u8]) -> Option<u64> {
     let (_, read) = X509Certificate::from_der(certificate_der).ok()?;

@@ -13,7 +13,7 @@ use super::super::table::{Column, column, list, text};
 use crate::state::ClusterState;
 
 /// `None` if the node does not report.
-fn troubles<'a>(
+pub(super) fn troubles<'a>(
     picture: &'a Picture,
     instance: &'a Instance,
 ) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {

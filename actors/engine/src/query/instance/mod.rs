@@ -13,9 +13,10 @@ mod standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::FaultCode;
-use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::Instance;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
+use gantry_model::objects::{Disk, Instance};
 use gantry_model::query::TablePlace;
 
 pub use self::health::cut_off_instances;
@@ -23,7 +24,7 @@ use super::homes::Homes;
 use super::nice_sort::nice_rank;
 use super::page::{Row, Rows, last_of};
 use super::picture::Picture;
-use super::table::{Columns, Live, Names};
+use super::table::{Columns, Live, Names, text};
 use crate::state::{ClusterState, not_found};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
@@ -50,6 +51,40 @@ pub fn down_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<Insta
         Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
     let is_down = |instance: &&Arc<Instance>| standing::is_down(state, live, instance);
     state.instances.values().filter(is_down).map(|instance| instance.uuid).collect()
+}
+
+/// What nodes report against an instance. Lists show the same.
+#[derive(Clone, Debug)]
+pub struct Condition<'a> {
+    /// It should run and does not: `ERROR_down`.
+    pub is_down: bool,
+    /// It runs and should not: `ERROR_up`.
+    pub is_unwanted: bool,
+    /// Other nodes than its primary that run it.
+    pub wrong_nodes: Vec<NodeUuid>,
+    /// Its disks that are not healthy.
+    pub troubles: Vec<(&'a Disk, DiskTrouble)>,
+}
+
+/// The condition of an instance. Nothing is held against it that no connected node reports.
+#[must_use]
+pub fn condition<'a>(
+    state: &ClusterState,
+    picture: &'a Picture,
+    instance: &'a Instance,
+) -> Condition<'a> {
+    let (jobs, homes) = (BTreeMap::new(), Homes::default());
+    let live =
+        Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
+    let status =
+        (!picture.awaits(instance.primary)).then(|| standing::status(state, live, instance));
+    let troubles = health::troubles(picture, instance).into_iter().flatten();
+    Condition {
+        is_down: status == Some(text("ERROR_down")),
+        is_unwanted: status == Some(text("ERROR_up")),
+        wrong_nodes: standing::wrong_nodes(state, live, instance).collect(),
+        troubles: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
+    }
 }
 
 pub(super) fn rows<'a>(

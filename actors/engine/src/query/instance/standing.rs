@@ -43,7 +43,7 @@ fn guest<'a>(
 
 /// Which nodes run the guest though it is not at home there. What a node said before it went away
 /// does not count, nor what is left of a guest that has ended or moved away.
-fn wrong_nodes(
+pub(super) fn wrong_nodes(
     state: &ClusterState,
     live: Live<'_>,
     instance: &Instance,
@@ -121,7 +121,7 @@ fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> 
 }
 
 /// Ganeti's words for the state of an instance; it has none for one that cannot be found out.
-fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
+pub(super) fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
     if live.picture.is_past() || unreadable(state, live, instance).is_some() {
         return Cell::NoData;
     }

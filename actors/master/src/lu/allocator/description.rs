@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use gantry_engine::memory::Promises;
 use gantry_engine::state::ClusterState;
-use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{
@@ -20,11 +19,11 @@ use gantry_placement::index::{GroupIdx, NodeIdx};
 use super::takes_instances;
 
 /// The cluster as the allocator sees it, with this policy. Nodes that did not answer take no part.
-pub(super) fn describe(
+pub(super) fn describe<'a>(
     cluster: &Cluster,
     state: &ClusterState,
-    facts: &Facts,
-    policy: impl Fn(Option<&NodeGroup>) -> InstancePolicy,
+    info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
+    policy: &dyn Fn(Option<&NodeGroup>) -> InstancePolicy,
 ) -> described::Description {
     let mut order: Vec<&Arc<Node>> = state.nodes.values().collect();
     order.sort_by(|a, b| a.name.cmp(&b.name));
@@ -38,7 +37,7 @@ pub(super) fn describe(
     let mut instances: Vec<&Arc<Instance>> = state.instances.values().collect();
     instances.sort_by(|a, b| a.name.cmp(&b.name));
     let promises = Promises::new(state);
-    let node = |node: &&Arc<Node>| match facts.answer(node.uuid, &Question::node()) {
+    let node = |node: &&Arc<Node>| match info_of(node.uuid) {
         Some(info) if takes_instances(node) => {
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);

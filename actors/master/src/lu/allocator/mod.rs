@@ -12,6 +12,7 @@ mod answer;
 mod description;
 mod many;
 mod request;
+pub(super) mod risks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts};
+use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
@@ -320,7 +321,8 @@ impl Choice<'_> {
 
     fn run_here(&self) -> Result<Answer, Fault> {
         let policy = |group: Option<&NodeGroup>| self.policy(group);
-        let mut description = describe(self.cluster, self.state, self.facts, policy);
+        let info_of = |node| self.facts.answer(node, &Question::node());
+        let mut description = describe(self.cluster, self.state, &info_of, &policy);
         let wanted = self.request(&mut description)?;
         let n_online = description.nodes.iter().filter(|node| !node.is_offline).count();
         let options = options(self.cluster, n_online > 1)?;

@@ -8,3 +8,8 @@ mod modify;
 mod redist_conf;
 mod rename;
 mod renew_crypto;
+mod repair_disk_sizes;
+mod verify;
+mod verify_config;
+mod verify_disks;
+mod verify_group;

@@ -6,6 +6,7 @@ mod evacuate;
 mod modify;
 mod remove;
 mod rename;
+mod verify_disks;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;

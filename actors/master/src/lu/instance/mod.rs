@@ -21,7 +21,7 @@ mod moving;
 mod name_check;
 mod nics;
 mod osparams;
-mod policy;
+pub(super) mod policy;
 mod reboot;
 mod recreate_disks;
 mod reinstall;

@@ -106,7 +106,11 @@ pub(super) fn check_new_group(
 }
 
 /// What of an instance a policy does not allow.
-fn violations(policy: &InstancePolicy, cluster: &Cluster, instance: &Instance) -> Vec<String> {
+pub(in crate::lu) fn violations(
+    policy: &InstancePolicy,
+    cluster: &Cluster,
+    instance: &Instance,
+) -> Vec<String> {
     let beparams = instance.beparams.over(&cluster.beparams);
     // With exclusive storage the devices of the disks count instead of the estimate (row D103).
     let spindles = instance.disks.iter().filter_map(|disk| disk.location.spindles());

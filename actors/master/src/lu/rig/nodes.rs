@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::facts::Fact;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
@@ -14,6 +15,7 @@ use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
+use gantry_model::verify::{Checkup, DiskDefect, Examination};
 
 /// What is on the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,9 +49,26 @@ pub(in crate::lu) struct Nodes {
     pub(in crate::lu) off: BTreeSet<NodeName>,
     /// Finished exports, by name.
     pub(in crate::lu) exports: BTreeMap<(NodeUuid, String), Box<ExportConfig>>,
+    /// What nodes find in a checkup besides their disks, where that is not the usual.
+    pub(in crate::lu) examinations: BTreeMap<NodeUuid, Examination>,
 }
 
 impl Nodes {
+    pub(in crate::lu) fn healthy() -> Examination {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Examination { time: super::NOW, version, ..Examination::default() }
+    }
+
+    pub(super) fn examine(&self, node: NodeUuid, checkup: &Checkup) -> Fact {
+        let defect = |disk: &Volume| match self.size(node, disk) {
+            None => Some((disk.uuid, DiskDefect::Missing)),
+            Some(size) => (size != disk.size).then_some((disk.uuid, DiskDefect::Size(size))),
+        };
+        let disks = checkup.disks.iter().filter_map(defect).collect();
+        let rest = self.examinations.get(&node).cloned().unwrap_or_else(Self::healthy);
+        Fact::Examination(Box::new(Examination { disks, ..rest }))
+    }
+
     pub(super) fn exports_on(&self, node: NodeUuid) -> Vec<String> {
         self.exports.keys().filter(|(at, _)| *at == node).map(|(_, name)| name.clone()).collect()
     }

@@ -80,6 +80,18 @@ pub(in crate::lu) fn batch(names: &[&str], memory: u32) -> OpCode {
     op("INSTANCE_MULTI_ALLOC", json!({ "instances": names.iter().map(one).collect::<Vec<_>>() }))
 }
 
+pub(super) fn of_verify() -> Vec<Sample> {
+    let sample = |name, fields| Sample { name, op: op(name, fields), rig: super::with_mirrored() };
+    vec![
+        sample("CLUSTER_VERIFY", json!({})),
+        sample("CLUSTER_VERIFY_CONFIG", json!({})),
+        sample("CLUSTER_VERIFY_GROUP", json!({ "group_name": "default" })),
+        sample("CLUSTER_VERIFY_DISKS", json!({})),
+        sample("GROUP_VERIFY_DISKS", json!({ "group_name": "default" })),
+        sample("CLUSTER_REPAIR_DISK_SIZES", json!({})),
+    ]
+}
+
 pub(super) fn all() -> Vec<Sample> {
     let sample = |name: &'static str, fields, rig| Sample { name, op: op(name, fields), rig };
     let named = |name, op, rig| Sample { name, op, rig };

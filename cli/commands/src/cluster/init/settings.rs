@@ -190,6 +190,13 @@ pub(in crate::cluster) struct SettingChangeArgs {
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = word_argument,
         help = "Values that `instance move --compress` may have")]
     compression_tools: Vec<String>,
+    #[arg(
+        long,
+        value_name = "PATTERNS",
+        help = "Logical volumes that `verify` accepts: regular expressions for GROUP/NAME, \
+                separated by commas; empty for none"
+    )]
+    reserved_lvs: Option<String>,
     #[command(flatten)]
     inherited: InheritedArgs,
 }
@@ -222,6 +229,9 @@ impl SettingChangeArgs {
             instance_communication_network: self.instance_communication_network,
             zeroing_image: self.zeroing_image,
             compression_tools: some(self.compression_tools).map(|named| compression_tools(&named)),
+            reserved_lvs: self
+                .reserved_lvs
+                .map(|all| all.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()),
             ndparams: self.inherited.ndparams()?,
             diskparams: self.inherited.diskparams()?,
             hv_state: self.inherited.hv_state()?,
@@ -314,6 +324,7 @@ impl SettingsArgs {
             user_shutdown: is_yes(self.user_shutdown),
             watcher_pause: None,
             queue_drained: false,
+            reserved_lvs: Vec::new(),
             communication_network: None,
             install_image: self.install_image.clone().unwrap_or_default(),
             zeroing_image: self.zeroing_image.clone().unwrap_or_default(),

@@ -60,6 +60,7 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
         checked.map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))?;
     }
     set(&mut own.compression_tools, &op.compression_tools);
+    set(&mut own.reserved_lvs, &op.reserved_lvs);
     set_or_remove(&mut own.vg_name, &op.vg_name);
     set_or_remove(&mut own.drbd_helper, &op.drbd_helper);
     change_ndparams(&mut own.ndparams, op.ndparams.as_ref())?;
@@ -178,6 +179,10 @@ fn check_texts(op: &ClusterSetParams) -> Result<(), Fault> {
         if let Some(path) = path.as_ref().filter(|path| !is_good(path)) {
             return Err(wrong_input(format!("{field}: {path:?} is not an absolute path")));
         }
+    }
+    for text in op.reserved_lvs.iter().flatten() {
+        crate::lu::verify::reserved(text)
+            .map_err(|why| wrong_input(format!("reserved_lvs: {text:?}: {why}")))?;
     }
     let paths =
         [("drbd_helper", &op.drbd_helper), ("gluster_storage_dir", &op.gluster_storage_dir)];

@@ -1,0 +1,361 @@
+//! Keeps the verdict of `gnt-cluster verify` current, and answers with it.
+//!
+//! The checks are in `lu::verify`. This decides when they run and which nodes are examined again,
+//! and remembers since when each finding holds. Nothing is durable: a new master begins anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gantry_engine::query::Picture;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::facts::FactQuery;
+use gantry_model::ids::NodeUuid;
+use gantry_model::messages::{Event, Happening, QueryHealth, cluster_path};
+use gantry_model::names::InstanceName;
+use gantry_model::units::{Millis, Timestamp};
+use gantry_model::verify::{Checkup, Code, Finding, Verdict, VerdictPart};
+use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
+use gantry_store::Snapshot;
+
+use super::ClusterActor;
+use super::questions::is_looker;
+use crate::context::MasterContext;
+use crate::job_actor::gather_facts;
+use crate::lu::verify::{self, Depth, Evidence, Examined, Work};
+
+/// How often it is seen whether something has happened. Higher makes "first seen" less exact.
+const TICK: Duration = Duration::from_secs(5);
+
+/// The pause after a look is this many times as long as the look, so that a busy cluster spends
+/// two percent of a core on it.
+const PAUSE_FACTOR: u32 = 50;
+
+/// Ticks between two looks while nothing happens. Higher is late to notice a repair on a node.
+const QUIET_TICKS: u32 = 12;
+
+/// How old the examination of a healthy node may be. Lower makes LVM scan its devices more often.
+const EXAMINED_AGE_MAX: Millis = Millis(5 * 60_000);
+
+/// The same for a node with findings, while nobody asks.
+const SUSPECT_AGE: Millis = Millis(60_000);
+
+/// The same if a reader asks. Readers must not keep nodes busy.
+const SUSPECT_AGE_FOR_READERS: Millis = Millis(10_000);
+
+/// How long a look waits for nodes that are examined again; then their last answers count.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// How long a look waits for a thread.
+const THREAD_WAIT: Duration = Duration::from_secs(30);
+
+/// What is remembered between two looks.
+#[derive(Default)]
+pub(super) struct Health {
+    examined: Mutex<BTreeMap<NodeUuid, Arc<Examined>>>,
+    /// The nodes that are being examined. One examination at a time is enough.
+    asking: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
+    /// Held while checks run, so that an older verdict never replaces a newer one.
+    past: tokio::sync::Mutex<Past>,
+    /// The nodes that the last verdict mentions.
+    suspects: Mutex<BTreeSet<NodeUuid>>,
+}
+
+#[derive(Default)]
+struct Past {
+    /// By object, code and text: since when, and after what.
+    findings: BTreeMap<(String, Code, String), (Timestamp, Option<String>)>,
+    /// The length of the history at the last look.
+    position: Option<u64>,
+}
+
+/// What the last look in the background saw.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rhythm {
+    signs: (u64, usize, usize),
+    n_quiet: u32,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Numbers that change with the configuration, guests, connections and the health of disks.
+fn signs(state: &ClusterState, picture: &Picture) -> (u64, usize, usize) {
+    let nodes = state.nodes.keys().filter_map(|node| picture.node(*node));
+    let troubles: Vec<_> =
+        nodes.filter(|it| it.connected).map(|it| it.info.troubles.len()).collect();
+    (state.history.count, troubles.len(), troubles.iter().sum())
+}
+
+impl ClusterActor {
+    /// Looks whenever something has happened, as long as this actor lives.
+    pub(super) fn watch_health(
+        &self,
+        (rhythm, pause): (Rhythm, Duration),
+        ctx: &mut Context<Self>,
+    ) {
+        ctx.after(pause.clamp(TICK, TICK * QUIET_TICKS), move |actor, ctx| {
+            let signs = signs(&actor.context.state(), &actor.picture);
+            if signs == rhythm.signs && rhythm.n_quiet < QUIET_TICKS {
+                let rhythm = Rhythm { signs, n_quiet: rhythm.n_quiet + 1 };
+                return actor.watch_health((rhythm, TICK), ctx);
+            }
+            let (began, rhythm) = (tokio::time::Instant::now(), Rhythm { signs, n_quiet: 0 });
+            let look = actor.look(ctx);
+            let looking = async move { look.judge(look.examine(SUSPECT_AGE).await?).await };
+            ctx.spawn_then(looking, move |actor, verdict, ctx| {
+                if let Err(fault) = verdict {
+                    tracing::debug!(fault = fault.one_line(), "the cluster was not verified");
+                }
+                actor.watch_health((rhythm, began.elapsed() * PAUSE_FACTOR), ctx);
+            });
+        })
+        .detach();
+    }
+
+    fn look(&self, ctx: &Context<Self>) -> Look {
+        Look { context: self.context.clone(), health: Arc::clone(&self.health), actor: ctx.local() }
+    }
+}
+
+/// One look at the cluster, beside the actor.
+struct Look {
+    context: MasterContext,
+    health: Arc<Health>,
+    actor: LocalRef<ClusterActor>,
+}
+
+impl Look {
+    /// The state and the reports of the same moment.
+    async fn known(&self) -> Result<(Snapshot, Evidence), Fault> {
+        let (send, receive) = tokio::sync::oneshot::channel();
+        // If the actor is gone, so is the sender.
+        let _sent = self.actor.act(move |actor, _| {
+            drop(send.send((actor.context.state(), Arc::clone(&actor.picture))));
+        });
+        let gone = |_| Fault::new(FaultCode::NotStarted, "the master is busy or has changed");
+        let (state, picture) = receive.await.map_err(gone)?;
+        let examined = lock(&self.health.examined).clone();
+        let (overdue, work) = Default::default();
+        Ok((state, Evidence { picture, examined, overdue, work, depth: Depth::Routine }))
+    }
+
+    /// Examines the nodes whose last answer is old or for another configuration, and those with
+    /// findings if it is older than `suspect_age`: the operator may just have repaired them.
+    /// Returns those that are not done within [`PATIENCE`].
+    async fn examine(&self, suspect_age: Millis) -> Result<BTreeSet<NodeUuid>, Fault> {
+        let Self { context, health, .. } = self;
+        let (state, evidence) = self.known().await?;
+        let (now, suspects) = (context.now(), lock(&health.suspects).clone());
+        let choose = move || {
+            let reaches = |node| state.nodes.get(&node).is_some_and(|it| evidence.reaches(it));
+            let mut due = verify::checkups(&state, Depth::Routine, &reaches);
+            due.retain(|node, checkup| {
+                let age = if suspects.contains(node) { suspect_age } else { EXAMINED_AGE_MAX };
+                let last = evidence.examined.get(node);
+                last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(checkup))
+            });
+            (due, Work::default().and(&state), state)
+        };
+        let (due, work, before) = compute(context, choose).await?;
+        let (mut wanted, mut asking) = (BTreeSet::new(), health.asking.subscribe());
+        wanted.extend(due.keys().copied());
+        let (context, health) = (context.clone(), Arc::clone(health));
+        let (send, begun) = tokio::sync::oneshot::channel();
+        // The actor owns this task, so that an answer counts even if nobody waits for it any more.
+        let _sent = self.actor.act(move |_, ctx| {
+            let mut due = due;
+            health.asking.send_modify(|asking| due.retain(|node, _| asking.insert(*node)));
+            let _told = send.send(());
+            let examining = async move {
+                let each = |it| examine_node(&context, &health, (&before, &work), it);
+                futures_util::future::join_all(due.into_iter().map(each)).await;
+            };
+            ctx.spawn_then(examining, |_, (), _| {});
+        });
+        let _gone = begun.await;
+        let done = asking.wait_for(|asking| asking.is_disjoint(&wanted));
+        drop(tokio::time::timeout(PATIENCE, done).await);
+        wanted.retain(|node| asking.borrow().contains(node));
+        Ok(wanted)
+    }
+
+    /// Runs all checks on what is known now.
+    async fn judge(&self, overdue: BTreeSet<NodeUuid>) -> Result<Verdict, Fault> {
+        let Self { context, health, .. } = self;
+        let mut past = health.past.lock().await;
+        let ((state, evidence), now) = (self.known().await?, context.now());
+        let checked = state.clone();
+        let check = move || {
+            let evidence = Evidence { overdue, work: Work::default().and(&checked), ..evidence };
+            let mut parts = vec![verify::config(&checked, &evidence.work, now)?];
+            parts.extend(verify::groups(&checked, &evidence, None)?);
+            let suspects = suspects(&checked, &parts);
+            parts.iter_mut().for_each(verify::shorten);
+            Ok::<_, Fault>((Verdict { now, parts }, suspects))
+        };
+        let (mut verdict, suspects) = compute(context, check).await??;
+        past.annotate(context, &state, &mut verdict).await;
+        *lock(&health.suspects) = suspects;
+        lock(&health.examined).retain(|node, _| state.nodes.contains_key(node));
+        Ok(verdict)
+    }
+}
+
+async fn compute<T: Send + 'static>(
+    context: &MasterContext,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Fault> {
+    let (platform, path, name) = (context.system.platform(), cluster_path(), "verify the cluster");
+    let until = platform.clock().now() + THREAD_WAIT;
+    let done = platform.blocking(BlockingClass::Compute, name, path.as_str(), until, work);
+    done.await.map_err(|error| Fault::from_error(FaultCode::NotStarted, name, &error))
+}
+
+async fn examine_node(
+    context: &MasterContext,
+    health: &Health,
+    (before, work): (&ClusterState, &Work),
+    (node, checkup): (NodeUuid, Checkup),
+) {
+    let query = FactQuery::Checkup(Box::new(checkup));
+    let mut facts = gather_facts(context.clone(), vec![(node, query)]).await;
+    health.asking.send_modify(|asking| asking.retain(|it| *it != node));
+    let Some((_, FactQuery::Checkup(checkup), answer)) = facts.answers.pop() else { return };
+    let work = work.clone().and(&context.state());
+    let mut examined = Examined::new(&checkup, answer, facts.now, !work.nodes.contains(&node));
+    let changing = work.instances.iter().filter_map(|name| before.instance_by_name(name));
+    changing.flat_map(|instance| &instance.disks).for_each(|disk| examined.forget(disk.uuid));
+    lock(&health.examined).insert(node, Arc::new(examined));
+}
+
+/// The nodes whose examination may have led to a finding.
+fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
+    let mut nodes = BTreeSet::new();
+    for part in parts {
+        for Finding { object, problem, .. } in &part.findings {
+            match problem.code {
+                Code::InstanceMissingDisk | Code::InstanceFaultyDisk => {
+                    nodes.extend(state.find_instance(object).into_iter().flat_map(|it| it.nodes()));
+                }
+                Code::NodeN1 | Code::ExTags => {}
+                // These compare the nodes of a group.
+                Code::NodeOs
+                | Code::NodeDrbdVersion
+                | Code::GroupDifferentPvSize
+                | Code::ClusterClientCert => {
+                    nodes.extend(part.nodes.iter().filter_map(|(it, _)| state.node_names.get(it)));
+                }
+                code if code.object_type() == "node" => {
+                    nodes.extend(state.find_node(object).map(|node| node.uuid));
+                }
+                _ => {}
+            }
+        }
+    }
+    nodes
+}
+
+impl Past {
+    /// Gives each finding its age and cause, and forgets those that are gone.
+    async fn annotate(
+        &mut self,
+        context: &MasterContext,
+        state: &ClusterState,
+        verdict: &mut Verdict,
+    ) {
+        let (mut earlier, mut events) = (std::mem::take(&mut self.findings), None);
+        let position = self.position.replace(state.history.count);
+        for finding in verdict.parts.iter_mut().flat_map(|part| &mut part.findings) {
+            let key = (finding.object.clone(), finding.problem.code, finding.problem.text.clone());
+            let (since, cause) = match earlier.remove(&key) {
+                Some(known) => known,
+                None => {
+                    if let (None, Some(position)) = (&events, position) {
+                        // A finding is worth reporting even if its cause cannot be read.
+                        let read = super::events::since(context, state, position).await;
+                        events = Some(read.unwrap_or_default());
+                    }
+                    let mut events = events.iter().flatten();
+                    (verdict.now, events.find_map(|event| cause(state, finding, event)))
+                }
+            };
+            finding.since = Some(since);
+            finding.cause = cause.clone().or_else(|| death(state, finding));
+            self.findings.insert(key, (since, cause));
+        }
+        // These were not checked, so their findings may still hold.
+        let changing = Work::default().and(state).instances;
+        let is_changing =
+            |object: &str| object.parse().is_ok_and(|it| changing.contains::<InstanceName>(&it));
+        self.findings.extend(earlier.into_iter().filter(|((object, ..), _)| is_changing(object)));
+    }
+}
+
+/// How the guest of an instance that is down has ended. The log learns that a moment later.
+fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
+    let is_down = finding.problem.code == Code::InstanceDown;
+    let instance = is_down.then(|| state.find_instance(&finding.object).ok())??;
+    let last = state.last_transition(instance.uuid).filter(|it| it.epoch == instance.run_epoch)?;
+    Some(format!("its guest was killed by signal {}", last.signal?))
+}
+
+/// The event in words, if it can have led to the finding.
+fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
+    let (name, code) = (&finding.object, finding.problem.code);
+    let Happening::Change { author, changes, .. } = &event.what else { return None };
+    let is_own = |object: &str| object.rsplit(' ').next() == Some(name);
+    let is_setting = |object: &str| object == "the cluster" || object.starts_with("node group ");
+    let is_its_node = |object: &str| {
+        let nodes = state.find_instance(name).into_iter().flat_map(|instance| instance.nodes());
+        nodes
+            .map(|node| state.name_of_node(node))
+            .any(|it| object.strip_prefix("node ") == Some(&it))
+    };
+    let matters = |object: &str| match code {
+        Code::ClusterCfg => is_setting(object) || object.starts_with("node "),
+        Code::InstanceBadNode | Code::InstanceSplitGroups => is_own(object) || is_its_node(object),
+        Code::InstancePolicy | Code::InstanceUnsuitableNode | Code::InstanceMissingCfgParameter => {
+            is_own(object) || is_setting(object)
+        }
+        Code::NodeN1 | Code::ExTags => !object.starts_with("network "),
+        Code::NodeOobPath | Code::NodeUserScripts | Code::NodeDrbdHelper => {
+            is_own(object) || is_setting(object)
+        }
+        // What breaks on a machine has no cause in the configuration.
+        _ => false,
+    };
+    // A start or a stop only changes how much memory is needed.
+    let is_power = |field: &str| ["admin_state", "run_epoch"].contains(&field);
+    let mut changes = changes.iter().filter(|it| code == Code::NodeN1 || !is_power(&it.field));
+    (author.job.is_some() && changes.any(|it| matters(&it.object))).then(|| author.to_string())
+}
+
+impl Handler<QueryHealth> for ClusterActor {
+    fn handle(
+        &mut self,
+        message: QueryHealth,
+        reply: Reply<Result<Verdict, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let admitted = self.context.believed_state().and_then(|state| {
+            let group = message.group.map(|name| state.find_group(&name).map(|it| it.name.clone()));
+            Ok((group.transpose()?, self.questions.admit(ctx.delivery())?))
+        });
+        let (group, place) = match admitted {
+            Ok(admitted) => admitted,
+            Err(fault) => return reply.send(Err(fault)),
+        };
+        let age = if is_looker(ctx.delivery()) { SUSPECT_AGE_FOR_READERS } else { Millis(0) };
+        let look = self.look(ctx);
+        let answering = async move {
+            let _turn = place.turn().await;
+            let mut verdict = look.judge(look.examine(age).await?).await?;
+            verdict.parts.retain(|part| group.is_none() || part.group == group);
+            Ok(verdict)
+        };
+        ctx.spawn_then(answering, |_, verdict, _| reply.send(verdict));
+    }
+}

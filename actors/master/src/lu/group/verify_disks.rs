@@ -1,0 +1,72 @@
+//! OP_GROUP_VERIFY_DISKS (rows O8, S167): which disks are missing, and which need activating.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::query::cut_off_instances;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts};
+use gantry_model::ids::NodeUuid;
+use gantry_model::opcodes::GroupVerifyDisks;
+use gantry_model::steps::{Step, StepRecord};
+use gantry_model::verify::DiskDefect;
+use serde_json::{Map, Value, json};
+
+use crate::lu::verify::{self, Depth, Evidence};
+use crate::lu::{LogicalUnit, one_stage};
+
+impl LogicalUnit for GroupVerifyDisks {
+    /// The answer.
+    type Plan = Value;
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
+        let group = state.find_group(&self.group_name)?.uuid;
+        Ok(if self.is_strict { verify::locks(state, group) } else { one_stage([]) })
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        let nodes = verify::nodes_of(state, state.find_group(&self.group_name)?.uuid);
+        Ok(Evidence::queries(state, Depth::Live, &nodes))
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+        let group = state.find_group(&self.group_name)?.uuid;
+        let evidence = Evidence::of_facts(state, facts, Depth::Live);
+        let (mut errors, mut inactive, mut missing) = (Map::new(), Vec::new(), Map::new());
+        for (node, examined) in &evidence.examined {
+            errors.extend(examined.failure().map(|why| (state.name_of_node(*node), json!(why))));
+        }
+        let cut_off = cut_off_instances(state, &evidence.picture);
+        for instance in state.instances_in(group) {
+            if evidence.work.instances.contains(&instance.name) {
+                continue;
+            }
+            let mut lost = Vec::new();
+            for node in instance.nodes() {
+                let Some(examined) = evidence.examined.get(&node) else { continue };
+                for disk in &instance.disks {
+                    match examined.disks.get(&disk.uuid) {
+                        Some(DiskDefect::Missing) => {
+                            lost.push(json!([state.name_of_node(node), disk.location.to_string()]));
+                        }
+                        Some(DiskDefect::Unknown(why)) => {
+                            errors.entry(state.name_of_node(node)).or_insert(json!(why));
+                        }
+                        Some(DiskDefect::Size(_)) | None => {}
+                    }
+                }
+            }
+            inactive.extend(cut_off.contains(&instance.uuid).then_some(&instance.name));
+            missing.extend((!lost.is_empty()).then(|| (instance.name.to_string(), lost.into())));
+        }
+        Ok(json!([errors, inactive, missing]))
+    }
+
+    fn steps(&self, _plan: &Value, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, plan: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
+        Ok(plan.clone())
+    }
+}

@@ -1,0 +1,42 @@
+//! Advice on the cluster's defaults for KVM (row H170). It never makes `verify` fail.
+//!
+//! Ganeti also warns about an unset CPU type and machine type. Gantry chooses both so that guests
+//! can migrate.
+
+use gantry_model::objects::Cluster;
+use gantry_model::params::HypervisorKind;
+
+/// Ganeti's default in MiB/s, a quarter of a gigabit link.
+const BANDWIDTH_DEFAULT: u32 = 32;
+
+pub(super) fn of(cluster: &Cluster) -> Vec<String> {
+    if !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm) {
+        return Vec::new();
+    }
+    let kvm = &cluster.hvparams.kvm;
+    let is_public =
+        |address: &str| !["", "127.0.0.1", "::1"].contains(&address) && !address.starts_with('/');
+    let is_old_cpu = ["qemu32", "qemu64", "kvm32", "kvm64"].contains(&kvm.cpu_type.as_str());
+    let rules = [
+        (is_old_cpu, "guests lack most instructions of their processors", "cpu_type="),
+        (kvm.cpu_type == "host", "guests migrate only between identical processors", "cpu_type="),
+        (!kvm.vhost_net, "network traffic takes a detour through QEMU", "vhost_net=true"),
+        (
+            kvm.migration_bandwidth == BANDWIDTH_DEFAULT,
+            "migrations use only 32 MiB/s, so those of busy guests may not finish",
+            "migration_bandwidth=1000",
+        ),
+        (kvm.disk_type != "paravirtual", "emulated disks are slow", "disk_type=paravirtual"),
+        (kvm.nic_type != "paravirtual", "emulated interfaces are slow", "nic_type=paravirtual"),
+        (is_public(&kvm.vnc_bind_address) && !kvm.vnc_tls, "VNC is not encrypted", "vnc_tls=true"),
+        (
+            is_public(&kvm.spice_bind) && !kvm.spice_use_tls,
+            "SPICE is not encrypted",
+            "spice_use_tls=true",
+        ),
+        (kvm.security_model == "none", "QEMU runs as root", "security_model=auto"),
+    ];
+    let advice =
+        |(_, why, value)| format!("kvm: {why}; consider `gnt-cluster modify -H kvm:{value}`");
+    rules.into_iter().filter(|(applies, ..)| *applies).map(advice).collect()
+}

@@ -1,0 +1,255 @@
+//! What nodes are asked for `verify`, and which of their answers count.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use gantry_engine::query::Picture;
+use gantry_engine::state::ClusterState;
+use gantry_model::facts::{Fact, FactQuery, Facts};
+use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
+use gantry_model::messages::Report;
+use gantry_model::names::InstanceName;
+use gantry_model::objects::{Cluster, Disk, DiskTemplate, NicMode, Node, Volume};
+use gantry_model::opcodes::OpCode;
+use gantry_model::params::HypervisorKind;
+use gantry_model::report::ReportEvent;
+use gantry_model::steps::Act;
+use gantry_model::units::Timestamp;
+use gantry_model::verify::{Checkup, Code, DiskDefect, Examination};
+
+/// Which disks are looked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Those that cost no program each.
+    Routine,
+    /// Those in Ceph and Gluster too.
+    Live,
+}
+
+impl Depth {
+    pub(super) fn includes(self, disk: &Disk) -> bool {
+        match disk.template() {
+            // Looking for one attaches and detaches it, which would disturb a start.
+            DiskTemplate::Ext => false,
+            DiskTemplate::Rbd | DiskTemplate::Gluster => self == Self::Live,
+            _ => true,
+        }
+    }
+}
+
+/// What running jobs have begun to change.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Work {
+    pub(crate) instances: BTreeSet<InstanceName>,
+    pub(crate) nodes: BTreeSet<NodeUuid>,
+}
+
+impl Work {
+    /// Adds the work that is under way in a state.
+    pub(crate) fn and(mut self, state: &ClusterState) -> Self {
+        let ops =
+            state.unfinished.iter().filter_map(|job| state.jobs.get(job)).flat_map(|it| &it.ops);
+        for op in ops.filter(|op| !op.status.is_final() && !op.steps.is_empty()) {
+            // A new instance is in the configuration before its guest starts.
+            match &op.input.op {
+                OpCode::InstanceCreate(op) => self.instances.extend([op.instance_name.clone()]),
+                OpCode::InstanceRename(op) => self.instances.extend([op.new_name.clone()]),
+                _ => {}
+            }
+            let mut named = op.input.op.clone();
+            self.instances.extend(named.named().instances.into_iter().map(|name| name.clone()));
+            self.nodes.extend(op.steps.iter().filter_map(|record| match record.step.act {
+                Act::Call { node, .. } => Some(node),
+                _ => None,
+            }));
+        }
+        self
+    }
+}
+
+/// What each online node that `wanted` selects is to examine.
+pub(crate) fn checkups(
+    state: &ClusterState,
+    depth: Depth,
+    wanted: &dyn Fn(NodeUuid) -> bool,
+) -> BTreeMap<NodeUuid, Checkup> {
+    let (mut all, mut bridges) = (BTreeMap::new(), BTreeMap::<GroupUuid, BTreeSet<String>>::new());
+    let Some(cluster) = &state.cluster else { return all };
+    let programs = state.nodes.values().filter_map(|node| state.oob_program(node));
+    let mut oob_programs: Vec<String> = programs.map(str::to_owned).collect();
+    oob_programs.sort_unstable();
+    oob_programs.dedup();
+    for node in state.nodes.values().filter(|node| !node.offline && wanted(node.uuid)) {
+        all.insert(node.uuid, without_guests(state, cluster, node, &oob_programs));
+    }
+    for instance in state.instances.values() {
+        for node in instance.nodes() {
+            let disks = instance.disks.iter().filter(|disk| depth.includes(disk));
+            if let Some(checkup) = all.get_mut(&node) {
+                checkup.disks.extend(disks.map(|disk| instance.volume(disk, node)));
+            }
+        }
+        let group = state.group_of(instance.primary).zip(state.defaults_on(instance.primary));
+        let is_real = instance.hypervisor() != HypervisorKind::Fake;
+        let Some((group, defaults)) = group.filter(|_| is_real) else { continue };
+        let nics = instance.nics.iter().map(|nic| defaults.nic_parameters(nic));
+        let links = nics.filter(|nic| nic.mode != NicMode::Routed).map(|nic| nic.link);
+        bridges.entry(group).or_default().extend(links);
+    }
+    for detached in state.detached.values() {
+        let Disk { uuid, instance, index, size, mode, ref location, .. } = detached.disk;
+        for node in &detached.nodes {
+            let (location, replica, firmware) = (location.clone(), None, None);
+            let disk = Volume { uuid, instance, index, size, mode, replica, firmware, location };
+            all.get_mut(node).into_iter().for_each(|it| it.disks.push(disk.clone()));
+        }
+    }
+    for (node, checkup) in all.iter_mut().filter(|(_, it)| !it.hypervisors.is_empty()) {
+        let of_group = state.group_of(*node).and_then(|group| bridges.get(&group));
+        checkup.bridges.extend(of_group.into_iter().flatten().cloned());
+    }
+    all
+}
+
+fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[String]) -> Checkup {
+    let mut checkup = Checkup::default();
+    if node.master_capable {
+        checkup.oob_programs = oob.to_vec();
+        checkup.master_ip_script = cluster.settings.use_external_mip_script;
+    }
+    if !node.vm_capable || node.witness {
+        return checkup;
+    }
+    let has_pool = |template: &&DiskTemplate| {
+        template.is_on_lvm() || matches!(template, DiskTemplate::File | DiskTemplate::SharedFile)
+    };
+    let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
+    let pools = cluster.enabled_disk_templates.iter().filter(has_pool).map(pool);
+    let replicates = cluster.enabled_disk_templates.contains(&DiskTemplate::Drbd);
+    Checkup {
+        hypervisors: cluster.enabled_hypervisors.clone(),
+        pools: pools.filter(|(_, name)| !name.is_empty()).collect(),
+        secondary_ip: node.own_secondary_ip().filter(|_| replicates),
+        drbd_helper: cluster.settings.drbd_helper.clone(),
+        exclusive_storage: state.has_exclusive_storage(node),
+        ..checkup
+    }
+}
+
+/// A node's answer to a checkup.
+#[derive(Debug)]
+pub(crate) struct Examined {
+    /// The master's clock when it arrived.
+    pub(crate) at: Timestamp,
+    /// Identifies the checkup; `None` if a job was at work there, and a part of the answer is void.
+    asked: Option<u64>,
+    /// Without its `disks`; or why there is no answer.
+    pub(super) found: Result<Examination, (Code, String)>,
+    pub(in crate::lu) disks: BTreeMap<DiskUuid, DiskDefect>,
+}
+
+fn digest(checkup: &Checkup) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    checkup.hash(&mut hasher);
+    hasher.finish()
+}
+
+impl Examined {
+    /// `is_calm` is false if a job may have changed the node while it looked.
+    pub(crate) fn new(checkup: &Checkup, answer: Fact, at: Timestamp, is_calm: bool) -> Self {
+        let mut found = match answer {
+            Fact::Examination(found) => Ok(*found),
+            Fact::No { reason } | Fact::Unreachable { reason } => Err((Code::NodeRpc, reason)),
+            _ => Err((Code::NodeRpc, "it answered another question".to_owned())),
+        };
+        let mut disks = BTreeMap::new();
+        if let Ok(found) = &mut found {
+            disks.extend(std::mem::take(&mut found.disks));
+            if !is_calm {
+                (found.unknown_volumes, found.unknown_replicas) = Default::default();
+            }
+        }
+        Self { at, asked: is_calm.then(|| digest(checkup)), found, disks }
+    }
+
+    /// Whether it is the complete answer to this checkup.
+    pub(crate) fn answers(&self, checkup: &Checkup) -> bool {
+        self.asked == Some(digest(checkup))
+    }
+
+    /// Drops what was found about a disk that a job was changing.
+    pub(crate) fn forget(&mut self, disk: DiskUuid) {
+        self.disks.remove(&disk);
+    }
+
+    /// Why the node gave no answer.
+    pub(in crate::lu) fn failure(&self) -> Option<&str> {
+        self.found.as_ref().err().map(|(_, why)| why.as_str())
+    }
+}
+
+/// What is known of the nodes.
+pub(crate) struct Evidence {
+    pub(crate) picture: Arc<Picture>,
+    pub(crate) examined: BTreeMap<NodeUuid, Arc<Examined>>,
+    /// Nodes that are being examined again, and were not waited for any longer.
+    pub(crate) overdue: BTreeSet<NodeUuid>,
+    pub(crate) work: Work,
+    pub(crate) depth: Depth,
+}
+
+impl Evidence {
+    /// What a job asks these nodes, for [`Evidence::of_facts`].
+    pub(in crate::lu) fn queries(
+        state: &ClusterState,
+        depth: Depth,
+        nodes: &[NodeUuid],
+    ) -> Vec<(NodeUuid, FactQuery)> {
+        let all = checkups(state, depth, &|node| nodes.contains(&node)).into_iter();
+        all.flat_map(|(node, checkup)| {
+            let checkup = FactQuery::Checkup(Box::new(checkup));
+            [FactQuery::Node, FactQuery::Guests, checkup].map(|query| (node, query))
+        })
+        .collect()
+    }
+
+    pub(in crate::lu) fn of_facts(state: &ClusterState, facts: &Facts, depth: Depth) -> Self {
+        let (work, mut picture) = (Work::default().and(state), Picture::default());
+        let (now, mut examined) = (checkups(state, depth, &|_| true), BTreeMap::new());
+        for (node, query, fact) in &facts.answers {
+            let FactQuery::Checkup(checkup) = query else { continue };
+            let is_calm = !work.nodes.contains(node) && now.get(node) == Some(checkup);
+            let mut answer = Examined::new(checkup, fact.clone(), facts.now, is_calm);
+            match (facts.get(*node, &FactQuery::Node), facts.get(*node, &FactQuery::Guests)) {
+                (Some(Fact::Node(info)), Some(Fact::Guests(guests))) => {
+                    let (info, guests) = (info.clone(), guests.clone());
+                    let events = vec![ReportEvent::Full { info, guests, unreadable: Vec::new() }];
+                    let boot = gantry_wire::BootId(Default::default());
+                    picture.report(Report { node: *node, boot, first: 0, events });
+                }
+                (Some(Fact::No { reason }), _) => {
+                    answer.found = Err((Code::NodeSetup, reason.clone()));
+                }
+                (_, Some(Fact::No { reason })) => {
+                    answer.found = Err((Code::NodeHv, reason.clone()));
+                }
+                _ => {}
+            }
+            examined.insert(*node, Arc::new(answer));
+        }
+        Self { picture: Arc::new(picture), examined, overdue: BTreeSet::new(), work, depth }
+    }
+
+    /// What a node has found, unless it is offline or out of reach by now.
+    pub(super) fn found(&self, node: &Node) -> Option<(&Examined, &Examination)> {
+        let examined = self.examined.get(&node.uuid).filter(|_| self.reaches(node))?;
+        Some((examined, examined.found.as_ref().ok()?))
+    }
+
+    /// Whether the node is online, and not known to be disconnected.
+    pub(crate) fn reaches(&self, node: &Node) -> bool {
+        let reports = self.picture.node(node.uuid).is_some_and(|it| it.connected);
+        !node.offline && (reports || node.witness)
+    }
+}

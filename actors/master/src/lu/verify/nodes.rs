@@ -1,0 +1,231 @@
+//! Checks of the nodes of a group (rows V3, V17 to V41).
+
+use std::collections::BTreeMap;
+
+use gantry_model::objects::Node;
+use gantry_model::os::{OsDefinition, usable};
+use gantry_model::verify::{Code, Examination};
+
+use super::config::expiry;
+use super::{Examined, Findings, Scope, reserved};
+use crate::lu::allocator::risks::Risk;
+
+/// Ganeti's limit for the difference between a node's clock and the master's.
+const CLOCK_SKEW_MAX_S: u64 = 150;
+
+pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
+    let evidence = scope.evidence;
+    let mut hosts = Vec::new();
+    for node in scope.nodes.iter().filter(|node| !node.offline) {
+        connection(scope, node, found);
+        guests(scope, node, found);
+        let Some((examined, examination)) = evidence.found(node) else { continue };
+        examination.problems.iter().for_each(|it| found.add(node.name.as_str(), it.clone()));
+        machine(scope, node, (examined, examination), found);
+        leftovers(scope, node, examination, found);
+        hosts.extend((node.vm_capable && !node.witness).then_some((*node, examination)));
+    }
+    definitions(&hosts, found);
+    storage(scope, &hosts, found);
+}
+
+fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
+    let (evidence, name) = (scope.evidence, node.name.as_str());
+    let failure = evidence.examined.get(&node.uuid).and_then(|it| it.found.as_ref().err());
+    // A node that is connected may run guests, and must not be marked offline.
+    let fix = match evidence.picture.node(node.uuid).is_some_and(|it| it.connected) {
+        true => "run `gantry doctor` there".to_owned(),
+        false => format!(
+            "run `gantry doctor` there; if it is off, `gnt-node modify --offline yes {name}`"
+        ),
+    };
+    match failure {
+        Some((Code::NodeRpc, why)) => {
+            found.error(Code::NodeRpc, name, format!("it does not answer: {why}"), fix);
+        }
+        Some((code, why)) => {
+            found.error(*code, name, why.clone(), "run `gantry doctor` there".into());
+        }
+        None if evidence.found(node).is_some() && !evidence.overdue.contains(&node.uuid) => {}
+        None if evidence.reaches(node) || evidence.picture.awaits(node.uuid) => {
+            let fix = "`gnt-cluster verify --live` waits for it".to_owned();
+            found.warning(Code::NodeRpc, name, "it has not answered yet".to_owned(), fix);
+        }
+        None => found.error(Code::NodeRpc, name, "it is not connected to the master".into(), fix),
+    }
+}
+
+fn guests(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
+    let Scope { state, evidence, .. } = scope;
+    let Some(reported) = evidence.picture.node(node.uuid).filter(|it| it.connected) else { return };
+    let name = node.name.as_str();
+    for (id, guest) in &reported.unreadable {
+        let instance = state.name_of(id.0).unwrap_or_else(|| id.to_string());
+        let text = format!("the state of guest {instance} is unknown");
+        found.error(Code::NodeHv, name, text, guest.reason.clone());
+    }
+    // A helper guest and a live restore run before their instance exists.
+    if evidence.work.nodes.contains(&node.uuid) {
+        return;
+    }
+    let running = reported.guests.values().filter(|guest| !guest.state.is_over());
+    for guest in running.filter(|guest| !state.instances.contains_key(&guest.instance)) {
+        let text = format!("node is running unknown instance {}", guest.name);
+        let fix = format!("run `gantry local stop --force {}` there", guest.name);
+        found.error(Code::NodeOrphanInstance, name, text, fix);
+    }
+}
+
+fn machine(
+    scope: &Scope<'_>,
+    node: &Node,
+    (examined, examination): (&Examined, &Examination),
+    found: &mut Findings,
+) {
+    let (name, now_s) = (node.name.as_str(), examined.at.seconds());
+    if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
+        let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
+        found.error(Code::NodeTime, name, text, "run `timedatectl set-ntp true` on both".into());
+    }
+    let own = env!("CARGO_PKG_VERSION");
+    if examination.version != own {
+        let text = format!("it runs Gantry {}, and the master {own}", examination.version);
+        let fix = "install the newer one on both, and run `systemctl restart gantry`".to_owned();
+        found.warning(Code::NodeVersion, name, text, fix);
+    }
+    let renew = || "run `gnt-cluster renew-crypto --new-node-certificates`".to_owned();
+    let left_s = examination.certificate_expiry.map(|end| end.seconds().saturating_sub(now_s));
+    let what = format!("a certificate of node {name}");
+    let problem = left_s.and_then(|left_s| expiry(Code::ClusterClientCert, &what, left_s, renew()));
+    problem.into_iter().for_each(|problem| found.add("", problem));
+    if scope.state.trust.retiring.as_ref().is_some_and(|old| old.pending.contains(&node.uuid)) {
+        found.warning(
+            Code::ClusterClientCert,
+            "",
+            format!("{what} is from the old authority"),
+            renew(),
+        );
+    }
+}
+
+fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
+    let name = node.name.as_str();
+    for replica in &examination.unknown_replicas {
+        let text = format!("DRBD resource {replica} belongs to no disk of this node");
+        found.error(Code::NodeDrbd, name, text, format!("run `drbdsetup down {replica}` there"));
+    }
+    if examination.unknown_volumes.is_empty() {
+        return;
+    }
+    let patterns = scope.cluster.settings.reserved_lvs.iter();
+    let patterns: Vec<_> = patterns.filter_map(|text| reserved(text).ok()).collect();
+    for volume in &examination.unknown_volumes {
+        if !patterns.iter().any(|pattern| pattern.is_in(volume)) {
+            let fix = format!(
+                "add it to `gnt-cluster modify --reserved-lvs`, or run `lvremove {volume}` there \
+                 if nobody needs its data"
+            );
+            found.warning(Code::NodeOrphanLv, name, format!("volume {volume} is unknown"), fix);
+        }
+    }
+}
+
+/// An instance can only be installed, renamed or exported on a node that has its definition.
+fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
+    let mut models: BTreeMap<&str, (&Node, &OsDefinition)> = BTreeMap::new();
+    for (node, examination) in hosts {
+        for OsDefinition { name, .. } in &examination.definitions {
+            if let Ok(definition) = usable(&examination.definitions, name) {
+                models.entry(name).or_insert((node, definition));
+            }
+        }
+    }
+    for (node, examination) in hosts {
+        let (node, all) = (node.name.as_str(), &examination.definitions);
+        for OsDefinition { name, path, problem, .. } in all {
+            let Some(problem) = problem else { continue };
+            let text = format!("OS {name} in {path} is invalid: {problem}");
+            found.error(
+                Code::NodeOs,
+                node,
+                text,
+                "repair or remove it; see `gnt-os diagnose`".into(),
+            );
+        }
+        for (name, (other, model)) in &models {
+            let what = match all.iter().find(|it| it.name == *name) {
+                None => "is missing",
+                Some(own) if own.problem.is_none() && !is_alike(own, model) => "differs",
+                Some(_) => continue,
+            };
+            let fix = format!("copy {} from {}; see `gnt-os diagnose`", model.path, other.name);
+            found.error(Code::NodeOs, node, format!("OS {name} {what}"), fix);
+        }
+    }
+}
+
+fn is_alike(one: &OsDefinition, other: &OsDefinition) -> bool {
+    let same = |one: &[String], other: &[String]| {
+        one.len() == other.len() && one.iter().all(|it| other.contains(it))
+    };
+    let names = |it: &OsDefinition| Vec::from_iter(it.parameters.iter().map(|it| it.0.clone()));
+    (one.api_version(), one.trusted) == (other.api_version(), other.trusted)
+        && same(&one.variants, &other.variants)
+        && same(&names(one), &names(other))
+}
+
+fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], found: &mut Findings) {
+    let mut versions =
+        hosts.iter().filter_map(|(node, it)| Some((node, it.drbd_version.as_ref()?)));
+    let first = versions.next();
+    for ((node, version), (other, usual)) in versions.filter_map(|it| Some((it, first?))) {
+        if version != usual {
+            let text = format!("it has DRBD {version}, and {} has {usual}", other.name);
+            let fix = "install the same module on both; `modinfo drbd` shows it".to_owned();
+            found.warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
+        }
+    }
+    let sizes = hosts.iter().filter_map(|(_, examination)| examination.device_sizes);
+    let sizes = sizes.reduce(|all, own| (all.0.min(own.0), all.1.max(own.1)));
+    // Ganeti's margin: one percent of each.
+    let differ = |(least, most): &(_, _)| {
+        let [least, most] = [least, most].map(|it: &gantry_model::units::MiB| u128::from(it.0));
+        least * 101 < most * 99
+    };
+    if let Some((least, most)) = sizes.filter(differ) {
+        let text = format!("its devices for exclusive storage have from {least} to {most}");
+        let fix = "see `gnt-node list-storage -t lvm-pv`, and exclude the odd ones with `gnt-node \
+                   modify-storage --allocatable no`";
+        found.error(Code::GroupDifferentPvSize, scope.group.name.as_str(), text, fix.to_owned());
+    }
+}
+
+pub(super) fn check_placement(
+    scope: &Scope<'_>,
+    risks: &Result<BTreeMap<String, Risk>, String>,
+    found: &mut Findings,
+) {
+    let (group, evidence) = (scope.group.name.as_str(), scope.evidence);
+    let balance = || format!("`hbal -L -G {group} -X`");
+    // Without the memory of a node that is about to report, all others would look indispensable.
+    let is_known = !scope.nodes.iter().any(|it| !it.offline && evidence.picture.awaits(it.uuid));
+    for node in scope.nodes.iter().filter(|node| evidence.reaches(node)) {
+        let name = node.name.as_str();
+        let risk = match risks {
+            Ok(risks) => risks.get(name),
+            Err(why) => {
+                let text = format!("N+1 cannot be computed: {why}");
+                return found.error(Code::NodeN1, name, text, "run `hcheck -L`".to_owned());
+            }
+        };
+        let Some(Risk { is_indispensable, shared_tags }) = risk else { continue };
+        if *is_indispensable && is_known {
+            let text = "if it fails, the other nodes have no room for its instances".to_owned();
+            found.error(Code::NodeN1, name, text, format!("run {}, or add a node", balance()));
+        }
+        for tag in shared_tags {
+            let text = format!("it runs several instances with the exclusion tag {tag}");
+            found.warning(Code::ExTags, name, text, format!("run {}", balance()));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A verdict as Ganeti's lines. Jobs and the command share this, so monitoring scripts read both.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Code, Finding, Problem, Section, VerdictPart};
+use crate::units::Timestamp;
+
+/// A check that can be left out (row O114).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Skippable {
+    /// Whether each node could fail.
+    NplusoneMem,
+    /// The advice on hypervisor parameters.
+    HvparamAssessment,
+}
+
+/// The options of `verify` that only change what is reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Wording<'a> {
+    /// Whether findings have the form `TYPE:CODE:OBJECT_TYPE:NAME:TEXT`, and nothing follows them.
+    pub error_codes: bool,
+    /// These errors count as warnings.
+    pub ignored: &'a [Code],
+    pub skipped: &'a [Skippable],
+    /// Whether each node gets a line.
+    pub verbose: bool,
+    /// Whether an error of each code is made up, to test programs that read the output.
+    pub simulate_errors: bool,
+}
+
+const OF_CLUSTER: &[(Section, &str)] = &[
+    (Section::Config, "* Verifying cluster config"),
+    (Section::Certificates, "* Verifying cluster certificate files"),
+];
+
+const OF_GROUP: &[(Section, &str)] = &[
+    (Section::Nodes, "* Verifying node status"),
+    (Section::Instances, "* Verifying instance status"),
+    (Section::Orphans, "* Verifying orphan volumes"),
+    (Section::Redundancy, "* Verifying N+1 Memory redundancy"),
+];
+
+impl Wording<'_> {
+    /// Makes the findings of a part what the options ask for.
+    pub fn apply(&self, part: &mut VerdictPart) {
+        if self.simulate_errors {
+            let sections = if part.group.is_some() { OF_GROUP } else { OF_CLUSTER };
+            let is_here = |code: &&Code| sections.iter().any(|(it, _)| *it == code.section());
+            part.findings.extend(Code::ALL.iter().filter(is_here).map(|code| {
+                let fix = "leave out --debug-simulate-errors".to_owned();
+                let problem = Problem::new(*code, "this error is simulated".to_owned(), fix);
+                Finding { object: "simulated".to_owned(), problem, since: None, cause: None }
+            }));
+        }
+        if self.skipped.contains(&Skippable::NplusoneMem) {
+            part.findings.retain(|finding| finding.problem.code != Code::NodeN1);
+        }
+        if self.skipped.contains(&Skippable::HvparamAssessment) {
+            part.assessment.clear();
+        }
+        for Finding { problem, .. } in &mut part.findings {
+            problem.is_error &= !self.ignored.contains(&problem.code);
+        }
+    }
+
+    /// The lines of a part to which the options were applied.
+    #[must_use]
+    pub fn lines(&self, part: &VerdictPart, now: Timestamp) -> Vec<String> {
+        let mut lines = Vec::new();
+        let Some(group) = &part.group else {
+            self.sections(OF_CLUSTER, part, now, &mut lines);
+            lines.extend(part.notes.iter().map(|note| format!("  - NOTICE: {note}")));
+            return lines;
+        };
+        lines.push(format!("* Verifying group '{group}'"));
+        if part.nodes.is_empty() && part.findings.is_empty() {
+            lines.push("* Empty node group, skipping verification".to_owned());
+            return lines;
+        }
+        let oldest = part.nodes.iter().filter_map(|(_, at)| *at).min().filter(|at| *at < now);
+        let oldest = oldest.map(|at| format!(", oldest result from {} ago", age(at, now)));
+        let (n_nodes, oldest) = (part.nodes.len(), oldest.unwrap_or_default());
+        lines.push(format!("* Gathering data ({n_nodes} nodes{oldest})"));
+        for (node, at) in part.nodes.iter().filter(|_| self.verbose) {
+            lines.push(match at {
+                Some(at) => format!("* Node {node} was examined {} ago", age(*at, now)),
+                None => format!("* Node {node} was not examined"),
+            });
+        }
+        self.sections(OF_GROUP, part, now, &mut lines);
+        if !self.skipped.contains(&Skippable::HvparamAssessment) {
+            lines.push("* Assessing cluster hypervisor parameters".to_owned());
+            lines.extend(part.assessment.iter().map(|advice| format!("  - {advice}")));
+        }
+        lines.push("* Other Notes".to_owned());
+        lines.extend(part.notes.iter().map(|note| format!("  - NOTICE: {note}")));
+        lines
+    }
+
+    fn sections(
+        &self,
+        sections: &[(Section, &str)],
+        part: &VerdictPart,
+        now: Timestamp,
+        lines: &mut Vec<String>,
+    ) {
+        for (section, heading) in sections {
+            if *section == Section::Redundancy && self.skipped.contains(&Skippable::NplusoneMem) {
+                continue;
+            }
+            lines.push((*heading).to_owned());
+            for finding in part.findings.iter().filter(|it| it.problem.code.section() == *section) {
+                lines.push(self.line(finding));
+                let Some(since) = finding.since.filter(|_| !self.error_codes) else { continue };
+                let after = finding.cause.as_ref().map(|cause| format!(", after {cause}"));
+                let (age, after) = (age(since, now), after.unwrap_or_default());
+                lines.push(printable(&format!("    first seen {age} ago{after}")));
+            }
+        }
+    }
+
+    /// The line of one finding.
+    #[must_use]
+    pub fn line(&self, finding: &Finding) -> String {
+        let Finding { object, problem: Problem { code, is_error, text, fix }, .. } = finding;
+        let (level, kind) = (if *is_error { "ERROR" } else { "WARNING" }, code.object_type());
+        let text = if fix.is_empty() { text.clone() } else { format!("{text}; {fix}") };
+        printable(&match self.error_codes {
+            true => format!("  - {level}:{}:{kind}:{object}:{text}", code.as_str()),
+            false => format!("  - {level}: {kind} {object}: {text}"),
+        })
+    }
+}
+
+impl VerdictPart {
+    /// Whether it has no error.
+    #[must_use]
+    pub fn is_good(&self) -> bool {
+        self.findings.iter().all(|finding| !finding.problem.is_error)
+    }
+}
+
+/// Nodes supply parts of a line, and must not be able to add another one.
+fn printable(line: &str) -> String {
+    line.replace(char::is_control, " ")
+}
+
+fn age(then: Timestamp, now: Timestamp) -> String {
+    match now.seconds().saturating_sub(then.seconds()) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(600_000_000);
+
+    fn part(code: Code, text: &str) -> VerdictPart {
+        let problem = Problem::new(code, text.into(), "run `it`".into());
+        let (since, cause) = (Some(Timestamp(0)), Some("job 7".into()));
+        VerdictPart {
+            group: Some("default".parse().expect("valid")),
+            findings: vec![Finding { object: "node2".into(), problem, since, cause }],
+            ..VerdictPart::default()
+        }
+    }
+
+    fn said(wording: Wording<'_>, mut part: VerdictPart) -> (Vec<String>, bool) {
+        wording.apply(&mut part);
+        let lines = wording.lines(&part, NOW).into_iter().filter(|line| !line.starts_with('*'));
+        (lines.collect(), part.is_good())
+    }
+
+    #[test]
+    fn a_finding_says_what_to_do_and_since_when() {
+        let lines =
+            ["  - ERROR: node node2: bad; run `it`", "    first seen 10 min ago, after job 7"];
+        assert_eq!(said(Wording::default(), part(Code::NodeRpc, "bad")).0, lines);
+    }
+
+    // covers: C10 V54
+    #[test]
+    fn an_ignored_error_is_a_warning_and_a_node_cannot_add_lines() {
+        let wording = Wording { error_codes: true, ignored: &[Code::NodeHv], ..Wording::default() };
+        let line = "  - WARNING:ENODEHV:node:node2:a b; run `it`".to_owned();
+        assert_eq!(said(wording, part(Code::NodeHv, "a\nb")), (vec![line], true));
+        assert!(!said(wording, part(Code::NodeRpc, "bad")).1);
+    }
+
+    // covers: V53 O114
+    #[test]
+    fn a_skipped_check_finds_nothing() {
+        let wording = Wording { skipped: &[Skippable::NplusoneMem], ..Wording::default() };
+        assert_eq!(said(wording, part(Code::NodeN1, "full")), (Vec::new(), true));
+    }
+
+    // covers: V54
+    #[test]
+    fn simulated_errors_fail_a_healthy_cluster() {
+        let wording = Wording { simulate_errors: true, ..Wording::default() };
+        assert!(!said(wording, VerdictPart::default()).1);
+    }
+}

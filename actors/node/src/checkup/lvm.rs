@@ -1,0 +1,133 @@
+//! Compares logical volumes with the disks that a node should have.
+//!
+//! One listing serves all disks, because each of LVM's commands scans all devices.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_model::disks::{DiskTemplate, THIN_POOL};
+use gantry_model::storage_units::VolumeReport;
+use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
+use gantry_storage::StorageError;
+use gantry_wire::ErrorChain;
+
+use crate::env::NodeEnv;
+
+pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
+    let disks = Vec::from_iter(checkup.disks.iter().filter(|disk| disk.template().is_on_lvm()));
+    if own_group(checkup).is_none() && disks.is_empty() {
+        return;
+    }
+    match list(env, checkup, found).await {
+        Ok(volumes) => compare(checkup, &volumes, found),
+        Err(error) => {
+            let text = format!("the volumes cannot be listed: {}", ErrorChain(&error));
+            found.problems.push(Problem::new(Code::NodeLvm, text, "try `lvs` there".to_owned()));
+            let unknown = DiskDefect::Unknown("LVM does not list the volumes".to_owned());
+            found.disks.extend(disks.iter().map(|disk| (disk.uuid, unknown.clone())));
+        }
+    }
+}
+
+fn own_group(checkup: &Checkup) -> Option<&str> {
+    checkup.pools.iter().find(|(template, _)| template.is_on_lvm()).map(|(_, it)| it.as_str())
+}
+
+async fn list(
+    env: &NodeEnv,
+    checkup: &Checkup,
+    found: &mut Examination,
+) -> Result<Vec<VolumeReport>, StorageError> {
+    let storage = env.storage.get(DiskTemplate::Plain)?;
+    let groups = storage.capabilities().groups;
+    let groups = groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))?;
+    if checkup.exclusive_storage {
+        let devices = groups.devices().await?;
+        let sizes = devices.iter().filter(|device| device.allocatable).map(|device| device.size);
+        found.device_sizes = sizes.clone().min().zip(sizes.max());
+    }
+    groups.volumes().await
+}
+
+fn compare(checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {
+    let (mut there, mut broken) = (BTreeMap::new(), BTreeSet::new());
+    for volume in volumes {
+        there.insert((volume.group.as_str(), volume.name.as_str()), volume.size);
+        broken.extend(volume.partial.then_some(&volume.group));
+    }
+    let (mut ids, mut known) = (BTreeSet::new(), BTreeSet::new());
+    for disk in &checkup.disks {
+        let parts = disk.location.logical_volumes();
+        let Some(data) = parts.first() else { continue };
+        let is_whole = parts.iter().all(|part| there.contains_key(part));
+        let size = there.get(data).copied().filter(|_| is_whole);
+        found.disks.extend(super::defect(disk, size).map(|defect| (disk.uuid, defect)));
+        ids.insert(disk.uuid.to_string());
+        known.extend(parts);
+    }
+    let is_snapshot = |name: &str| name.split_once(".snap.").is_some_and(|it| ids.contains(it.0));
+    for &(group, name) in there.keys().filter(|it| !known.contains(*it)) {
+        if Some(group) == own_group(checkup) && name != THIN_POOL && !is_snapshot(name) {
+            found.unknown_volumes.push(format!("{group}/{name}"));
+        }
+    }
+    for group in broken {
+        let fix = "if the device does not return, run `gnt-node repair-storage`".to_owned();
+        let text = format!("volume group {group} has volumes on a missing device");
+        found.problems.push(Problem::new(Code::NodeLvm, text, fix));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::ids::{DiskUuid, InstanceUuid};
+    use gantry_model::objects::{DiskLocation, DiskMode, Volume};
+    use gantry_model::units::MiB;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const DISK: DiskUuid = DiskUuid(Uuid::nil());
+
+    /// For a node that should have `vg/data` with 8 MiB.
+    fn found_among(volumes: &[(&str, &str, u64)]) -> Examination {
+        let disk = Volume {
+            uuid: DISK,
+            instance: InstanceUuid(Uuid::nil()),
+            index: 0,
+            size: MiB(8),
+            mode: DiskMode::Rw,
+            replica: None,
+            firmware: None,
+            location: DiskLocation::volume("vg".into(), "data".into()),
+        };
+        let pools = vec![(DiskTemplate::Plain, "vg".into())];
+        let report = |&(group, name, size): &(&str, &str, u64)| VolumeReport {
+            device: "/dev/sdb".into(),
+            group: group.into(),
+            name: name.into(),
+            size: MiB(size),
+            partial: false,
+        };
+        let (volumes, mut found) = (Vec::from_iter(volumes.iter().map(report)), Default::default());
+        compare(&Checkup { pools, disks: vec![disk], ..Checkup::default() }, &volumes, &mut found);
+        found
+    }
+
+    // covers: V10
+    #[test]
+    fn a_disk_is_missing_or_has_another_size() {
+        assert_eq!(found_among(&[("vg", "data", 8)]), Examination::default());
+        assert_eq!(found_among(&[("other", "data", 8)]).disks, [(DISK, DiskDefect::Missing)]);
+        assert_eq!(found_among(&[("vg", "data", 4)]).disks, [(DISK, DiskDefect::Size(MiB(4)))]);
+    }
+
+    // covers: V28
+    #[test]
+    fn snapshots_the_thin_pool_and_other_groups_are_no_orphans() {
+        let snapshot = format!("{DISK}.snap.backup-1");
+        let names = ["data", "data_replaced", "thin", &snapshot, "gone.snap.1"];
+        let mut volumes = Vec::from(names.map(|name| ("vg", name, 8)));
+        volumes.push(("system", "root", 8));
+        assert_eq!(found_among(&volumes).unknown_volumes, ["vg/data_replaced", "vg/gone.snap.1"]);
+    }
+}

@@ -1,0 +1,85 @@
+//! The part of a checkup that looks at a real machine's network and files. It blocks.
+
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::path::Path;
+
+use gantry_host::DiskSpace;
+use gantry_model::search_paths::MASTER_IP_SCRIPTS;
+use gantry_model::verify::{Checkup, Code, Problem};
+use nix::unistd::{AccessFlags, access};
+
+/// With less free space the next snapshot of a large cluster's state may not fit. Higher complains
+/// about small system disks.
+const STATE_FREE_BYTES_MIN: u64 = 256 << 20;
+
+pub(crate) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
+    let mut all = Vec::new();
+    let mut report = |code, text, fix| all.push(Problem::new(code, text, fix));
+    for bridge in &checkup.bridges {
+        if nix::net::if_::if_nametoindex(bridge.as_str()).is_err() {
+            let fix = format!("run `ip link add {bridge} up type bridge` there, and connect it");
+            report(Code::NodeNet, format!("bridge {bridge} does not exist"), fix);
+        }
+    }
+    let is_foreign = |address: &_| {
+        UdpSocket::bind((*address, 0)).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
+    };
+    if let Some(address) = checkup.secondary_ip.filter(is_foreign) {
+        let fix = "run `ip address add` there, or `gnt-node modify --secondary-ip`".to_owned();
+        report(Code::NodeNet, format!("it does not have its secondary IP {address}"), fix);
+    }
+    for program in checkup.oob_programs.iter().filter(|program| !is_program(program)) {
+        let text = format!("the out-of-band program {program} is missing or not executable");
+        report(Code::NodeOobPath, text, install(program));
+    }
+    let script = MASTER_IP_SCRIPTS.into_iter().find(|script| Path::new(script).exists());
+    let script = script.unwrap_or(MASTER_IP_SCRIPTS[0]);
+    if checkup.master_ip_script && !is_program(script) {
+        let text = format!("the master IP script {script} is missing or not executable");
+        report(Code::NodeUserScripts, text, install(script));
+    }
+    if !Path::new("/sys/class/net").is_dir() {
+        let fix = "run `mount -t sysfs sysfs /sys` there".to_owned();
+        report(Code::NodeSetup, "/sys is not mounted".to_owned(), fix);
+    }
+    if DiskSpace::of(state_dir).is_ok_and(|space| space.free_bytes < STATE_FREE_BYTES_MIN) {
+        let (dir, least) = (state_dir.display(), STATE_FREE_BYTES_MIN >> 20);
+        let fix = format!("free some space on the file system that `df {dir}` shows");
+        report(Code::NodeSetup, format!("{dir} has less than {least} MiB free"), fix);
+    }
+    all
+}
+
+fn is_program(path: &str) -> bool {
+    Path::new(path).is_file() && access(path, AccessFlags::X_OK).is_ok()
+}
+
+fn install(path: &str) -> String {
+    format!("copy it with `gnt-cluster copyfile {path}`, or run `chmod +x {path}` there")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: V25 V34
+    #[test]
+    fn what_the_machine_lacks_is_named() {
+        let checkup = Checkup {
+            bridges: vec!["lo".into(), "no-such-br".into()],
+            secondary_ip: Some([203, 0, 113, 7].into()),
+            oob_programs: vec!["/bin/sh".into(), "/etc/passwd".into(), "/bin".into()],
+            ..Checkup::default()
+        };
+        let all = problems(&checkup, &std::env::temp_dir());
+        let found = all.iter().filter(|it| it.code != Code::NodeSetup).map(|it| it.text.as_str());
+        let expected = [
+            "bridge no-such-br does not exist",
+            "it does not have its secondary IP 203.0.113.7",
+            "the out-of-band program /etc/passwd is missing or not executable",
+            "the out-of-band program /bin is missing or not executable",
+        ];
+        assert_eq!(Vec::from_iter(found), expected);
+    }
+}

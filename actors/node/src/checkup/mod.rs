@@ -1,0 +1,158 @@
+//! A node's part of `gnt-cluster verify` (row V52).
+//!
+//! It only looks. Whatever needs the configuration or another node is the master's to decide.
+
+mod lvm;
+pub(crate) mod machine;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt as _, StreamExt as _};
+use gantry_model::disks::DiskTemplate;
+use gantry_model::facts::CHECKUP_TIME;
+use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
+use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
+use gantry_storage::StorageError;
+use gantry_wire::ErrorChain;
+
+use crate::env::NodeEnv;
+
+/// Disks that are looked for at the same time. Lower takes too long with Ceph, which needs a
+/// program for each; higher takes the threads that jobs need.
+const DISKS_AT_ONCE: usize = 4;
+
+/// How long the storage may take; the master waits a little longer.
+const STORAGE_TIME: Duration = CHECKUP_TIME.saturating_sub(Duration::from_secs(10));
+
+/// Looks at the storage, one checkup at a time. A look at a hung mount never ends and keeps its
+/// thread, so it keeps its turn too: otherwise each checkup would take another thread.
+async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
+    let (own_env, asked) = (Arc::clone(env), checkup.clone());
+    let looking = async {
+        let turn = Arc::clone(&env.checkup_turn).lock_owned().await;
+        tokio::spawn(async move {
+            let (_turn, mut found) = (turn, Examination::default());
+            pools(&own_env, &asked, &mut found).await;
+            lvm::examine(&own_env, &asked, &mut found).await;
+            other_disks(&own_env, &asked, &mut found).await;
+            found
+        })
+        .await
+    };
+    if let Ok(Ok(found)) = tokio::time::timeout(STORAGE_TIME, looking).await {
+        return found;
+    }
+    let text = format!("its storage does not answer within {} s", STORAGE_TIME.as_secs());
+    let unknown = |disk: &Volume| (disk.uuid, DiskDefect::Unknown("no answer in time".to_owned()));
+    Examination {
+        problems: vec![Problem::new(Code::NodeSetup, text, "try `df` and `lvs` there".to_owned())],
+        disks: checkup.disks.iter().map(unknown).collect(),
+        ..Examination::default()
+    }
+}
+
+pub(crate) async fn examine(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let mut found = Examination { version, ..storage(env, checkup).await };
+    hypervisors(env, checkup, &mut found.problems).await;
+    let (machine, state_dir) = (Arc::clone(&env.machine), env.state_dir.clone());
+    let asked = checkup.clone();
+    match env.quick("examine the machine", move || machine.problems(&asked, &state_dir)).await {
+        Ok(problems) => found.problems.extend(problems),
+        Err(error) => found.problems.push(unexamined(Code::NodeSetup, &ErrorChain(&error))),
+    }
+    match env.membership.expiry().await {
+        Ok(expiry) => found.certificate_expiry = expiry,
+        Err(fault) => found.problems.push(unexamined(Code::NodeSetup, &fault.one_line())),
+    }
+    if !checkup.hypervisors.is_empty() {
+        match crate::calls::os_definitions(env).await {
+            Ok(definitions) => found.definitions = definitions,
+            Err(fault) => found.problems.push(unexamined(Code::NodeOs, &fault.one_line())),
+        }
+    }
+    Examination { time: env.now(), ..found }
+}
+
+fn unexamined(code: Code, why: &dyn std::fmt::Display) -> Problem {
+    Problem::new(code, why.to_string(), "run `gantry doctor` there".to_owned())
+}
+
+async fn hypervisors(env: &NodeEnv, checkup: &Checkup, problems: &mut Vec<Problem>) {
+    for kind in &checkup.hypervisors {
+        let why = match env.hypervisors.get(*kind) {
+            Ok(hypervisor) => match hypervisor.node_facts().await {
+                facts if facts.usable => continue,
+                facts => facts.version,
+            },
+            Err(error) => ErrorChain(&error).to_string(),
+        };
+        let fix = "if no instance needs it, run `gnt-cluster modify --enabled-hypervisors`";
+        let text = format!("hypervisor {kind} is not usable: {why}");
+        problems.push(Problem::new(Code::NodeHv, text, fix.to_owned()));
+    }
+}
+
+async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
+    for (template, pool) in &checkup.pools {
+        let room = match env.storage.get(*template) {
+            Ok(storage) => {
+                storage.examine(checkup, found).await;
+                storage.room(pool).await
+            }
+            Err(error) => Err(error),
+        };
+        let Err(error) = room else { continue };
+        let (code, fix) = match (template, &error) {
+            (_, StorageError::PathNotAllowed { .. }) => {
+                let list = env.state_dir.join("file-storage-paths");
+                (
+                    Code::NodeFileStoragePaths,
+                    format!("run `echo {pool} >>{}` there", list.display()),
+                )
+            }
+            (DiskTemplate::File, _) => {
+                (Code::NodeFileStoragePathUnusable, format!("check `ls -ld {pool}` there"))
+            }
+            (DiskTemplate::SharedFile, _) => {
+                (Code::NodeSharedFileStoragePathUnusable, format!("run `mount {pool}` there"))
+            }
+            _ => (Code::NodeLvm, format!("check `vgs {pool}` there; `lvmstrap` creates a group")),
+        };
+        let text = format!("{pool} cannot hold disks: {}", ErrorChain(&error));
+        let problem = Problem::new(code, text, fix);
+        // Several templates share the volume group.
+        if !found.problems.contains(&problem) {
+            found.problems.push(problem);
+        }
+    }
+}
+
+async fn other_disks(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
+    let mut looks = Vec::new();
+    for disk in checkup.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
+        looks.push(async move { (disk, size_of(env, disk).await) }.boxed());
+    }
+    let mut looks = futures_util::stream::iter(looks).buffered(DISKS_AT_ONCE);
+    while let Some((disk, size)) = looks.next().await {
+        let defect = match size {
+            Ok(size) => defect(disk, size),
+            Err(error) => Some(DiskDefect::Unknown(ErrorChain(&error).to_string())),
+        };
+        found.disks.extend(defect.map(|defect| (disk.uuid, defect)));
+    }
+}
+
+async fn size_of(env: &NodeEnv, disk: &Volume) -> Result<Option<MiB>, StorageError> {
+    let found = env.storage.get(disk.template())?.find(disk).await?;
+    Ok(found.map(|found| MiB(found.size_bytes >> 20)))
+}
+
+fn defect(disk: &Volume, size: Option<MiB>) -> Option<DiskDefect> {
+    match size {
+        None => Some(DiskDefect::Missing),
+        Some(size) => (size != disk.size).then_some(DiskDefect::Size(size)),
+    }
+}

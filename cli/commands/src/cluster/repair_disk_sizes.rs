@@ -1,0 +1,30 @@
+//! `gantry cluster repair-disk-sizes` (C12)
+
+use gantry_model::names::InstanceName;
+use gantry_model::opcodes::ClusterRepairDiskSizes;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+
+/// Record the real sizes of disks
+///
+/// Use it after a disk was resized without Gantry. It changes no disk, and --plan shows what it
+/// would record. A smaller size is recorded only if you name the instance, because data may be
+/// lost. A replicated disk never becomes larger.
+///
+/// Example: gantry cluster repair-disk-sizes web1
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Instance names; all instances by default
+    #[arg(value_name = "INSTANCE")]
+    instances: Vec<InstanceName>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let request = ctx.request(ClusterRepairDiskSizes { instances: args.instances }, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

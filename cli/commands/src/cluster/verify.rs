@@ -1,0 +1,134 @@
+//! `gantry cluster verify` (C10)
+
+use gantry_model::jobs::follow_ups;
+use gantry_model::names::GroupName;
+use gantry_model::opcodes::{ClusterVerify, OpRequest};
+use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::jobs::{Place, follow, run_one};
+use crate::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
+use crate::output::time::format_log_time;
+
+/// Check the health of the cluster
+///
+/// The master checks the cluster whenever something changes, so the answer comes at once, even
+/// while jobs run. Each finding says what to do and when it was first seen. Nodes with findings are
+/// examined again first; the results of the others are at most five minutes old. The exit code is 1
+/// if there is an error.
+///
+/// Example: gantry cluster verify --error-codes
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Examine all nodes now and run the cluster-verify hooks; waits for running jobs
+    #[arg(long)]
+    live: bool,
+    /// Check only this node group
+    #[arg(short = 'g', long, value_name = "GROUP")]
+    node_group: Option<GroupName>,
+    /// Print findings as TYPE:CODE:OBJECT_TYPE:NAME:TEXT
+    #[arg(long)]
+    error_codes: bool,
+    /// Report errors with this code, such as ENODEN1, as warnings; can be repeated
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    ignore_errors: Vec<Code>,
+    /// Do not check whether each node could fail
+    #[arg(long)]
+    no_nplus1_mem: bool,
+    /// Do not give advice on hypervisor parameters
+    #[arg(long)]
+    no_hv_param_assessment: bool,
+    /// Show when each node was examined
+    #[arg(short, long)]
+    verbose: bool,
+    /// Make up an error of each code, to test programs that read the output
+    #[arg(long)]
+    debug_simulate_errors: bool,
+    /// Ignored: Gantry does not use ssh
+    #[arg(long)]
+    verify_ssh_clutter: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+fn code_argument(word: &str) -> Result<Code, &'static str> {
+    Code::from_word(word).ok_or("it is no error code; --error-codes shows the code of each finding")
+}
+
+/// Runs an opcode that submits a job for each node group, and returns what these answer.
+pub(super) async fn run_for_groups(
+    ctx: &mut Context<'_>,
+    request: OpRequest,
+) -> Result<Vec<Value>, CommandError> {
+    let end = run_one(ctx, request, SubmitArgs::default()).await?;
+    let jobs: Vec<_> = end.iter().flat_map(|end| &end.results).flat_map(follow_ups).collect();
+    if !jobs.is_empty() {
+        let numbers: Vec<String> = jobs.iter().map(ToString::to_string).collect();
+        ctx.say(&format!("Submitted jobs {}", numbers.join(", ")))?;
+    }
+    let (client, mut ends) = (ctx.client().await?, Vec::new());
+    for job in jobs {
+        ctx.say(&format!("Waiting for job {job} ..."))?;
+        ends.push(follow(ctx, &client, (job, Place::ALONE), false).await?);
+    }
+    ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.document()))}));
+    let mut answers = Vec::new();
+    for end in ends {
+        answers.extend(end.into_result()?.results);
+    }
+    Ok(answers)
+}
+
+/// Exit code 1 without another word, unless all is well.
+pub(super) fn outcome(is_good: bool) -> Result<(), CommandError> {
+    match is_good {
+        true => Ok(()),
+        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    }
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let skips = [
+        args.no_nplus1_mem.then_some(Skippable::NplusoneMem),
+        args.no_hv_param_assessment.then_some(Skippable::HvparamAssessment),
+    ];
+    let op = ClusterVerify {
+        group_name: args.node_group,
+        debug_simulate_errors: args.debug_simulate_errors,
+        error_codes: args.error_codes,
+        ignore_errors: args.ignore_errors,
+        verbose: args.verbose,
+        skip_checks: skips.into_iter().flatten().collect(),
+    };
+    if !args.live && !args.dry_run.dry_run {
+        return show_current(ctx, op).await;
+    }
+    let job =
+        JobArgs { submit: SubmitArgs::default(), dry_run: args.dry_run, priority: args.priority };
+    let request = ctx.request(op, &job.op());
+    outcome(run_for_groups(ctx, request).await?.iter().all(|answer| *answer != false))
+}
+
+async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {
+    let mut verdict = ctx.client().await?.health(op.group_name).await?;
+    let wording = Wording {
+        error_codes: op.error_codes,
+        ignored: &op.ignore_errors,
+        skipped: &op.skip_checks,
+        verbose: op.verbose,
+        simulate_errors: op.debug_simulate_errors,
+    };
+    verdict.parts.iter_mut().for_each(|part| wording.apply(part));
+    if ctx.json() {
+        ctx.set_document(json!(verdict));
+    } else {
+        let time = format_log_time(verdict.now, &(ctx.io.time_zone)());
+        let mut lines = verdict.parts.iter().flat_map(|part| wording.lines(part, verdict.now));
+        lines.try_for_each(|line| ctx.say(&format!("{time} {line}")))?;
+    }
+    outcome(verdict.parts.iter().all(VerdictPart::is_good))
+}

@@ -1,0 +1,69 @@
+//! `gantry cluster verify-disks` (C11, V57)
+
+use std::collections::BTreeMap;
+
+use gantry_model::names::{GroupName, InstanceName};
+use gantry_model::opcodes::{ClusterVerifyDisks, InstanceActivateDisks};
+
+use super::verify::{outcome, run_for_groups};
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::jobs::run_many;
+use crate::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
+
+/// Look for missing disks, and reconnect replicas
+///
+/// Running instances whose replicas are not connected get `gantry instance activate-disks`. The
+/// exit code is 1 if a disk is missing, a node does not answer, or an activation fails.
+///
+/// Example: gantry cluster verify-disks
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Check only this node group
+    #[arg(short = 'g', long, value_name = "GROUP")]
+    node_group: Option<GroupName>,
+    /// Leave out instances that jobs are changing, instead of waiting for them
+    #[arg(long)]
+    no_strict: bool,
+    #[command(flatten)]
+    priority: PriorityArgs,
+}
+
+/// The answer of `OP_GROUP_VERIFY_DISKS`.
+type Found = (BTreeMap<String, String>, Vec<InstanceName>, BTreeMap<String, Vec<(String, String)>>);
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (submit, dry_run) = (SubmitArgs::default(), DryRunArgs::default());
+    let options = JobArgs { submit, dry_run, priority: args.priority }.op();
+    let op = ClusterVerifyDisks { group_name: args.node_group, is_strict: !args.no_strict };
+    let (request, mut lines, mut activations) = (ctx.request(op, &options), Vec::new(), Vec::new());
+    for answer in run_for_groups(ctx, request).await? {
+        let (errors, inactive, missing): Found =
+            serde_json::from_value(answer).map_err(|error| {
+                let text = format!("the answer of a job cannot be read: {error}");
+                CommandError::new(CommandErrorKind::Internal, Failure::Bug(text))
+            })?;
+        for (node, why) in errors {
+            lines.push(format!("Error gathering data on node {node}: {why}"));
+        }
+        for (instance, disks) in &missing {
+            lines.push(format!("Instance {instance} has missing logical volumes:"));
+            lines.extend(disks.iter().map(|(node, disk)| format!("\t{node} {disk}")));
+        }
+        for name in inactive.into_iter().filter(|name| !missing.contains_key(name.as_str())) {
+            ctx.say(&format!("Activating disks for instance '{name}'"))?;
+            let op = InstanceActivateDisks { instance_name: name.clone(), wait_for_sync: false };
+            activations.push((name.to_string(), ctx.request(op, &options)));
+        }
+    }
+    lines.iter().try_for_each(|line| ctx.say(line))?;
+    if !lines.is_empty() {
+        ctx.say("`gnt-cluster verify --live` says how to repair each of them.")?;
+    }
+    if !activations.is_empty() {
+        run_many(ctx, activations, submit, true).await?;
+    } else if lines.is_empty() {
+        ctx.say("No disks need to be activated.")?;
+    }
+    outcome(lines.is_empty())
+}

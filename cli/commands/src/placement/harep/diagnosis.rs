@@ -1,0 +1,117 @@
+//! Which repair an instance needs (rows S208 to S211, V83). It never concludes that a node is dead:
+//! only the mark `offline` says so.
+
+use gantry_model::objects::DiskTemplate;
+use serde_json::{Value, json};
+
+use super::tags::Kind;
+
+/// How a node is marked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mark {
+    Online,
+    Drained,
+    Offline,
+}
+
+/// What matters about an instance.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Patient<'a> {
+    pub(super) name: &'a str,
+    pub(super) template: DiskTemplate,
+    pub(super) primary: Mark,
+    pub(super) secondary: Option<Mark>,
+    /// The column `disk_health`.
+    pub(super) disk_health: &'a str,
+    pub(super) should_run: bool,
+    /// It needs an OS for that, and disks with snapshots are not created again.
+    pub(super) can_reinstall: bool,
+}
+
+/// The repair, and the opcodes of its job as Ganeti writes them.
+pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
+    let op = |verb: &str, mut fields: Value| {
+        fields["OP_ID"] = json!(format!("OP_INSTANCE_{verb}"));
+        fields["instance_name"] = json!(it.name);
+        fields
+    };
+    let replace = |mode| (Kind::FixStorage, vec![op("REPLACE_DISKS", json!({ "mode": mode }))]);
+    let can_leave = it.template.is_everywhere() || it.secondary == Some(Mark::Online);
+    let is_lost = match it.secondary {
+        Some(secondary) => secondary == Mark::Offline,
+        None => it.template.is_on_lvm(),
+    };
+    Some(match it.primary {
+        Mark::Offline if can_leave => (Kind::Failover, vec![op("FAILOVER", json!({}))]),
+        Mark::Offline if is_lost && it.can_reinstall => {
+            let stop = op("SHUTDOWN", json!({ "ignore_offline_nodes": true }));
+            let mut ops = Vec::from_iter(it.should_run.then_some(stop));
+            ops.push(op("RECREATE_DISKS", json!({ "iallocator": "." })));
+            ops.push(op("REINSTALL", json!({})));
+            ops.extend(it.should_run.then(|| op("STARTUP", json!({}))));
+            (Kind::Reinstall, ops)
+        }
+        Mark::Offline => return None,
+        _ if it.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
+        // A split brain is left to the operator: its repair discards what one side has written.
+        _ if it.secondary.is_some() && ["failed", "secondary-failed"].contains(&it.disk_health) => {
+            replace("replace_auto")
+        }
+        Mark::Drained if can_leave && it.disk_health == "ok" => {
+            // A stopped instance loses nothing by a failover.
+            let verb = if it.should_run { "MIGRATE" } else { "FAILOVER" };
+            (Kind::Migrate, vec![op(verb, json!({}))])
+        }
+        Mark::Drained | Mark::Online => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use DiskTemplate::{Drbd, File, Plain, Rbd};
+    use Mark::{Drained, Offline, Online};
+    use gantry_model::opcodes::OpRequest;
+
+    use super::*;
+
+    // covers: S208 S209 S210 S211 V83
+    #[test]
+    fn the_least_that_helps_is_done() {
+        let reinstall = "reinstall SHUTDOWN RECREATE_DISKS REINSTALL STARTUP";
+        let cases = [
+            (Drbd, Online, Some(Online), "ok", ""),
+            (Drbd, Online, Some(Online), "failed", "fix-storage REPLACE_DISKS"),
+            (Drbd, Online, Some(Online), "standalone", ""),
+            (Drbd, Drained, Some(Offline), "disconnected", "fix-storage REPLACE_DISKS"),
+            (Drbd, Drained, Some(Online), "ok", "migrate MIGRATE"),
+            (Drbd, Drained, Some(Online), "syncing", ""),
+            (Drbd, Offline, Some(Online), "", "failover FAILOVER"),
+            (Drbd, Offline, Some(Drained), "", ""),
+            (Drbd, Offline, Some(Offline), "", reinstall),
+            (Plain, Offline, None, "", reinstall),
+            (Plain, Drained, None, "failed", ""),
+            (File, Offline, None, "", ""),
+            (Rbd, Offline, None, "", "failover FAILOVER"),
+        ];
+        for (template, primary, secondary, disk_health, expected) in cases {
+            let (name, should_run, can_reinstall) = ("web1", true, true);
+            let it = Patient {
+                name,
+                template,
+                primary,
+                secondary,
+                disk_health,
+                should_run,
+                can_reinstall,
+            };
+            let words = diagnose(&it).into_iter().flat_map(|(kind, ops)| {
+                let ids = ops.into_iter().map(|op| OpRequest::from_ganeti(&op).expect("valid"));
+                let verbs = ids.map(|it| it.op.op_id().trim_start_matches("OP_INSTANCE_"));
+                std::iter::once(kind.as_str()).chain(verbs)
+            });
+            assert_eq!(Vec::from_iter(words).join(" "), expected, "{it:?}");
+            let otherwise = diagnose(&Patient { can_reinstall: false, ..it });
+            assert!(otherwise.is_none_or(|(kind, _)| kind != Kind::Reinstall));
+        }
+    }
+}

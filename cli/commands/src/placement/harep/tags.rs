@@ -1,0 +1,170 @@
+//! What tags allow `harep` to do, and the tags in which it keeps its state (rows S206 to S220).
+
+use gantry_model::ids::JobId;
+
+pub(super) const PREFIX: &str = "ganeti:watcher:autorepair:";
+
+/// A kind of repair. Each allows those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    FixStorage,
+    Migrate,
+    Failover,
+    Reinstall,
+}
+
+impl Kind {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::FixStorage => "fix-storage",
+            Self::Migrate => "migrate",
+            Self::Failover => "failover",
+            Self::Reinstall => "reinstall",
+        }
+    }
+
+    fn from_word(word: &str) -> Option<Self> {
+        let all = [Self::FixStorage, Self::Migrate, Self::Failover, Self::Reinstall];
+        all.into_iter().find(|kind| kind.as_str() == word)
+    }
+}
+
+/// What may be done to an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Policy {
+    NotEnabled,
+    Suspended,
+    UpTo(Kind),
+}
+
+/// For a suspension, whether it is over. One with an unreadable time lasts: a typing error must
+/// not allow repairs.
+pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
+    let rest = tag.strip_prefix(PREFIX)?.strip_prefix("suspend")?;
+    Some(rest.strip_prefix(':').and_then(|it| it.parse().ok()).is_some_and(|end: u64| end <= now_s))
+}
+
+/// From the tags of the instance, its group and the cluster. The nearest that says anything counts.
+pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
+    let of_level = |tags: &[String]| {
+        if tags.iter().any(|tag| has_expired(tag, now_s) == Some(false)) {
+            return Some(Policy::Suspended);
+        }
+        let kinds = tags.iter().filter_map(|tag| Kind::from_word(tag.strip_prefix(PREFIX)?));
+        kinds.min().map(Policy::UpTo)
+    };
+    levels.into_iter().find_map(of_level).unwrap_or(Policy::NotEnabled)
+}
+
+/// How a repair stands. Of two tags of one repair, the greater is the later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Pending,
+    NotPermitted,
+    Success,
+    Failure,
+}
+
+const RESULTS: [(Stage, &str); 3] =
+    [(Stage::NotPermitted, "enoperm"), (Stage::Success, "success"), (Stage::Failure, "failure")];
+
+/// A `pending` or `result` tag.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Repair {
+    pub(super) kind: Kind,
+    pub(super) id: String,
+    /// Seconds since 1970.
+    pub(super) at_s: u64,
+    pub(super) stage: Stage,
+    pub(super) jobs: Vec<JobId>,
+}
+
+impl Repair {
+    pub(super) fn of_tag(tag: &str) -> Option<Self> {
+        let parts: Vec<&str> = tag.strip_prefix(PREFIX)?.split(':').collect();
+        let (kind, id, at, stage, jobs) = match parts[..] {
+            ["pending", kind, id, at, jobs] => (kind, id, at, Stage::Pending, jobs),
+            ["result", kind, id, at, result, jobs] => {
+                (kind, id, at, RESULTS.into_iter().find(|it| it.1 == result)?.0, jobs)
+            }
+            _ => return None,
+        };
+        let jobs = jobs.split('+').filter(|job| !job.is_empty()).map(|job| job.parse().ok());
+        let (kind, at_s) = (Kind::from_word(kind)?, at.parse().ok()?);
+        Some(Self { kind, id: id.to_owned(), at_s, stage, jobs: jobs.collect::<Option<_>>()? })
+    }
+
+    pub(super) fn tag(&self) -> String {
+        let (Self { id, at_s, .. }, kind) = (self, self.kind.as_str());
+        let jobs = Vec::from_iter(self.jobs.iter().map(ToString::to_string)).join("+");
+        match RESULTS.into_iter().find(|it| it.0 == self.stage) {
+            Some((_, result)) => format!("{PREFIX}result:{kind}:{id}:{at_s}:{result}:{jobs}"),
+            None => format!("{PREFIX}pending:{kind}:{id}:{at_s}:{jobs}"),
+        }
+    }
+}
+
+/// The repair that says how an instance stands: the first failure, or else the one that is
+/// pending, or else the latest.
+///
+/// # Errors
+/// When two are pending, because it is unclear which one to wait for.
+pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, &'static str> {
+    let all: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
+    let is_last = |one: &&Repair| all.iter().all(|it| it.id != one.id || it.stage <= one.stage);
+    let at = |stage| all.iter().filter(is_last).filter(move |it| it.stage == stage);
+    if let Some(failure) = at(Stage::Failure).min_by_key(|it| it.at_s) {
+        return Ok(Some(failure.clone()));
+    }
+    if at(Stage::Pending).count() > 1 {
+        return Err("it has two pending repairs; remove the tag of one");
+    }
+    let latest = || all.iter().filter(is_last).max_by_key(|it| it.at_s);
+    Ok(at(Stage::Pending).next().or_else(latest).cloned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tags(words: &str) -> Vec<String> {
+        words.split_whitespace().map(|word| format!("{PREFIX}{word}")).collect()
+    }
+
+    // covers: S205 S206 S207 S212 S213 S214 S215 S216
+    #[test]
+    fn the_nearest_object_decides_and_on_it_the_most_careful_tag() {
+        let cases = [
+            (["", "", ""], Policy::NotEnabled),
+            (["", "", "reinstall fix-storage"], Policy::UpTo(Kind::FixStorage)),
+            (["failover", "", "reinstall fix-storage"], Policy::UpTo(Kind::Failover)),
+            (["", "suspend", "failover"], Policy::Suspended),
+            (["migrate", "suspend", ""], Policy::UpTo(Kind::Migrate)),
+            (["failover suspend:101", "", ""], Policy::Suspended),
+            (["suspend:100", "", "failover"], Policy::UpTo(Kind::Failover)),
+            (["suspend:100 suspend", "", "failover"], Policy::Suspended),
+            (["suspend:tomorrow", "", "failover"], Policy::Suspended),
+        ];
+        for (levels, expected) in cases {
+            let all = levels.map(tags);
+            assert_eq!(policy(all.each_ref().map(Vec::as_slice), 100), expected, "{levels:?}");
+        }
+    }
+
+    // covers: S218 S220 V81 V82
+    #[test]
+    fn a_failure_outweighs_a_pending_repair_and_that_a_success() {
+        let failure = "result:failover:a:5:failure:3+4";
+        let (pending, success) = ("pending:migrate:b:6:7", "result:migrate:c:9:success:8");
+        let cases = [
+            (format!("{success} {pending} result:migrate:d:7:failure:9 {failure}"), failure),
+            (format!("{success} {pending}"), pending),
+            (format!("result:reinstall:e:8:enoperm: {success} pending:migrate:c:1:8"), success),
+        ];
+        for (words, expected) in cases {
+            let found = current(&tags(&words)).expect("clear").expect("there is one");
+            assert_eq!([found.tag()], *tags(expected));
+        }
+        assert!(current(&tags("pending:migrate:a:1:2 pending:migrate:b:1:3")).is_err());
+    }
+}

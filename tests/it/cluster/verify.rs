@@ -1,0 +1,111 @@
+//! The master knows what is wrong with the cluster, since when, and after what.
+
+use std::time::Duration;
+
+use gantry_model::opcodes::{ClusterVerifyGroup, NodeSetParams};
+use gantry_model::units::Millis;
+use gantry_model::verify::{Code, Finding};
+use gantry_runtime::simulate;
+use gantry_tests::{MachineNumber, SimCluster, ops};
+
+const SECOND: MachineNumber = MachineNumber(2);
+const THIRD: MachineNumber = MachineNumber(3);
+
+/// `web1` runs on the second of three machines, and has its replicas on the third.
+async fn with_web1() -> SimCluster {
+    let cluster = SimCluster::new(1, 3).await;
+    cluster.client().done(ops::mirrored(ops::create("web1", SECOND), THIRD)).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    cluster
+}
+
+async fn findings(cluster: &SimCluster) -> Vec<Finding> {
+    let verdict = cluster.client().health(None).await.expect("the master answers");
+    verdict.parts.into_iter().flat_map(|part| part.findings).collect()
+}
+
+async fn finding(cluster: &SimCluster, code: Code) -> Finding {
+    let all = findings(cluster).await;
+    all.iter().find(|it| it.problem.code == code).unwrap_or_else(|| panic!("{all:?}")).clone()
+}
+
+// covers: S166
+#[test]
+fn jobs_that_succeed_never_cause_an_error() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let client = cluster.client();
+        let jobs = async {
+            client.done(ops::migrate("web1")).await;
+            client.done(ops::failover("web1")).await;
+            client.done(ops::grow("web1")).await;
+            client.done(ops::shutdown("web1")).await;
+            client.done(ops::startup("web1")).await;
+            client.done(ops::create("web2", THIRD)).await;
+            client.done(ops::remove("web1")).await;
+        };
+        let looks = async {
+            loop {
+                let all = findings(&cluster).await;
+                assert!(all.iter().all(|it| !it.problem.is_error), "{all:?}");
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! { biased; () = jobs => {}, () = looks => {} }
+    });
+}
+
+#[test]
+fn a_finding_is_dated_while_nobody_asks_and_gone_after_its_repair() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let client = cluster.client();
+        client.pause_watcher(Some(Millis(3_600_000))).await.expect("pauses");
+        let instance = client.instance_uuid("web1").await.expect("it exists");
+        cluster.guests().die(instance).await.expect("dies");
+        tokio::time::sleep(Duration::from_secs(600)).await;
+        let now = client.health(None).await.expect("the master answers").now;
+        let since = finding(&cluster, Code::InstanceDown).await.since.expect("it is dated");
+        assert!(now.seconds() - since.seconds() >= 580, "{since:?} {now:?}");
+        client.done(ops::startup("web1")).await;
+        assert_eq!(findings(&cluster).await, []);
+    });
+}
+
+// covers: S9 V29
+#[test]
+fn a_dead_node_is_reported_and_then_the_job_that_took_it_offline() {
+    simulate(async {
+        let mut cluster = with_web1().await;
+        cluster.crash(THIRD);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(finding(&cluster, Code::NodeRpc).await.object, cluster.name(THIRD).as_str());
+        let offline = NodeSetParams { offline: Some(true), force: true, ..ops::modify_node(THIRD) };
+        cluster.client().done(offline).await;
+        let cause = finding(&cluster, Code::InstanceBadNode).await.cause;
+        assert!(cause.as_ref().is_some_and(|it| it.contains("NODE_SET_PARAMS")), "{cause:?}");
+    });
+}
+
+// covers: V21 X134
+#[test]
+fn a_failing_script_of_the_operator_is_an_error() {
+    simulate(async {
+        let cluster = with_web1().await;
+        let op = ClusterVerifyGroup {
+            group_name: "default".parse().expect("valid"),
+            debug_simulate_errors: false,
+            error_codes: true,
+            ignore_errors: Vec::new(),
+            verbose: false,
+            skip_checks: Vec::new(),
+        };
+        let said = async || {
+            let log = cluster.client().done(op.clone()).await.log;
+            log.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n")
+        };
+        assert!(!said().await.contains("ERROR"));
+        cluster.scripts(SECOND).put("cluster-verify-post.d", "10-raid", Some("a disk has failed"));
+        assert!(said().await.contains(&format!("ERROR:ENODEHOOKS:node:{}:", cluster.name(SECOND))));
+    });
+}
