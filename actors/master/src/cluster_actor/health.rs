@@ -56,6 +56,8 @@ pub(super) struct Health {
     examined: Mutex<BTreeMap<NodeUuid, Arc<Examined>>>,
     /// The nodes that are being examined. One examination at a time is enough.
     asking: tokio::sync::watch::Sender<BTreeSet<NodeUuid>>,
+    /// Answers from before this time are too old.
+    doubted: Mutex<Option<Timestamp>>,
     /// Held while checks run, so that an older verdict never replaces a newer one.
     past: tokio::sync::Mutex<Past>,
     /// The nodes that the last verdict mentions.
@@ -68,6 +70,13 @@ struct Past {
     findings: BTreeMap<(String, Code, String), (Timestamp, Option<String>)>,
     /// The length of the history at the last look.
     position: Option<u64>,
+}
+
+impl Health {
+    /// A job has examined the nodes itself. What it has found must not be missing here.
+    pub(super) fn doubt_all(&self, now: Timestamp) {
+        *lock(&self.doubted) = Some(now);
+    }
 }
 
 /// What the last look in the background saw.
@@ -149,12 +158,13 @@ impl Look {
         let Self { context, health, .. } = self;
         let (state, evidence) = self.known().await?;
         let (now, suspects) = (context.now(), lock(&health.suspects).clone());
+        let doubted = lock(&health.doubted).filter(|at| *at <= now);
         let choose = move || {
             let reaches = |node| state.nodes.get(&node).is_some_and(|it| evidence.reaches(it));
             let mut due = verify::checkups(&state, Depth::Routine, &reaches);
             due.retain(|node, checkup| {
                 let age = if suspects.contains(node) { suspect_age } else { EXAMINED_AGE_MAX };
-                let last = evidence.examined.get(node);
+                let last = evidence.examined.get(node).filter(|it| Some(it.at) >= doubted);
                 last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(checkup))
             });
             (due, Work::default().and(&state), state)

@@ -152,6 +152,9 @@ impl ClusterActor {
             if record.ops.iter().any(|op| changes_nodes(&op.input.op)) {
                 self.learn_addresses(ctx);
             }
+            if record.ops.iter().any(|op| examines_nodes(&op.input.op)) {
+                self.health.doubt_all(self.context.now());
+            }
             self.enqueue(
                 record.ops.iter().filter_map(|op| op.result.as_ref()).flat_map(follow_ups),
             );
@@ -217,6 +220,10 @@ fn traces_of(state: &ClusterState) -> BTreeMap<JobId, TraceId> {
         unfinished.map(|job| (*job, TraceId::from(*request)))
     });
     jobs.collect()
+}
+
+fn examines_nodes(op: &OpCode) -> bool {
+    matches!(op, OpCode::ClusterVerifyGroup(_) | OpCode::GroupVerifyDisks(_))
 }
 
 fn changes_nodes(op: &OpCode) -> bool {

@@ -10,6 +10,7 @@ fn run(cluster: &Cluster, line: &str) -> String {
 fn follow_advice(cluster: &Cluster, code: &str) {
     let live = cluster.gantry(&["cluster", "verify", "--live", "--error-codes"]);
     assert_eq!(live.code(), Some(1), "{}", live.stdout);
+    assert_eq!(cluster.gantry(&["cluster", "verify"]).code(), Some(1), "only --live has seen it");
     let finding = live.stdout.lines().find(|line| line.contains(&format!("ERROR:{code}:")));
     let advice = finding.and_then(|line| line.rsplit('`').nth(1)).expect(&live.stdout);
     run(cluster, advice.trim_start_matches("gnt-"));
