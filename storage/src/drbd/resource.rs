@@ -42,6 +42,14 @@ pub(super) const REFUSED: i32 = 11;
 /// The exit status if no replica has current data.
 pub(super) const NO_CURRENT_DATA: i32 = 17;
 
+/// DRBD refuses changes with these words during a handshake. After a split brain the replicas begin
+/// one again and again.
+const TRANSIENT: &str = "In transient state";
+
+/// Together ten seconds. Less fails on a busy node; more only delays the error.
+const TRANSIENT_RETRIES: u32 = 50;
+const TRANSIENT_PAUSE: Duration = Duration::from_millis(200);
+
 pub(super) struct Resource<'a> {
     runner: &'a dyn CommandRunner,
     pub(super) disk: &'a Volume,
@@ -215,7 +223,16 @@ impl<'a> Resource<'a> {
         words: &[&str],
         options: Vec<String>,
     ) -> Result<(), StorageError> {
-        self.run(attempt, Command::new(DRBDSETUP).args(words).args(options)).await.map(drop)
+        let command = || Command::new(DRBDSETUP).args(words).args(options.clone());
+        for _ in 0..TRANSIENT_RETRIES {
+            match self.run(attempt, command()).await {
+                Err(StorageError::Drbd { said, .. }) if said.contains(TRANSIENT) => {
+                    tokio::time::sleep(TRANSIENT_PAUSE).await;
+                }
+                other => return other.map(drop),
+            }
+        }
+        self.run(attempt, command()).await.map(drop)
     }
 
     async fn on_metadata(&self, attempt: &'static str, verb: &str) -> Result<(), StorageError> {
