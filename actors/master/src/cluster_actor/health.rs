@@ -1,7 +1,7 @@
 //! Keeps the verdict of `gnt-cluster verify` current, and answers with it.
 //!
 //! The checks are in `lu::verify`. This decides when they run and which nodes are examined again,
-//! and remembers since when each finding holds. Nothing is durable: a new master begins anew.
+//! and remembers since when each finding holds. Nothing is durable: a new master starts over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
