@@ -251,6 +251,8 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
                     nodes.extend(state.find_instance(object).into_iter().flat_map(|it| it.nodes()));
                 }
                 Code::NodeN1 | Code::ExTags => {}
+                // It is being examined. Asking again at each look would keep a slow node late.
+                Code::NodeRpc if !problem.is_error => {}
                 // These compare the nodes of a group.
                 Code::NodeOs
                 | Code::NodeDrbdVersion
@@ -367,5 +369,36 @@ impl Handler<QueryHealth> for ClusterActor {
             Ok(verdict)
         };
         ctx.spawn_then(answering, |_, verdict, _| reply.send(verdict));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_engine::state::ClusterState;
+    use gantry_model::verify::Problem;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_not_examined_again_only_because_it_was_slow() {
+        let (mut state, node) = (ClusterState::default(), NodeUuid(uuid::Uuid::from_u128(1)));
+        let name: gantry_model::names::NodeName = "slow".parse().expect("valid");
+        let group = gantry_model::ids::GroupUuid(node.0);
+        let member = gantry_model::objects::Node::new(
+            node,
+            name.clone(),
+            String::new(),
+            group,
+            Timestamp(0),
+        );
+        state.nodes.insert(node, Arc::new(member));
+        state.node_names.insert(name, node);
+        let n_suspects = |is_error| {
+            let problem =
+                Problem::new(Code::NodeRpc, String::new(), String::new()).error_if(is_error);
+            let finding = Finding { object: "slow".to_owned(), problem, since: None, cause: None };
+            suspects(&state, &[VerdictPart { findings: vec![finding], ..Default::default() }]).len()
+        };
+        assert_eq!([false, true].map(n_suspects), [0, 1]);
     }
 }
