@@ -172,13 +172,18 @@ pub trait Storage: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Adds what is wrong with its own tools, for `gnt-cluster verify`. It changes nothing.
+    /// For `gnt-cluster verify`: adds what is wrong with its own tools, and finds out whether
+    /// `pool` takes new disks. It changes nothing.
+    ///
+    /// # Errors
+    /// Why the pool takes none.
     fn examine<'a>(
         &'a self,
         _checkup: &'a Checkup,
+        pool: &'a str,
         _found: &'a mut Examination,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async {})
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { self.room(pool).await.map(drop) })
     }
 
     /// The space of one pool, measured now.

@@ -21,6 +21,7 @@ use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::units::MiB;
+use gantry_model::verify::{Checkup, Examination};
 
 use self::directory::Directory;
 use crate::allowed_paths::AllowedPaths;
@@ -182,6 +183,28 @@ impl Storage for FileStorage {
             };
             let rooms = run_blocking(&*self.blocking, look).await;
             rooms.map_err(|source| StorageError::NoThread { attempt: "measure", source })?
+        })
+    }
+
+    /// `room` also serves disks that exist, so it asks for less.
+    fn examine<'a>(
+        &'a self,
+        _checkup: &'a Checkup,
+        pool: &'a str,
+        _found: &'a mut Examination,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        let (allowed, path) = (self.directory.allowed.clone(), PathBuf::from(pool));
+        let look = move || {
+            allowed.map_or(Ok(()), |allowed| allowed.check(&path.join("disk")))?;
+            // What is missing below it is made with the first disk.
+            let existing =
+                path.ancestors().find(|it| it.symlink_metadata().is_ok()).unwrap_or(&path);
+            gantry_host::check_writable(existing).map_err(io_error("write to", existing))
+        };
+        Box::pin(async {
+            self.room(pool).await?;
+            let looked = run_blocking(&*self.blocking, look).await;
+            looked.map_err(|source| StorageError::NoThread { attempt: "examine", source })?
         })
     }
 

@@ -13,6 +13,7 @@
 //!   on.
 
 use futures_util::future::BoxFuture;
+use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::ReplicaChange;
 use gantry_model::objects::{MirrorRole, MirrorState, Volume};
 
@@ -49,6 +50,13 @@ pub trait Mirror: Send + Sync {
     /// # Errors
     /// When something has it open.
     fn stop<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>>;
+
+    /// Stops all replicas on this node, even those of disks that it no longer knows, and returns
+    /// their ids.
+    ///
+    /// # Errors
+    /// When one is in use. The others are stopped all the same.
+    fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>>;
 
     /// How this replica stands now. What it still has to get changes as long as it gets something:
     /// whoever waits for it gives up otherwise.

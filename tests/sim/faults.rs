@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gantry_daemon::simulated::world_name;
 use gantry_engine::state::NEXT_LEVELS;
 use gantry_hv::fake::FakeEffect;
 use gantry_link::sim::Dice;
@@ -19,7 +20,6 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 
 use super::shape::Shape;
-use crate::invariants::world_name;
 use crate::{CrashPlan, MachineNumber, SimClient, SimCluster, guests_write, ops};
 
 /// Shortest and longest time that something is broken.

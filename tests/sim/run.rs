@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gantry_daemon::simulated::derived_seed;
 use gantry_link::sim::Dice;
 use gantry_model::objects::JobPlacement;
 use gantry_model::opcodes::OpCode;
@@ -19,7 +20,6 @@ use super::panics;
 use super::report::Outcome;
 use super::shape::Shape;
 use super::workload::Worker;
-use crate::seeds::derived_seed;
 use crate::{MachineNumber, SimCluster, ops};
 
 /// How often the machines are looked at, in virtual time.

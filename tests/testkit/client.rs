@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use gantry_client::{Client, ClientError, InProcess};
+use gantry_daemon::simulated::derived_uuid;
 use gantry_link::sim::{SimLink, SimNetwork};
 use gantry_link::{Answer, Inbound, Link, Peer};
 use gantry_model::errors::Fault;
@@ -16,8 +17,6 @@ use gantry_model::messages::{NewJob, WAIT_MAX};
 use gantry_model::opcodes::OpRequest;
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use serde_json::Value;
-
-use crate::seeds::derived_uuid;
 
 /// Ids of jobs that some client was told.
 pub(crate) type Acknowledged = Arc<Mutex<BTreeSet<JobId>>>;

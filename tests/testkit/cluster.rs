@@ -1,16 +1,19 @@
 //! The cluster as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use gantry_daemon::DaemonError;
+use gantry_daemon::simulated::{
+    CrashPlan, Machine, MachineNumber, Management, Surroundings, derived, derived_uuid,
+};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_hv::fake::FakeWorld;
 use gantry_link::ShownCertificate;
 use gantry_link::identity::JoinToken;
-use gantry_link::sim::{SimConfig, SimNetwork, TraceEvent};
+use gantry_link::sim::{SimConfig, TraceEvent};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::levels::Levels;
@@ -26,15 +29,10 @@ use gantry_wire::{NodeId, Role};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::addresses::Addresses;
 use crate::client::{Acknowledged, SimClient};
 use crate::configuration::first_entry;
-use crate::crash::{CrashPlan, CrashSchedule};
-use crate::machine::{Machine, MachineNumber, Surroundings};
-use crate::management::Management;
 use crate::monitor::Monitor;
 use crate::ops::node_name;
-use crate::seeds::{derived, derived_uuid};
 
 /// How long anything may take that must happen, in virtual time. The longest that anybody waits in
 /// the product are a client's patience and the retries of a node call, together some minutes.
@@ -92,33 +90,8 @@ impl SimCluster {
     /// # Panics
     /// The same.
     pub async fn build(seed: u64, n_nodes: usize, config: SimConfig, pool: u32) -> Self {
-        let schedule = CrashSchedule::default();
-        let (guests, disks) = (FakeWorld::in_memory(), FakeStore::in_memory());
-        let at_guests = schedule.clone();
-        guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            at_guests.at_effect(&effect, point)
-        })));
-        let at_disks = schedule.clone();
-        disks.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
-            at_disks.at_effect(&effect, point)
-        })));
-        let network = SimNetwork::new(seed, config);
-        let begun = Instant::now();
-        let management = Management::new(&guests, &disks);
-        let addresses = Addresses::default();
-        let around = Surroundings {
-            seed,
-            pool,
-            begun,
-            network,
-            guests,
-            disks,
-            management,
-            addresses,
-            schedule,
-        };
         let mut cluster = Self {
-            around,
+            around: Surroundings::new(seed, pool, config),
             machines: Vec::new(),
             monitor: Monitor::default(),
             watching: BTreeMap::new(),

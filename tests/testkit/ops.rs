@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use gantry_daemon::simulated::MachineNumber;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::objects::{DiskTemplate, JobPlacement};
 use gantry_model::opcodes::{
@@ -12,8 +13,6 @@ use gantry_model::opcodes::{
     NodeRemove, NodeSetParams, RebootType, ReplaceMode, TestDelay,
 };
 use gantry_model::units::{MiB, Millis};
-
-use crate::machine::MachineNumber;
 
 /// How long guests have to shut down.
 const SHUTDOWN_TIMEOUT: Millis = Millis(120_000);

@@ -1,5 +1,6 @@
 //! What an administrator does about instances that faults have left in disorder.
 
+use gantry_daemon::simulated::world_name;
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
 use gantry_model::jobs::JobStatus;
@@ -7,7 +8,6 @@ use gantry_model::objects::{AdminState, Disk, Instance, MirrorRole};
 use gantry_model::opcodes::{InstanceGrowDisk, InstanceMigrate, OpCode};
 use gantry_storage::fake::FakeDisk;
 
-use crate::invariants::world_name;
 use crate::{SimCluster, ops};
 
 /// Whether a removal of this instance has failed when some of its disks were gone already.

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use gantry_daemon::simulated::world_name;
 use gantry_node::CrashSpec;
 use gantry_store::Leadership;
 use tokio::task::JoinHandle;
 
-use crate::invariants::world_name;
 use crate::{MachineNumber, SimCluster};
 
 /// How long [`SimCluster::freeze_after`] stops a daemon: longer than an election takes.

@@ -29,6 +29,7 @@ mod moving_address;
 pub mod nbd;
 mod network;
 mod orphans;
+mod own_program;
 mod path_list;
 mod process;
 pub mod progress;
@@ -53,10 +54,11 @@ pub use inject::{CrashHook, CrashPoint, Injector, Verdict};
 pub use moving_address::{AddressError, MovingAddress};
 pub use network::may_make_taps;
 pub use orphans::Orphans;
+pub use own_program::{own_program, start_again};
 pub use path_list::{PathList, listed};
 pub use process::{
-    ProcessError, ProcessIdentity, ProcessLimits, command_line, find_by_arguments, limits_of,
-    may_execute, users_at_work, values_of_argument, was_started_with,
+    ProcessError, ProcessIdentity, ProcessLimits, check_writable, command_line, find_by_arguments,
+    limits_of, may_execute, users_at_work, values_of_argument, was_started_with,
 };
 pub use recording::{Recorded, RecordingRunner};
 pub use records::{RecordStore, Records};

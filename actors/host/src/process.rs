@@ -310,6 +310,14 @@ pub fn may_execute(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
+/// Checks that this process could create a file in a directory, without creating one.
+///
+/// # Errors
+/// When it is no directory, is read-only, or belongs to somebody else.
+pub fn check_writable(directory: &Path) -> std::io::Result<()> {
+    Ok(nix::unistd::access(&directory.join("."), nix::unistd::AccessFlags::W_OK)?)
+}
+
 fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, ProcessError> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),

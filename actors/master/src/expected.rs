@@ -18,7 +18,7 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
         }
         Expected::PrimaryOut { instance, offline } => {
             let node = state.nodes.get(&state.find_instance(instance.as_str())?.primary);
-            if node.is_some_and(|node| if *offline { node.offline } else { node.drained }) {
+            if node.is_some_and(|node| if *offline { node.offline } else { node.is_closed() }) {
                 return Ok(());
             }
             let mark = if *offline { "offline" } else { "drained" };

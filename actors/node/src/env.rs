@@ -62,6 +62,10 @@ pub(crate) struct NodeEnv {
     pub(crate) remarks: crate::remarks::Remarks,
     /// Held while a checkup looks at the storage.
     pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a `RunOnce` is looked at or started.
+    pub(crate) run_turn: tokio::sync::Mutex<()>,
+    /// Held while an offline node stops what it runs.
+    pub(crate) stand_down_turn: tokio::sync::Mutex<()>,
     /// Guests that are being stopped.
     pub(crate) stops: Stops,
     /// Guests that other nodes send here.
@@ -118,6 +122,8 @@ impl NodeEnv {
             delays: DelaySockets::default(),
             remarks: Default::default(),
             checkup_turn: Arc::default(),
+            run_turn: tokio::sync::Mutex::default(),
+            stand_down_turn: tokio::sync::Mutex::default(),
             stops: Stops::default(),
             arrivals: Arrivals::default(),
             departures: Departures::default(),

@@ -31,36 +31,10 @@ use crate::program::{GANTRY, Program};
 use crate::state::StateCommand;
 use crate::storage::StorageCommand;
 use crate::top::{
-    complete, completion, daemon, demo, doctor, history, install, join, monitor, uninstall,
+    complete, completion, daemon, demo, doctor, history, install, join, monitor, simulate,
+    uninstall,
 };
 use crate::usage_list::usage_list;
-
-/// The names of links that make this program behave as a Ganeti command.
-pub const LINKS: [Program; 23] = [
-    Program::Cluster,
-    Program::Node,
-    Program::Group,
-    Program::Network,
-    Program::Filter,
-    Program::Backup,
-    Program::Image,
-    Program::Os,
-    Program::Storage,
-    Program::Instance,
-    Program::Job,
-    Program::Debug,
-    Program::Lvmstrap,
-    Program::Ovf,
-    Program::Hbal,
-    Program::Hail,
-    Program::Hspace,
-    Program::Hcheck,
-    Program::Hroller,
-    Program::Hinfo,
-    Program::Hsqueeze,
-    Program::Hscan,
-    Program::Harep,
-];
 
 /// The noun of the placement tools.
 const PLACEMENT: &str = "placement";
@@ -127,6 +101,7 @@ pub(crate) enum GantryCommand {
     State(StateCommand),
     Monitor(monitor::Args),
     History(history::Args),
+    Simulate(simulate::Args),
     Daemon(daemon::Args),
     Join(join::Args),
     Demo(demo::Args),
@@ -165,6 +140,7 @@ impl GantryCommand {
             Self::State(command) => command.run(ctx).await,
             Self::Monitor(args) => monitor::run(ctx, args).await,
             Self::History(args) => history::run(ctx, args).await,
+            Self::Simulate(args) => simulate::run(ctx, args).await,
             Self::Daemon(args) => daemon::run(ctx, args).await,
             Self::Join(args) => join::run(ctx, args).await,
             Self::Demo(args) => demo::run(ctx, args).await,
@@ -213,6 +189,7 @@ impl GantryCommand {
             Self::State(_) => "state",
             Self::Monitor(_) => "monitor",
             Self::History(_) => "history",
+            Self::Simulate(_) => "simulate",
             Self::Daemon(_) => "daemon",
             Self::Join(_) => "join",
             Self::Demo(_) => "demo",
@@ -284,8 +261,8 @@ fn command_of_noun(noun: &str) -> Option<Command> {
 /// The definition of a command line, complete.
 #[must_use]
 pub fn command_of(program: Program) -> Command {
-    if program.is_tool() {
-        return tool_command(program);
+    if let Some(words) = program.command() {
+        return tool_command(program, words);
     }
     let base = base_of(program);
     let (command, about) = match program {
@@ -324,11 +301,11 @@ pub fn command_of(program: Program) -> Command {
     take_what_follows(command.about(about).long_about(about))
 }
 
-/// One of the placement tools, which are below a noun of their own otherwise.
-fn tool_command(program: Program) -> Command {
-    let all = PlacementCommand::augment_subcommands(Command::new(PLACEMENT));
-    let tool = all.find_subcommand(program.name()).cloned();
-    let tool = tool.unwrap_or_else(|| Command::new(program.name()));
+/// A single command under a name of its own.
+fn tool_command(program: Program, [noun, verb]: [&str; 2]) -> Command {
+    let all = GantryCommand::augment_subcommands(Command::new(GANTRY));
+    let tool = all.find_subcommand(noun).and_then(|noun| noun.find_subcommand(verb)).cloned();
+    let tool = tool.unwrap_or_default().name(program.name());
     let tool = tool.version(env!("CARGO_PKG_VERSION")).args_override_self(true);
     let tool = program.tool_options().iter().fold(tool, |tool, option| {
         let Some((name, value)) = option.trim_start_matches('-').split_once('=') else {
@@ -336,21 +313,25 @@ fn tool_command(program: Program) -> Command {
         };
         tool.mut_arg(name, |arg| arg.default_value(value))
     });
-    take_what_follows(GlobalArgs::augment_args(tool))
+    // The global options bring a description of their own.
+    let [about, long] = [tool.get_about(), tool.get_long_about()].map(|it| it.cloned());
+    let tool = GlobalArgs::augment_args(tool);
+    take_what_follows(tool.about(about.unwrap_or_default()).long_about(long.unwrap_or_default()))
 }
 
-/// The words of a placement tool below `gantry`, as the parser takes them.
+/// The words of a tool below `gantry`, as the parser takes them.
 fn with_tool(program: Program, args: &[OsString]) -> Vec<OsString> {
-    let args = match program.is_tool() {
-        true => {
-            let head = [GANTRY, PLACEMENT, program.name()].into_iter();
+    let args = match program.command() {
+        Some([noun, verb]) => {
+            let head = [GANTRY, noun, verb].into_iter();
             let head = head.chain(program.tool_options().iter().copied()).map(OsString::from);
             head.chain(args.iter().skip(1).cloned()).collect()
         }
-        false => args.to_vec(),
+        None => args.to_vec(),
     };
     let tool = args.windows(2).position(|pair| {
-        pair[0] == PLACEMENT && Program::ALL.iter().any(|p| p.is_tool() && pair[1] == p.name())
+        pair[0] == PLACEMENT
+            && Program::ALL.iter().any(|p| p.is_placement_tool() && pair[1] == p.name())
     });
     let Some(at) = tool else { return args };
     let (before, after) = args.split_at(at + 2);
@@ -373,7 +354,7 @@ fn take_what_follows(command: Command) -> Command {
 /// Reads arguments; the first is the name of the program.
 pub(crate) fn parse(args: &[OsString], io: &Io) -> Result<Invocation, NoCommand> {
     let called = args.first().map_or(Program::Gantry, |path| Program::of_path(path));
-    if called.is_tool() && args.iter().any(|arg| arg == "--help-completion") {
+    if called.is_placement_tool() && args.iter().any(|arg| arg == "--help-completion") {
         return Err(NoCommand::Help(completions(&command_of(called))));
     }
     let program = if called.is_tool() { Program::Gantry } else { called };

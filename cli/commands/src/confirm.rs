@@ -173,7 +173,7 @@ pub(crate) async fn typed_name(
 }
 
 /// One line; `None` at the end of the input, or when it cannot be read.
-async fn answer(ctx: &mut Context<'_>) -> Option<String> {
+pub(crate) async fn answer(ctx: &mut Context<'_>) -> Option<String> {
     let mut line = Vec::new();
     loop {
         match ctx.io.stdin.read_u8().await {

@@ -150,6 +150,11 @@ impl<'a> Context<'a> {
         Ok(self.client.insert(client).clone())
     }
 
+    /// The next request makes a new connection: the daemon may have been restarted.
+    pub(crate) fn forget_connection(&mut self) {
+        self.client = None;
+    }
+
     /// Talks to the other cluster until it is called again.
     pub(crate) fn swap_cluster(&mut self, other: &mut Destination) {
         std::mem::swap(&mut self.globals.state_dir, &mut other.state_dir);

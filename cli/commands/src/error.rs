@@ -175,6 +175,11 @@ impl CommandError {
         Self::new(CommandErrorKind::Failed, Failure::Argument(text.into()))
     }
 
+    /// Something did not work, although the input was right.
+    pub(crate) fn failure(text: impl std::fmt::Display) -> Self {
+        Self::new(CommandErrorKind::Failed, Failure::Sentence(format!("Failure: {text}")))
+    }
+
     /// The same with one more hint.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {

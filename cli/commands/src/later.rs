@@ -1,8 +1,7 @@
 //! Commands of Ganeti that Gantry does not have yet. The refusal says so, and suggests nothing.
 
 /// Verbs that come later, by noun.
-const VERBS: [(&str, &[&str]); 2] =
-    [("cluster", &["upgrade"]), ("debug", &["test-jobqueue", "wconfd"])];
+const VERBS: [(&str, &[&str]); 1] = [("debug", &["test-jobqueue", "wconfd"])];
 
 /// The name in Ganeti of a command that comes later. `words` are those behind `gantry`.
 pub(crate) fn comes_later(words: &[&str]) -> Option<String> {
@@ -17,11 +16,8 @@ mod tests {
 
     #[test]
     fn only_commands_that_are_missing_come_later() {
-        assert_eq!(
-            comes_later(&["cluster", "upgrade", "-v"]).as_deref(),
-            Some("gnt-cluster upgrade")
-        );
-        assert_eq!(comes_later(&["cluster", "upgrad"]), None);
+        assert_eq!(comes_later(&["debug", "wconfd", "-v"]).as_deref(), Some("gnt-debug wconfd"));
+        assert_eq!(comes_later(&["debug", "wconf"]), None);
         let gantry = crate::app::command_of(crate::program::Program::Gantry);
         for (noun, verbs) in VERBS {
             let noun = gantry.find_subcommand(noun).expect("a noun that is there");

@@ -55,13 +55,14 @@ mod storage;
 mod suggest;
 mod tags;
 mod terminal;
+pub mod tools;
 mod top;
 mod usage_list;
 
-pub use app::{LINKS, command_of};
+pub use app::command_of;
 pub use context::{ByStateDir, Connect, DEFAULT_STATE_DIR, STATE_DIR_VARIABLE};
 pub use exit_code::ExitCode;
 pub use io::Io;
-pub use program::{GANTRY, Program};
+pub use program::{GANTRY, LINKS, Program};
 pub use run::run;
 pub use terminal::{RealTerminal, Terminal};

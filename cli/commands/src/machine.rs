@@ -296,7 +296,7 @@ pub enum Extraction {
 }
 
 /// Does things on this machine.
-pub trait Machine: Send + Sync {
+pub trait Machine: crate::tools::Tools + Send + Sync {
     /// Runs a node's daemon until it is told to stop.
     fn run_daemon(&self, args: DaemonArgs) -> BoxFuture<'_, Result<(), MachineError>>;
 

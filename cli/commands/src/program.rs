@@ -57,11 +57,16 @@ pub enum Program {
     Hscan,
     /// `harep`.
     Harep,
+    /// One of Ganeti's tools: its name, and the noun and verb of the command that it stands for.
+    Tool(&'static str, [&'static str; 2]),
 }
+
+/// The names of links that make this program behave as a Ganeti command.
+pub const LINKS: &[Program] = Program::ALL.split_at(1).1;
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 30] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -86,6 +91,12 @@ impl Program {
         Self::Hsqueeze,
         Self::Hscan,
         Self::Harep,
+        Self::Tool("burnin", ["cluster", "burnin"]),
+        Self::Tool("cfgshell", ["state", "shell"]),
+        Self::Tool("ganeti-watcher", ["local", "watcher"]),
+        Self::Tool("sanitize-config", ["state", "sanitize"]),
+        Self::Tool("users-setup", ["local", "users-setup"]),
+        Self::Tool("vcluster-setup", ["debug", "vcluster-setup"]),
     ];
 
     /// Its name.
@@ -116,13 +127,30 @@ impl Program {
             Self::Hsqueeze => "hsqueeze",
             Self::Hscan => "hscan",
             Self::Harep => "harep",
+            Self::Tool(name, _) => name,
         }
     }
 
-    /// Whether it is one of the placement tools, which are single commands.
+    /// Whether it is a single command.
     #[must_use]
     pub fn is_tool(self) -> bool {
-        self != Self::Gantry && self.noun().is_none()
+        self.command().is_some()
+    }
+
+    /// The noun and the verb of `gantry` for which it is another name, if it is a single command.
+    #[must_use]
+    pub fn command(self) -> Option<[&'static str; 2]> {
+        match self {
+            Self::Tool(_, words) => Some(words),
+            _ if self == Self::Gantry || self.noun().is_some() => None,
+            _ => Some(["placement", self.name()]),
+        }
+    }
+
+    /// Whether it is one of the placement tools, which read options as Ganeti's htools do.
+    #[must_use]
+    pub fn is_placement_tool(self) -> bool {
+        self.command().is_some_and(|[noun, _]| noun == "placement")
     }
 
     /// The noun of `gantry` whose commands it has, if it has those of one.
@@ -160,8 +188,8 @@ impl Program {
         if self == Self::Gantry {
             return text;
         }
-        if self.is_tool() {
-            return text.replace(&format!("{GANTRY} placement {}", self.name()), self.name());
+        if let Some([noun, verb]) = self.command() {
+            return text.replace(&format!("{GANTRY} {noun} {verb}"), self.name());
         }
         for link in Self::ALL {
             if let Some(noun) = link.noun() {

@@ -25,6 +25,13 @@ impl<'a> Record<'a> {
         at.and_then(|at| self.row.get(at)).is_some_and(|cell| *cell != Cell::Unknown)
     }
 
+    /// Whether the value is missing because a node does not answer.
+    #[must_use]
+    pub(crate) fn has_no_data(&self, field: &str) -> bool {
+        let at = self.table.fields.iter().position(|def| def.name == field);
+        at.and_then(|at| self.row.get(at)) == Some(&Cell::NoData)
+    }
+
     /// A value, if the field exists and has one.
     #[must_use]
     pub(crate) fn value(&self, field: &str) -> Option<&'a Value> {

@@ -16,6 +16,7 @@ mod demo;
 mod doctor;
 mod error;
 mod extract;
+mod forecast;
 mod host_shutdown;
 mod init;
 mod join;
@@ -34,7 +35,9 @@ mod router;
 mod running;
 mod service;
 mod signer;
+pub mod simulated;
 mod state_dir;
+mod tools;
 
 pub use assembly::{Assembly, CandidateParts, NodeParts};
 pub use demo::{DemoOptions, Say, demo};

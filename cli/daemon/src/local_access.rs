@@ -56,11 +56,8 @@ pub struct LocalGroups {
 
 impl Default for LocalGroups {
     fn default() -> Self {
-        Self {
-            admin: "gantry-admin".to_owned(),
-            reader: "gantry-rdonly".to_owned(),
-            console: "gantry-console".to_owned(),
-        }
+        let [admin, reader, console] = gantry_commands::tools::GROUPS.map(str::to_owned);
+        Self { admin, reader, console }
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_commands::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, HOOKS_HINT, ImportArgs, Imported, InitArgs,
@@ -153,6 +154,9 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate =
         signal(SignalKind::terminate()).map_err(DaemonError::part("listen for SIGTERM"))?;
+    let mut upgrade =
+        signal(SignalKind::user_defined2()).map_err(DaemonError::part("listen for SIGUSR2"))?;
+    let mut is_upgraded = false;
     let options = NodeOptions {
         state_dir: StateDir::new(absolute(args.state_dir)?),
         listen: args.listen,
@@ -164,13 +168,7 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         },
         crash_at: std::env::var(CRASH_AT_VARIABLE).ok(),
     };
-    match Orphans::adopt() {
-        Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
-        Err(error) => {
-            let error = ErrorChain(&error);
-            tracing::warn!(%error, "cannot track which signals kill guests");
-        }
-    }
+    adopt_orphans();
     let mut serving = crate::local_access::announce(&options.state_dir);
     let mut has_run = false;
     loop {
@@ -197,6 +195,8 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
                 biased;
                 _ = terminate.recv() => {}
                 _ = tokio::signal::ctrl_c() => {}
+                // The service manager is told nothing: to it, the daemon keeps running.
+                _ = upgrade.recv() => return is_upgraded = true,
             }
             service::stopping();
         };
@@ -207,7 +207,23 @@ async fn run(args: DaemonArgs) -> Result<(), DaemonError> {
         }
     }
     drop(serving);
+    // A stop that was ordered meanwhile comes first.
+    if is_upgraded && terminate.recv().now_or_never().is_none() {
+        tracing::info!("starting the installed program");
+        let Err(error) = gantry_host::start_again();
+        return Err(DaemonError::part("start the installed program")(error));
+    }
     end_with_machine(&options.state_dir).await
+}
+
+fn adopt_orphans() {
+    match Orphans::adopt() {
+        Ok(orphans) => drop(tokio::spawn(orphans.reap_forever())),
+        Err(error) => {
+            let error = ErrorChain(&error);
+            tracing::warn!(%error, "cannot track which signals kill guests");
+        }
+    }
 }
 
 /// Shuts the guests down if the machine goes down.
@@ -398,7 +414,7 @@ impl Damage {
 }
 
 /// The kind decides the exit code, the hint what to do next.
-fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError {
+pub(crate) fn refused(attempted: &'static str) -> impl FnOnce(DaemonError) -> MachineError {
     move |error| {
         let damage = damage(&error);
         let mut hints = damage.map(|(damage, node)| damage.hints(node)).unwrap_or_default();

@@ -140,9 +140,13 @@ impl Storage for DrbdStorage {
     fn examine<'a>(
         &'a self,
         checkup: &'a Checkup,
+        pool: &'a str,
         found: &'a mut Examination,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(resource::examine(&*self.runner, checkup, found))
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            resource::examine(&*self.runner, checkup, found).await;
+            self.room(pool).await.map(drop)
+        })
     }
 
     fn room<'a>(&'a self, pool: &'a str) -> BoxFuture<'a, Result<Room, StorageError>> {
@@ -212,6 +216,10 @@ impl Rename for DrbdStorage {
 }
 
 impl Mirror for DrbdStorage {
+    fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
+        Box::pin(resource::stop_all(&*self.runner))
+    }
+
     fn set_role<'a>(
         &'a self,
         disk: &'a Volume,

@@ -174,6 +174,18 @@ pub(super) async fn all(
     Ok(Status::read_all(&output.map_err(|error| unusable(error.to_string()))?.text()))
 }
 
+pub(super) async fn stop_all(runner: &dyn CommandRunner) -> Result<Vec<DiskUuid>, StorageError> {
+    let (mut stopped, mut failure) = (Vec::new(), None);
+    for (disk, _) in all(runner).await? {
+        let down = Command::new(DRBDSETUP).args(["down", &disk.to_string()]);
+        match runner.run(down.timeout(LIST_TIME)).await {
+            Ok(_) => stopped.push(disk),
+            Err(error) => failure = Some(unusable(error.to_string())),
+        }
+    }
+    failure.map_or(Ok(stopped), Err)
+}
+
 impl<'a> Resource<'a> {
     pub(super) fn of(
         runner: &'a dyn CommandRunner,

@@ -352,6 +352,22 @@ impl Rename for FakeStorage {
 }
 
 impl Mirror for FakeStorage {
+    fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
+        Box::pin(async {
+            let mut stopped = Vec::new();
+            for record in self.world.disks().await? {
+                let runs = record.replica.is_some_and(|replica| replica.role.is_some());
+                if record.node == self.node && runs {
+                    let disk = record.disk;
+                    let stop = FakeStoreEffect::Detach;
+                    self.effect(stop, disk, move |view, at| view.lose_power(at, disk)).await?;
+                    stopped.push(disk);
+                }
+            }
+            Ok(stopped)
+        })
+    }
+
     fn set_role<'a>(
         &'a self,
         disk: &'a Volume,

@@ -19,9 +19,9 @@ use gantry_model::messages::{
     PlanJob, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields,
     QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks,
     QueryLocalGuests, QueryLocks, QueryNews, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole,
-    ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, RunShell, SearchTags, StartLocally,
-    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path,
-    job_path, local_path, locks_path, master_ip_path,
+    ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, RunOnce, RunShell, SearchTags, StandDown,
+    StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole,
+    cluster_path, job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -58,7 +58,7 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
     let (to, locks) = (cluster_path(), locks_path());
     let (second, guest) = (cluster.node(MachineNumber(2)), instance_path(instance));
     let (node, master_ip) = (node_path(second), master_ip_path(second));
-    vec![
+    let all = [
         entry::<SubmitJobs>(&to),
         entry::<PlanJob>(&to),
         entry::<QueryTable>(&to),
@@ -109,8 +109,6 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<QueryActors>(&node),
         entry::<QueryFlight>(&node),
         entry::<QueryLinks>(&node),
-        entry::<RunShell>(&node),
-        entry::<PutFile>(&node),
         entry::<QueryHistory>(&to),
         entry::<QueryNews>(&to),
         entry::<ReadConsole>(&guest),
@@ -122,6 +120,18 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<StartLocally>(&local_path()),
         entry::<ReadLocalConsole>(&local_path()),
         entry::<WriteLocalConsole>(&local_path()),
+    ];
+    all.into_iter().chain(messages_to_a_machine(cluster)).collect()
+}
+
+/// What acts on a machine without a job.
+fn messages_to_a_machine(cluster: &SimCluster) -> Vec<Entry> {
+    let node = node_path(cluster.node(MachineNumber(2)));
+    vec![
+        entry::<RunShell>(&node),
+        entry::<RunOnce>(&node),
+        entry::<StandDown>(&node),
+        entry::<PutFile>(&node),
     ]
 }
 

@@ -12,16 +12,11 @@ pub mod nothing_left;
 pub mod released_locks;
 pub mod replicas_in_role;
 
+use gantry_daemon::simulated::world_name;
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
 
-/// What a machine of that name is called in the worlds of the fakes.
-pub(crate) fn world_name(name: &str) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
-    name.chars().map(plain).collect()
-}
-
-/// What a node is called there.
+/// What a node is called in the worlds of the fakes.
 fn name_in_worlds(state: &ClusterState, node: NodeUuid) -> String {
     state.nodes.get(&node).map(|node| world_name(node.name.as_str())).unwrap_or_default()
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
-use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunShell};
+use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell};
 use gantry_model::node_calls::{Ran, node_path};
 use uuid::Uuid;
 
@@ -22,6 +22,18 @@ impl Client {
     pub async fn run_shell(&self, node: NodeUuid, wanted: &RunShell) -> Result<Ran, ClientError> {
         let time = Duration::from(wanted.timeout) + ANSWER;
         self.ask(&node_path(node), wanted, time).await.and_then(flat)
+    }
+
+    /// Starts a command line on a node unless that run has begun before, and says how far it is.
+    ///
+    /// # Errors
+    /// When the node cannot start it, or there is no answer; it is safe to ask again.
+    pub async fn run_once(
+        &self,
+        node: NodeUuid,
+        wanted: &RunOnce,
+    ) -> Result<RunProgress, ClientError> {
+        self.ask(&node_path(node), wanted, ANSWER).await.and_then(flat)
     }
 
     /// Creates or replaces a file on a node. The node has either the old content or all of the new.

@@ -418,7 +418,9 @@ impl ClusterState {
                 self.reserve(&Instance { nics, disks, ..Instance::clone(&present) })
             }
             InstanceChange::Rename { name, .. } => {
-                let Some(present) = present(self) else { return Ok(()) };
+                let Some(present) = present(self).filter(|it| it.name != *name) else {
+                    return Ok(());
+                };
                 if self.instance_names.insert(name.clone(), uuid).is_some() {
                     let text = format!("instance {name} is already in the cluster");
                     return refuse(FaultCode::AlreadyExists, text);

@@ -232,7 +232,9 @@ impl Look<'_> {
 
     fn can_take(&self, node: NodeUuid) -> bool {
         let is_heard = self.answered.contains(&node) || self.state.master == Some(node);
-        is_heard && self.state.nodes.get(&node).is_some_and(|node| !node.offline && node.vm_capable)
+        // One in maintenance may be rebooted at any moment.
+        let is_fit = |node: &Node| !node.offline && node.vm_capable && !node.is_in_maintenance();
+        is_heard && self.state.nodes.get(&node).is_some_and(|node| is_fit(node))
     }
 
     /// Where an instance goes that every node could run: to the one with the fewest, counting those

@@ -7,6 +7,7 @@ mod archive;
 mod fencing;
 pub(crate) mod holders;
 pub(crate) mod master_ip;
+mod node_health;
 
 use gantry_model::ids::NodeUuid;
 use tokio::sync::watch;
@@ -35,6 +36,7 @@ pub(crate) fn start_all(
     start(context, ends, holders::Keeper::new(context.clone()));
     start(context, ends, fencing::Keeper::new(context.clone()));
     start(context, ends, archive::Archiver(context.clone()));
+    start(context, ends, node_health::Keeper(context.clone()));
 }
 
 fn start(context: &MasterContext, ends: &watch::Sender<bool>, mut duty: impl Duty) {

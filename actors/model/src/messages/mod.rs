@@ -33,9 +33,10 @@ pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use node::{
     ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,
     HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay, OpenedDisplay,
-    QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, WriteConsole,
+    QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, StandDown,
+    WriteConsole,
 };
-pub use shell::{FILE_PIECE_BYTES, PutFile, RunShell};
+pub use shell::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
 pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
     CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,

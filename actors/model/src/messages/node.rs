@@ -72,6 +72,14 @@ pub struct Depart {
     pub reign: ReignId,
 }
 
+/// The node is marked offline, and `maintain_node_health` is set: it kills its guests and stops its
+/// replicas. The answer names what it has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandDown {
+    /// The reign of the leader; one older than the highest seen is refused.
+    pub reign: ReignId,
+}
+
 /// How far a node has come with what [`FollowMaster`] wants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHeld {
@@ -239,6 +247,7 @@ super::messages! {
     InstallReign = "node.install-reign", Consensus, Result<ReignInstalled, Fault>;
     FollowMaster = "node.follow-master", Consensus, Result<LogHeld, Fault>;
     Depart = "node.depart", Consensus, Result<(), Fault>;
+    StandDown = "node.stand-down", Consensus, Result<Vec<String>, Fault>;
     HoldMasterIp = "node.hold-master-ip", Consensus, Result<(), Fault>;
     ReleaseMasterIp = "node.release-master-ip", Consensus, Result<(), Fault>;
     MasterHasChanged = "node.master-has-changed", Consensus, ();

@@ -55,6 +55,22 @@ pub struct Node {
 }
 
 impl Node {
+    /// The tag of a node on which `gnt-cluster maintain` is working. Draining it instead would end
+    /// its time as a master candidate, and so replace the cluster key.
+    pub const IN_MAINTENANCE: &str = "gantry:maintain:out";
+
+    /// Whether nothing may choose it for an instance: it is drained or in maintenance.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.drained || self.is_in_maintenance()
+    }
+
+    /// Whether it has the tag [`Node::IN_MAINTENANCE`].
+    #[must_use]
+    pub fn is_in_maintenance(&self) -> bool {
+        self.tags.iter().any(|tag| tag == Self::IN_MAINTENANCE)
+    }
+
     /// A new node: able to do everything, and neither a candidate nor out of use.
     #[must_use]
     pub fn new(

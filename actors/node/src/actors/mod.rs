@@ -15,7 +15,9 @@ mod local;
 mod master_ip;
 mod node;
 mod reports;
+mod run_once;
 pub(crate) mod shell;
+mod stand_down;
 mod stopping;
 
 pub(crate) use activate::{activate, activator};

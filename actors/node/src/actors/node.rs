@@ -10,7 +10,7 @@ use gantry_model::facts::Fact;
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{
     ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, PutFile,
-    QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunShell, StallRow,
+    QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunOnce, RunShell, StallRow, StandDown,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -183,6 +183,8 @@ impl Actor for NodeActor {
             .on::<QueryFlight>()
             .on::<QueryLinks>()
             .on::<RunShell>()
+            .on::<RunOnce>()
+            .on::<StandDown>()
             .on::<PutFile>()
     }
 
@@ -301,7 +303,7 @@ impl Handler<Depart> for NodeActor {
 
 /// Accepts the leader of that reign, unless the journal knows a newer one. A former leader may not
 /// know yet that it was replaced.
-async fn obey(env: &NodeEnv, reign: ReignId) -> Result<(), Fault> {
+pub(super) async fn obey(env: &NodeEnv, reign: ReignId) -> Result<(), Fault> {
     let install = move |journal: &crate::journal::Journal| journal.install_reign(reign, &[]);
     let installed = env.journal("record the new master", install).await;
     installed.map_err(|error| error.fault(&format!("follow the master of reign {reign}")))?;

@@ -53,7 +53,7 @@ pub(crate) use machine::boot_id;
 pub(crate) use migration::cannot_move;
 pub(crate) use mirror::state as mirror_state;
 pub(crate) use os_script::definitions as os_definitions;
-pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open};
+pub(crate) use past_master::{PastMaster, act_past_master, ends_of_open, kill_guest};
 pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
 };

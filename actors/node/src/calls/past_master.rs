@@ -135,6 +135,15 @@ async fn stop(
     recorded(env, act, stop_call(&guest, last, timeout).act(env)).await
 }
 
+/// Kills a guest and releases its disks, without a record that would keep the watcher from starting
+/// the instance later.
+pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(), Fault> {
+    let instance = guest.instance;
+    let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
+    let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
+    stop_call(guest, last, Millis(0)).act(env).await.map(drop)
+}
+
 fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> InstanceStop {
     let of_this_run = last.filter(|last| last.spec.epoch == guest.epoch);
     InstanceStop {

@@ -37,7 +37,8 @@ pub(crate) fn problems(checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
     let script = script.unwrap_or(MASTER_IP_SCRIPTS[0]);
     if checkup.master_ip_script && !is_program(script) {
         let text = format!("the master IP script {script} is missing or not executable");
-        report(Code::NodeUserScripts, text, install(script));
+        let or = "or run `gnt-cluster modify --use-external-mip-script no`";
+        report(Code::NodeUserScripts, text, format!("{}, {or}", install(script)));
     }
     if !Path::new("/sys/class/net").is_dir() {
         let fix = "run `mount -t sysfs sysfs /sys` there".to_owned();

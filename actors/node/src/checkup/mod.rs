@@ -89,19 +89,23 @@ async fn hypervisors(env: &NodeEnv, checkup: &Checkup, problems: &mut Vec<Proble
             },
             Err(error) => ErrorChain(&error).to_string(),
         };
-        let fix = "if no instance needs it, run `gnt-cluster modify --enabled-hypervisors`";
+        let others = checkup.hypervisors.iter().filter(|other| *other != kind);
+        let fix = match others.map(ToString::to_string).collect::<Vec<_>>().join(",") {
+            others if others.is_empty() => "run `gantry doctor` there".to_owned(),
+            others => format!(
+                "install it, or if no instance needs it, run `gnt-cluster modify \
+                 --enabled-hypervisors {others}`"
+            ),
+        };
         let text = format!("hypervisor {kind} is not usable: {why}");
-        problems.push(Problem::new(Code::NodeHv, text, fix.to_owned()));
+        problems.push(Problem::new(Code::NodeHv, text, fix));
     }
 }
 
 async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
     for (template, pool) in &checkup.pools {
         let room = match env.storage.get(*template) {
-            Ok(storage) => {
-                storage.examine(checkup, found).await;
-                storage.room(pool).await
-            }
+            Ok(storage) => storage.examine(checkup, pool, found).await,
             Err(error) => Err(error),
         };
         let Err(error) = room else { continue };
@@ -113,9 +117,10 @@ async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
                     format!("run `echo {pool} >>{}` there", list.display()),
                 )
             }
-            (DiskTemplate::File, _) => {
-                (Code::NodeFileStoragePathUnusable, format!("check `ls -ld {pool}` there"))
-            }
+            (DiskTemplate::File, _) => (
+                Code::NodeFileStoragePathUnusable,
+                format!("make it a writable directory; see `ls -ld {pool}` there"),
+            ),
             (DiskTemplate::SharedFile, _) => {
                 (Code::NodeSharedFileStoragePathUnusable, format!("run `mount {pool}` there"))
             }
@@ -132,12 +137,18 @@ async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
 
 async fn other_disks(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
     let mut looks = Vec::new();
+    // Its disks would count as lost, and the advice for that is to replace them by empty ones.
+    let is_unmounted = |it: &Problem| it.code == Code::NodeSharedFileStoragePathUnusable;
+    let is_unmounted = found.problems.iter().any(is_unmounted);
     for disk in checkup.disks.iter().filter(|disk| !disk.template().is_on_lvm()) {
         looks.push(async move { (disk, size_of(env, disk).await) }.boxed());
     }
     let mut looks = futures_util::stream::iter(looks).buffered(DISKS_AT_ONCE);
     while let Some((disk, size)) = looks.next().await {
         let defect = match size {
+            Ok(None) if is_unmounted && disk.template() == DiskTemplate::SharedFile => {
+                Some(DiskDefect::Unknown("the shared directory is not usable".to_owned()))
+            }
             Ok(size) => defect(disk, size),
             Err(error) => Some(DiskDefect::Unknown(ErrorChain(&error).to_string())),
         };

@@ -2,6 +2,7 @@
 
 mod activate_master_ip;
 mod allocators;
+mod burnin;
 mod command;
 mod copyfile;
 mod deactivate_master_ip;
@@ -12,6 +13,7 @@ mod info;
 pub(crate) mod init;
 mod issue_certificate;
 mod list_certificates;
+mod maintain;
 mod master_failover;
 mod master_ip;
 mod master_ping;
@@ -22,9 +24,11 @@ mod rename;
 mod renew_crypto;
 mod repair_disk_sizes;
 mod revoke_certificate;
+mod rolling;
 mod search_tags;
 mod show_ispecs_cmd;
 mod tags;
+mod upgrade;
 mod verify;
 mod verify_disks;
 mod version;
@@ -59,6 +63,9 @@ pub(crate) enum ClusterCommand {
     Queue(queue::Args),
     Command(command::Args),
     Copyfile(copyfile::Args),
+    Maintain(maintain::Args),
+    Upgrade(upgrade::Args),
+    Burnin(Box<burnin::Args>),
     Epo(epo::Args),
     IssueCertificate(issue_certificate::Args),
     ListCertificates(list_certificates::Args),
@@ -97,6 +104,9 @@ impl ClusterCommand {
             Self::Queue(args) => queue::run(ctx, args).await,
             Self::Command(args) => command::run(ctx, args).await,
             Self::Copyfile(args) => copyfile::run(ctx, args).await,
+            Self::Maintain(args) => maintain::run(ctx, args).await,
+            Self::Upgrade(args) => upgrade::run(ctx, args).await,
+            Self::Burnin(args) => burnin::run(ctx, *args).await,
             Self::Epo(args) => epo::run(ctx, args).await,
             Self::Watcher(args) => watcher::run(ctx, args).await,
             Self::Version(_) => version::run(ctx).await,

@@ -55,7 +55,7 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-fn code_argument(word: &str) -> Result<Code, &'static str> {
+pub(super) fn code_argument(word: &str) -> Result<Code, &'static str> {
     Code::from_word(word).ok_or("it is no error code; --error-codes shows the code of each finding")
 }
 

@@ -8,6 +8,7 @@ mod links;
 mod locks;
 mod nodes;
 mod submit_job;
+mod vcluster_setup;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -22,6 +23,7 @@ pub(crate) enum DebugCommand {
     Actors(actors::Args),
     Flight(flight::Args),
     Links(links::Args),
+    VclusterSetup(vcluster_setup::Args),
 }
 
 impl DebugCommand {
@@ -34,6 +36,7 @@ impl DebugCommand {
             Self::Actors(args) => actors::run(ctx, args).await,
             Self::Flight(args) => flight::run(ctx, args).await,
             Self::Links(args) => links::run(ctx, args).await,
+            Self::VclusterSetup(args) => vcluster_setup::run(ctx, args).await,
         }
     }
 }

@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::app::LINKS;
 use crate::error::CommandError;
 use crate::installation::layout::{Directory, Layout};
 use crate::installation::{manual, unit};
-use crate::program::{GANTRY, Program};
+use crate::program::{GANTRY, LINKS, Program};
 use crate::top::completion::{Shell, script};
 
 /// What is in a file.
@@ -40,7 +39,7 @@ pub(crate) fn files(layout: &Layout, state_dir: &Path) -> Result<Vec<File>, Comm
     };
     for link in LINKS {
         // Relative links also work below another root.
-        match link.is_tool() {
+        match link.is_placement_tool() {
             true => add(Directory::Programs, link.name(), Content::Link(GANTRY.into())),
             false => {
                 let target = Path::new("../bin").join(GANTRY);

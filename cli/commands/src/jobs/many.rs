@@ -40,6 +40,35 @@ pub(crate) async fn run_many(
     end_many(ctx, named, options, several).await
 }
 
+/// Submits jobs at once and waits for all of them, without showing their logs. For the steps of a
+/// command that says itself what it does.
+///
+/// # Errors
+/// The first failure, after all jobs have ended.
+pub(crate) async fn run_quietly(
+    ctx: &mut Context<'_>,
+    jobs: Vec<Vec<OpRequest>>,
+) -> Result<Vec<JobEnd>, CommandError> {
+    let own = |mut op: OpRequest| {
+        op.common.reason.splice(..0, ctx.reason());
+        op.common.debug_level = ctx.globals.debug.into();
+        op
+    };
+    let jobs = jobs.into_iter().filter(|ops| !ops.is_empty());
+    let jobs: Vec<_> = jobs.map(|ops| NewJob { ops: ops.into_iter().map(own).collect() }).collect();
+    if jobs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (client, mut ends) = (ctx.client().await?, Vec::new());
+    for answer in client.submit(jobs).await? {
+        ends.push(match answer {
+            Ok(job) => follow(ctx, &client, (job, Place::ALONE), true).await?.into_result(),
+            Err(fault) => Err(fault.into()),
+        });
+    }
+    ends.into_iter().collect()
+}
+
 /// Runs an opcode that submits jobs, and waits for these too.
 ///
 /// # Errors

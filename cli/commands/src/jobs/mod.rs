@@ -6,7 +6,9 @@ mod plan;
 pub(crate) mod progress;
 mod status_line;
 
-pub(crate) use many::{Submitted, end_many, follow_submitted, run_many, run_with_follow_ups};
+pub(crate) use many::{
+    Submitted, end_many, follow_submitted, run_many, run_quietly, run_with_follow_ups,
+};
 pub(crate) use one::{run_job, run_modify, run_one, run_query};
 pub(crate) use plan::change_line;
 pub(crate) use progress::{JobEnd, failure_of, follow, is_success};

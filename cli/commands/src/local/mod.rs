@@ -5,6 +5,8 @@ mod guests;
 mod list;
 mod start;
 mod stop;
+mod users_setup;
+mod watcher;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -16,6 +18,8 @@ pub(crate) enum LocalCommand {
     Stop(stop::Args),
     Start(start::Args),
     Console(console::Args),
+    Watcher(watcher::Args),
+    UsersSetup(users_setup::Args),
 }
 
 impl LocalCommand {
@@ -30,6 +34,8 @@ impl LocalCommand {
             Self::Stop(args) => stop::run(ctx, args).await,
             Self::Start(args) => start::run(ctx, args).await,
             Self::Console(args) => console::run(ctx, args).await,
+            Self::Watcher(args) => watcher::run(ctx, args).await,
+            Self::UsersSetup(args) => users_setup::run(ctx, args).await,
         }
     }
 }

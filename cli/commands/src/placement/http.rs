@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// Gets a document.
-pub(super) async fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
+pub(crate) async fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
     let url = match address.contains(':') {
         true => format!("{address}{path}"),
         false => format!("https://{address}:{PORT}{path}"),

@@ -27,9 +27,13 @@ mod saved;
 mod source;
 mod space_report;
 mod tables;
+mod together;
 
 pub(crate) use completions::completions;
 pub(crate) use getopt::as_clap_reads_it;
+pub(crate) use http::get as http_get;
+pub(crate) use own::complete_info;
+pub(crate) use together::Together;
 
 use crate::context::Context;
 use crate::error::CommandError;

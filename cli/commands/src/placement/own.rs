@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gantry_client::Client;
 use gantry_model::messages::ClusterInfo;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::objects::{DiskTemplate, Node};
 use gantry_model::query::{Cell, Resource, Table};
 use gantry_placement::description::Description;
 use gantry_placement::rapi::{Documents, read};
@@ -73,7 +73,7 @@ pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, Comma
 
 /// Waits until the master has heard from all nodes that answer. Before that some look dead, and
 /// their instances would be moved.
-async fn complete_info(
+pub(crate) async fn complete_info(
     ctx: &mut Context<'_>,
     client: &Client,
 ) -> Result<ClusterInfo, CommandError> {
@@ -167,6 +167,10 @@ fn complete_node(node: &mut Map<String, Value>) -> Option<String> {
     let is_silent = ["mtotal", "mfree", "ctotal"].iter().any(|key| is_null(node, key));
     if is_silent {
         node.insert("offline".to_owned(), json!(true));
+    }
+    let tags = node.get("tags").and_then(Value::as_array);
+    if tags.is_some_and(|tags| tags.contains(&json!(Node::IN_MAINTENANCE))) {
+        node.insert("drained".to_owned(), json!(true));
     }
     if is_null(node, "mnode") {
         node.insert("mnode".to_owned(), json!(0));

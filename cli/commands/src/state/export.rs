@@ -86,6 +86,20 @@ async fn with_key(ctx: &mut Context<'_>, copy: &Path) -> Result<Vec<u8>, Command
     Err(CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text.to_owned())))
 }
 
+/// The configuration without its secrets, from a saved state or from the cluster.
+pub(super) async fn configuration(
+    ctx: &mut Context<'_>,
+    file: Option<&Path>,
+) -> Result<serde_json::Value, CommandError> {
+    let document = match file {
+        Some(file) => std::fs::read(file).map_err(|error| {
+            CommandError::argument(format!("cannot read {}: {error}", file.display()))
+        })?,
+        None => state(ctx).await?,
+    };
+    Ok(ctx.machine.configuration(&document)?)
+}
+
 async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
     let document = match ctx.client().await {
         Ok(client) => client.export_state().await.map_err(|error| {
@@ -109,7 +123,7 @@ async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
     Ok(document)
 }
 
-fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
+pub(super) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     write(path, bytes).map_err(|error| {
         let text = format!("Cannot write {}: {error}", path.display());
         CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))

@@ -3,6 +3,8 @@
 mod export;
 mod import;
 mod recover;
+mod sanitize;
+mod shell;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -27,6 +29,8 @@ pub(crate) enum StateCommand {
     Export(export::Args),
     Import(import::Args),
     Recover(recover::Args),
+    Sanitize(sanitize::Args),
+    Shell(shell::Args),
 }
 
 impl StateCommand {
@@ -35,6 +39,8 @@ impl StateCommand {
             Self::Export(args) => export::run(ctx, args).await,
             Self::Import(args) => import::run(ctx, args).await,
             Self::Recover(args) => recover::run(ctx, args).await,
+            Self::Sanitize(args) => sanitize::run(ctx, args).await,
+            Self::Shell(args) => shell::run(ctx, args).await,
         }
     }
 }

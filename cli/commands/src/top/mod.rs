@@ -9,4 +9,5 @@ pub(crate) mod history;
 pub(crate) mod install;
 pub(crate) mod join;
 pub(crate) mod monitor;
+pub(crate) mod simulate;
 pub(crate) mod uninstall;

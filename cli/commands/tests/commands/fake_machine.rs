@@ -10,12 +10,14 @@ use gantry_commands::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
     JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
+use gantry_commands::tools::{Forecast, Scenario, Tools};
 use gantry_model::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
 use gantry_model::objects::MasterIpChoice;
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::{MiB, Timestamp};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 /// Keeps what it was asked to do.
@@ -52,6 +54,35 @@ impl FakeMachine {
 
 fn cluster() -> ClusterUuid {
     ClusterUuid(Uuid::from_u128(0xc1))
+}
+
+impl Tools for FakeMachine {
+    fn configuration(&self, _state: &[u8]) -> Result<Value, MachineError> {
+        Ok(json!({ "cluster": { "name": "cluster.example" } }))
+    }
+
+    fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
+        let (stopped, unprotected) = (Vec::new(), Vec::new());
+        let forecast = Forecast { master: None, election: None, stopped, unprotected };
+        self.note(format!("{:?}", scenario.failing), forecast)
+    }
+
+    fn run_watcher_hooks(&self, _state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
+        std::future::ready(Vec::new()).boxed()
+    }
+
+    fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
+        self.note(name.to_owned(), true)
+    }
+
+    fn virtual_cluster<'a>(
+        &'a self,
+        directory: PathBuf,
+        n_nodes: usize,
+        _say: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, Result<(), MachineError>> {
+        self.note(format!("{n_nodes} nodes in {directory:?}"), ())
+    }
 }
 
 impl Machine for FakeMachine {

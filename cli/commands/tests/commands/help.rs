@@ -58,8 +58,13 @@ fn every_option_has_a_help_text_without_a_full_stop() {
 }
 
 #[test]
-fn every_name_of_the_program_is_installed() {
-    assert_eq!(LINKS[..], Program::ALL[1..]);
+fn every_tool_stands_for_a_command() {
+    let gantry = gantry();
+    for (link, words) in LINKS.iter().filter_map(|link| Some((link, link.command()?))) {
+        let command = words.iter().try_fold(&gantry, |it, word| it.find_subcommand(word));
+        assert_eq!(command.and_then(Command::get_about), command_of(*link).get_about(), "{link:?}");
+        assert!(command.is_some(), "{link:?}");
+    }
 }
 
 #[test]
@@ -81,7 +86,7 @@ fn every_tool_is_a_command_of_placement() {
     let placement = gantry.find_subcommand("placement").expect("a noun");
     let of_noun: Vec<&str> = placement.get_subcommands().map(Command::get_name).collect();
     let tools: Vec<&str> =
-        LINKS.iter().filter(|link| link.is_tool()).map(|link| link.name()).collect();
+        LINKS.iter().filter(|link| link.is_placement_tool()).map(|link| link.name()).collect();
     assert_eq!(tools, of_noun);
 }
 

@@ -55,3 +55,14 @@ async fn the_console_goes_through_the_desk_of_the_node() {
     assert_eq!((ran.code.0, ran.stdout.as_str()), (0, "login: "), "{}", ran.stderr);
     assert_eq!(session.cluster.typed(), "ls\r");
 }
+
+// covers: C256 S248
+#[tokio::test(start_paused = true)]
+async fn groups_are_created_only_after_a_confirmation() {
+    let session = Session::new();
+    assert_ne!(session.run("users-setup").await.code.0, 0);
+    assert_eq!(session.machine.last(), "");
+    assert_eq!(session.run("users-setup --yes-do-it").await.code.0, 0);
+    let asked = session.machine.asked.lock().expect("not poisoned").clone();
+    assert_eq!(asked, ["gantry-admin", "gantry-rdonly", "gantry-console"]);
+}

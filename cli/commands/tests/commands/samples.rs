@@ -19,8 +19,10 @@ pub(crate) const FAILS: [&str; 2] =
     ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
 /// These fail too, with these words, but only after they have checked their options: there is no
-/// second cluster, no package and no export.
-const FAILS_LATE: [(&str, &str); 3] = [
+/// second cluster, no package, no export, no shared storage and no second node for replicas.
+const FAILS_LATE: [(&str, &str); 5] = [
+    ("gnt-cluster maintain", "cannot migrate"),
+    ("gnt-cluster burnin", "needs 2 node(s)"),
     ("gnt-backup move", "no daemon answers at east.example"),
     ("gantry ovf export", "No such file or directory"),
     ("gantry ovf import", "No such file or directory"),
@@ -113,7 +115,8 @@ impl Sample {
     pub(crate) fn with(&self, more: &[&str]) -> Vec<OsString> {
         let mut words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         // All that follows the shell command belongs to it.
-        let at = if self.name() == "gnt-cluster command" { 2 } else { words.len() };
+        let is_last = self.command.get_positionals().any(clap::Arg::is_trailing_var_arg_set);
+        let at = if is_last { 2 } else { words.len() };
         words.splice(at..at, more.iter().copied());
         words.into_iter().map(Into::into).collect()
     }

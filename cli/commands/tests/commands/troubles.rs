@@ -25,7 +25,10 @@ const TROUBLES: [(Result<Trouble, &str>, u8, &str); 7] = [
 const LINES_MAX: usize = 6;
 
 /// What does without a daemon: it reads the files of the state directory.
-const ALONE: &str = "gantry state export";
+const ALONE: [&str; 3] = ["gantry state export", "gantry state sanitize", "gantry state shell"];
+
+/// What cron runs on machines that are in no cluster too.
+const CRON: &str = "gantry local watcher";
 
 /// What says nothing, whatever is wrong: its exit code is 1, as Ganeti's.
 const QUIET: &str = "gnt-cluster master-ping";
@@ -55,7 +58,8 @@ async fn whoever_needs_the_cluster_says_what_is_wrong_with_it() {
                 break;
             }
             let is_as_expected = match sample.name().as_str() {
-                ALONE if trouble.is_err() => ran.code.0 == 0,
+                name if ALONE.contains(&name) && trouble.is_err() => ran.code.0 == 0,
+                CRON if matches!(trouble, Err("/nowhere")) => ran.code.0 == 0,
                 QUIET => ran.code.0 == 1 && ran.stderr.is_empty(),
                 _ => {
                     let n_lines = ran.stderr.lines().count();

@@ -6,6 +6,7 @@
 
 mod guests;
 mod stage;
+mod virtual_cluster;
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use gantry_model::params::HypervisorKind;
 use crate::error::DaemonError;
 use guests::Guests;
 use stage::Stage;
+pub(crate) use virtual_cluster::virtual_cluster;
 
 /// Where QEMU is on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
@@ -35,7 +37,7 @@ pub type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
 /// # Errors
 /// When anything that it shows does not happen. What it started is stopped then, too.
 pub async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
-    let mut stage = Stage::set_up(options.directory.as_deref())?;
+    let mut stage = Stage::set_up(options.directory.as_deref(), 3)?;
     let shown = tokio::select! {
         biased;
         shown = show(&mut stage, say) => shown,

@@ -12,8 +12,7 @@ use tokio::time::Instant;
 
 use super::Say;
 use crate::error::DaemonError;
-
-const N_NODES: usize = 3;
+use crate::state_dir::StateDir;
 
 /// How long a daemon may take to answer after its start.
 const START_WAIT: Duration = Duration::from_secs(20);
@@ -39,7 +38,7 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    pub(super) fn set_up(directory: Option<&Path>) -> Result<Self, DaemonError> {
+    pub(super) fn set_up(directory: Option<&Path>, n_nodes: usize) -> Result<Self, DaemonError> {
         let program = std::env::current_exe().map_err(DaemonError::part("find this program"))?;
         let (directory, temporary) = match directory {
             Some(directory) => {
@@ -59,7 +58,7 @@ impl Stage {
             }
         };
         // Bound all at once, so that they differ; free again when the daemons bind them.
-        let sockets: Vec<UdpSocket> = (0..N_NODES)
+        let sockets: Vec<UdpSocket> = (0..n_nodes)
             .map(|_| UdpSocket::bind("127.0.0.1:0"))
             .collect::<Result<_, _>>()
             .map_err(DaemonError::part("find free ports on 127.0.0.1"))?;
@@ -67,7 +66,7 @@ impl Stage {
         for (idx, socket) in sockets.iter().enumerate() {
             let addr = socket.local_addr().map_err(DaemonError::part("find a free port"))?;
             nodes.push(Actor {
-                state_dir: directory.join(format!("n{}", idx + 1)),
+                state_dir: directory.join(format!("node{}", idx + 1)),
                 address: addr.to_string(),
                 daemon: None,
             });
@@ -109,6 +108,7 @@ impl Stage {
             other => other.as_str(),
         };
         let disks = self.directory.join("disks").display().to_string();
+        let shared = self.directory.join("shared").display().to_string();
         let init = [
             "cluster",
             "init",
@@ -121,9 +121,11 @@ impl Stage {
             "--enabled-hypervisors",
             hypervisors,
             "--enabled-disk-templates",
-            "file,diskless,fake",
+            "file,sharedfile,diskless,fake,fake-mirrored",
             "--file-storage-dir",
             &disks,
+            "--shared-file-storage-dir",
+            &shared,
             // Its guests are smaller than Ganeti's policy wants them.
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
@@ -136,7 +138,7 @@ impl Stage {
         ];
         self.run(&init, say).await?;
         self.start_daemon(1, say).await?;
-        for node in 2..=N_NODES {
+        for node in 2..=self.nodes.len() {
             let (state, address) = self.of(node);
             let name = format!("node{node}.demo");
             let added = self.quietly(&self.on(1, &["node", "add", "--json", &name])).await?;
@@ -204,6 +206,7 @@ impl Stage {
     ) -> Result<(), DaemonError> {
         let (state, _) = self.of(node);
         let endpoint = self.state_dir(node).join(gantry_client::ENDPOINT_FILE);
+        self.share_fakes(node).map_err(DaemonError::part("link the directory of the fakes"))?;
         // Written by the daemon when it answers; the old one's is no sign of the new one.
         let _absent = std::fs::remove_file(&endpoint);
         let log = self.directory.join(format!("node{node}.log"));
@@ -231,6 +234,14 @@ impl Stage {
         Ok(())
     }
 
+    /// Fake guests migrate and fake disks replicate only within one directory.
+    fn share_fakes(&self, node: usize) -> std::io::Result<()> {
+        let (own, shared) =
+            (StateDir::new(self.state_dir(node)).fake(), self.directory.join("fake"));
+        std::fs::create_dir_all(&shared)?;
+        if own.exists() { Ok(()) } else { std::os::unix::fs::symlink(shared, own) }
+    }
+
     pub(super) async fn kill_daemon(
         &mut self,
         node: usize,
@@ -254,7 +265,7 @@ impl Stage {
                 .quietly(&self.on(1, &["node", "list", "--no-headers", "-o", "mtotal"]))
                 .await?;
             let values: Vec<&str> = list.split_whitespace().collect();
-            if values.len() == N_NODES && !values.contains(&"?") {
+            if values.len() == self.nodes.len() && !values.contains(&"?") {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -262,6 +273,14 @@ impl Stage {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(super) fn program(&self) -> &Path {
+        &self.program
     }
 
     /// Leaves everything running.

@@ -2,10 +2,6 @@
 
 use crate::rig::{Cluster, eventually};
 
-fn run(cluster: &Cluster, line: &str) -> String {
-    cluster.gantry(&line.split(' ').collect::<Vec<_>>()).success().to_owned()
-}
-
 /// Runs the command that the finding with this code names last; afterwards all is well.
 fn follow_advice(cluster: &Cluster, code: &str) {
     let live = cluster.gantry(&["cluster", "verify", "--live", "--error-codes"]);
@@ -13,17 +9,17 @@ fn follow_advice(cluster: &Cluster, code: &str) {
     assert_eq!(cluster.gantry(&["cluster", "verify"]).code(), Some(1), "only --live has seen it");
     let finding = live.stdout.lines().find(|line| line.contains(&format!("ERROR:{code}:")));
     let advice = finding.and_then(|line| line.rsplit('`').nth(1)).expect(&live.stdout);
-    run(cluster, advice.trim_start_matches("gnt-"));
-    run(cluster, "cluster verify");
+    cluster.line(advice.trim_start_matches("gnt-"));
+    cluster.line("cluster verify");
 }
 
 // covers: C10 C11 C12 S166 S168 O4 O7 V50 V57
 #[test]
 fn a_truncated_and_a_deleted_disk_are_found_and_repaired() {
     let cluster = Cluster::of_one();
-    run(&cluster, "instance add -t file -s 20M --no-nics -o noop --no-install --no-start web1.t");
-    assert!(run(&cluster, "cluster verify").contains("NOTICE: 1 non-redundant instance(s)"));
-    assert!(run(&cluster, "cluster verify-disks").contains("No disks need to be activated."));
+    cluster.line("instance add -t file -s 20M --no-nics -o noop --no-install --no-start web1.t");
+    assert!(cluster.line("cluster verify").contains("NOTICE: 1 non-redundant instance(s)"));
+    assert!(cluster.line("cluster verify-disks").contains("No disks need to be activated."));
     let disk = cluster.disk_files().pop_first().expect("a disk");
     std::fs::File::create(&disk).and_then(|file| file.set_len(8 << 20)).expect("truncated");
     follow_advice(&cluster, "EINSTANCEFAULTYDISK");
@@ -37,40 +33,55 @@ fn a_truncated_and_a_deleted_disk_are_found_and_repaired() {
 fn harep_fails_over_once_it_may() {
     let mut cluster = Cluster::of(2);
     let tag = "ganeti:watcher:autorepair";
-    run(&cluster, "cluster modify --enabled-hypervisors fake,kvm");
+    cluster.line("cluster modify --enabled-hypervisors fake,kvm");
     let disks = "-t sharedfile -s 20M -H fake -n node2.t";
-    run(&cluster, &format!("instance add {disks} --no-nics -o noop --no-install web1.t"));
+    cluster.line(&format!("instance add {disks} --no-nics -o noop --no-install web1.t"));
     cluster.kill(2);
-    run(&cluster, "node modify -f --offline yes node2.t");
-    let harep = || run(&cluster, "placement harep --job-delay 0");
+    cluster.line("node modify -f --offline yes node2.t");
+    let harep = || cluster.line("placement harep --job-delay 0");
     assert!(harep().contains("Not repairing web1.t"));
-    run(&cluster, &format!("cluster add-tags {tag}:fix-storage {tag}:suspend:1"));
+    cluster.line(&format!("cluster add-tags {tag}:fix-storage {tag}:suspend:1"));
     assert!(harep().contains(":enoperm:"));
     assert!(!harep().contains(">>>"));
-    run(&cluster, &format!("instance add-tags web1.t {tag}:failover"));
+    cluster.line(&format!("instance add-tags web1.t {tag}:failover"));
     assert!(harep().contains("Executing failover repair on web1.t"));
     eventually("the repair has ended", || harep().contains(":success:").then_some(()));
-    assert_eq!(run(&cluster, "instance list --no-headers -o pnode").trim(), "node1.t");
-    assert_eq!(run(&cluster, "instance list-tags web1.t").lines().count(), 2);
-    assert_eq!(run(&cluster, "cluster list-tags").trim(), format!("{tag}:fix-storage"));
+    assert_eq!(cluster.line("instance list --no-headers -o pnode").trim(), "node1.t");
+    assert_eq!(cluster.line("instance list-tags web1.t").lines().count(), 2);
+    assert_eq!(cluster.line("cluster list-tags").trim(), format!("{tag}:fix-storage"));
 }
 
 #[test]
 fn a_repair_does_nothing_if_its_reason_is_gone_when_it_gets_its_turn() {
     let cluster = Cluster::of(2);
-    run(&cluster, "cluster modify --enabled-hypervisors fake,kvm");
-    run(
-        &cluster,
-        "instance add -t diskless -H fake -n node2.t --no-nics -o noop --no-install web1.t",
-    );
-    run(&cluster, "cluster add-tags ganeti:watcher:autorepair:migrate");
-    run(&cluster, "node modify -f --drained yes node2.t");
+    cluster.line("cluster modify --enabled-hypervisors fake,kvm");
+    cluster
+        .line("instance add -t diskless -H fake -n node2.t --no-nics -o noop --no-install web1.t");
+    cluster.line("cluster add-tags ganeti:watcher:autorepair:migrate");
+    cluster.line("node modify -f --drained yes node2.t");
     let rule = r#"[["opcode",["=","OP_ID","OP_INSTANCE_FAILOVER"]]]"#;
-    let filter = run(&cluster, &format!("filter add --action=PAUSE --predicates={rule}"));
-    assert!(run(&cluster, "placement harep --job-delay 0").contains("Executing migrate"));
-    run(&cluster, "node modify -f --drained no node2.t");
-    run(&cluster, &format!("filter delete {}", filter.trim()));
-    let has_failed = || run(&cluster, "placement harep").contains(":failure:").then_some(());
+    let filter = cluster.line(&format!("filter add --action=PAUSE --predicates={rule}"));
+    assert!(cluster.line("placement harep --job-delay 0").contains("Executing migrate"));
+    cluster.line("node modify -f --drained no node2.t");
+    cluster.line(&format!("filter delete {}", filter.trim()));
+    let has_failed = || cluster.line("placement harep").contains(":failure:").then_some(());
     eventually("the repair has ended", has_failed);
-    assert_eq!(run(&cluster, "instance list --no-headers -o pnode").trim(), "node2.t");
+    assert_eq!(cluster.line("instance list --no-headers -o pnode").trim(), "node2.t");
+}
+
+#[test]
+fn a_directory_that_takes_no_disks_is_found_and_an_unmounted_one_has_lost_none() {
+    let cluster = Cluster::of_one();
+    cluster
+        .line("instance add -t sharedfile -s 4M --no-nics -o noop --no-install --no-start web1.t");
+    let codes = || cluster.gantry(&["cluster", "verify", "--live", "--error-codes"]).stdout;
+    std::fs::rename(cluster.shared_disks(), cluster.place.join("away")).expect("moved");
+    std::fs::write(cluster.disks(), "no directory").expect("written");
+    let found = codes();
+    for code in [":ENODESHAREDFILESTORAGEPATHUNUSABLE:", ":ENODEFILESTORAGEPATHUNUSABLE:"] {
+        assert!(found.contains(code), "{found}");
+    }
+    assert!(!found.contains("recreate-disks"), "{found}");
+    std::fs::write(cluster.node(1).state_dir.join("file-storage-paths"), "").expect("written");
+    assert!(codes().contains(":ENODEFILESTORAGEPATHS:"));
 }

@@ -208,3 +208,12 @@ fn what_every_node_could_run_is_spread_over_them() {
     });
     assert_eq!(targets.collect::<Vec<_>>(), ["node1", "node3", "node1", "node3"]);
 }
+
+#[test]
+fn nothing_fails_over_to_a_node_in_maintenance() {
+    let mut log = cluster();
+    let object = gantry_model::tags::Tagged::Node(node_id(3));
+    let add = vec![gantry_model::objects::Node::IN_MAINTENANCE.to_owned()];
+    log.config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
+    assert_eq!(look(&mut Fencing::default(), &log, &[3, 4]), []);
+}

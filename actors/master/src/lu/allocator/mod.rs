@@ -51,7 +51,7 @@ const OFF: &str = "False";
 
 /// Whether it may be given instances.
 pub(super) fn takes_instances(node: &Node) -> bool {
-    !node.offline && !node.drained && node.vm_capable
+    !node.offline && !node.is_closed() && node.vm_capable
 }
 
 /// Those that may be given instances, by their names.
@@ -91,7 +91,7 @@ pub(super) fn also_told(
     allocator: &str,
     state: &ClusterState,
 ) -> impl Iterator<Item = (NodeUuid, FactQuery)> {
-    let is_told = |node: &&Arc<Node>| node.drained && !node.offline && node.vm_capable;
+    let is_told = |node: &&Arc<Node>| node.is_closed() && !node.offline && node.vm_capable;
     let nodes = state.nodes.values().filter(is_told);
     let is_program = allocator != BUILT_IN;
     nodes.filter(move |_| is_program).map(|node| (node.uuid, FactQuery::Node))

@@ -88,7 +88,7 @@ impl<'a> Promised<'a> {
             "secondary_ip": secondary_ip.as_deref().unwrap_or(node.host()),
             // One that runs instances and has not said what it has would be taken for empty.
             "offline": node.offline || (node.vm_capable && info.is_none()),
-            "drained": node.drained,
+            "drained": node.is_closed(),
             "master_candidate": node.master_candidate,
             "master_capable": node.master_capable,
             "vm_capable": node.vm_capable,

@@ -49,7 +49,8 @@ fn failed_hooks(op: &ClusterVerifyGroup, plan: &Plan, done: &[StepRecord]) -> Ve
             StepResult::Done(_) => format!("a script in {HOOK}-post.d has failed"),
             StepResult::Failed(fault) => format!("its scripts did not run: {}", fault.one_line()),
         };
-        let problem = Problem::new(Code::NodeHooks, text, "see the warning above".to_owned());
+        let fix = "repair what it reports, or remove it; its output is in the warning above";
+        let problem = Problem::new(Code::NodeHooks, text, fix.to_owned());
         let problem = problem.error_if(!op.ignore_errors.contains(&Code::NodeHooks));
         Some(Finding { object: run.node_name.to_string(), problem, since: None, cause: None })
     };

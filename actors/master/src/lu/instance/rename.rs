@@ -91,7 +91,8 @@ impl LogicalUnit for InstanceRename {
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
-        if state.instance_by_name(&self.new_name).is_some() {
+        // Its own name only runs the script again, as in Ganeti.
+        if state.instance_by_name(&self.new_name).is_some_and(|it| it.uuid != instance.uuid) {
             let text = format!("Instance '{}' is already in the cluster", self.new_name);
             return Err(Fault::new(FaultCode::AlreadyExists, text));
         }

@@ -128,6 +128,10 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
         (nodes(&|it| it.offline), "offline node(s) found."),
         (nodes(&|it| it.drained), "drained node(s) found."),
         (
+            nodes(&|it| it.is_in_maintenance()),
+            "node(s) in maintenance; `gnt-cluster maintain --abort` ends it.",
+        ),
+        (
             instances(&|it| evidence.work.instances.contains(&it.name)),
             "instance(s) not checked, because jobs are changing them.",
         ),

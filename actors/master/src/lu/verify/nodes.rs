@@ -1,7 +1,9 @@
 //! Checks of the nodes of a group (rows V3, V17 to V41).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use gantry_model::names::NodeName;
 use gantry_model::objects::Node;
 use gantry_model::os::{OsDefinition, usable};
 use gantry_model::verify::{Code, Examination};
@@ -200,6 +202,17 @@ fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], found: &mut Findi
     }
 }
 
+/// A node that takes no instances, but is the secondary node of one on this node.
+fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
+    let state = scope.state;
+    let is_out = |other: &&Arc<Node>| other.offline || other.is_closed();
+    let is_needed = |other: &&Arc<Node>| {
+        let mut instances = state.instances.values();
+        instances.any(|it| it.primary == node.uuid && it.secondary == Some(other.uuid))
+    };
+    state.nodes.values().filter(is_out).find(is_needed).map(|other| &other.name)
+}
+
 pub(super) fn check_placement(
     scope: &Scope<'_>,
     risks: &Result<BTreeMap<String, Risk>, String>,
@@ -220,12 +233,28 @@ pub(super) fn check_placement(
         };
         let Some(Risk { is_indispensable, shared_tags }) = risk else { continue };
         if *is_indispensable && is_known {
-            let text = "if it fails, the other nodes have no room for its instances".to_owned();
-            found.error(Code::NodeN1, name, text, format!("run {}, or add a node", balance()));
+            let (text, fix) = match lost_secondary(scope, node) {
+                Some(other) => (
+                    format!("if it fails, its instances cannot fail over to {other}"),
+                    format!(
+                        "bring that node back, or run `gnt-node evacuate --secondary-only {other}`"
+                    ),
+                ),
+                None => (
+                    "if it fails, the other nodes have no room for its instances".to_owned(),
+                    format!(
+                        "run {}; if that is not enough, migrate instances so that one node has \
+                         room for the largest, or add a node",
+                        balance()
+                    ),
+                ),
+            };
+            found.error(Code::NodeN1, name, text, fix);
         }
         for tag in shared_tags {
             let text = format!("it runs several instances with the exclusion tag {tag}");
-            found.warning(Code::ExTags, name, text, format!("run {}", balance()));
+            let fix = format!("run {}, or move one with `gnt-instance migrate`", balance());
+            found.warning(Code::ExTags, name, text, fix);
         }
     }
 }

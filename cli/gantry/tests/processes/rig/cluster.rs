@@ -23,6 +23,8 @@ pub(crate) struct Launch {
     pub(crate) through: Vec<String>,
     /// More arguments of the daemon.
     pub(crate) args: Vec<String>,
+    /// Another file of the program.
+    pub(crate) program: Option<PathBuf>,
     /// More environment.
     pub(crate) env: Vec<(&'static str, String)>,
 }
@@ -99,6 +101,17 @@ impl Cluster {
         let mut cluster = Self::of_one();
         cluster.add_nodes(n_nodes);
         cluster
+    }
+
+    /// Puts the fake guests and disks of all nodes into one world, in which they can move. There
+    /// must be none yet.
+    pub(crate) fn sharing_fakes(self) -> Self {
+        for node in &self.nodes[1..] {
+            let own = node.state_dir.join("fake");
+            std::fs::remove_dir_all(&own).expect("removed");
+            std::os::unix::fs::symlink(self.node(1).state_dir.join("fake"), own).expect("linked");
+        }
+        self
     }
 
     /// Until there are so many.
@@ -209,7 +222,8 @@ impl Cluster {
         let state_dir = &self.node(node).state_dir;
         let mut words = self.through(node);
         words.extend(launch.through.iter().map(OsString::from));
-        words.extend([GANTRY, "daemon", "--state-dir", path(state_dir)].map(OsString::from));
+        let program = launch.program.as_deref().map_or(GANTRY, path);
+        words.extend([program, "daemon", "--state-dir", path(state_dir)].map(OsString::from));
         words.extend(launch.args.iter().map(OsString::from));
         Program::start(&self.place, &words, &launch.env, None)
     }
@@ -271,6 +285,11 @@ impl Cluster {
     /// Runs a command with the first node's credentials, asked of the first node.
     pub(crate) fn gantry(&self, words: &[&str]) -> Finished {
         self.spawn(1, words).finish()
+    }
+
+    /// The output of a command line without quotes, which must succeed.
+    pub(crate) fn line(&self, line: &str) -> String {
+        self.gantry(&line.split(' ').collect::<Vec<_>>()).success().to_owned()
     }
 
     /// The same, asked of another node.

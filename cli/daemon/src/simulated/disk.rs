@@ -7,8 +7,8 @@ use std::time::Duration;
 use gantry_store::disk::{Disk, FaultyDisk, HistoryFiles};
 use redb::StorageBackend;
 
-use crate::crash::{CrashSchedule, Moment};
-use crate::machine::MachineNumber;
+use super::crash::{CrashSchedule, Moment};
+use super::machine::MachineNumber;
 
 /// What a machine's disk is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// The addresses of all machines. An address goes when nobody has prolonged it in time, also on a
 /// machine without a daemon.
 #[derive(Clone, Default)]
-pub(crate) struct Addresses(Arc<Mutex<World>>);
+pub struct Addresses(Arc<Mutex<World>>);
 
 #[derive(Default)]
 struct World {
@@ -29,7 +29,7 @@ impl Addresses {
     }
 
     /// What each machine has now.
-    pub(crate) fn up(&self) -> BTreeMap<NodeUuid, MasterIp> {
+    pub fn up(&self) -> BTreeMap<NodeUuid, MasterIp> {
         let now = Instant::now();
         self.with(|world| {
             let there = world.up.iter().filter(|(_, (_, until))| *until > now);
@@ -38,17 +38,17 @@ impl Addresses {
     }
 
     /// From now on no machine has this interface.
-    pub(crate) fn lose_interface(&self, name: &str) {
+    pub fn lose_interface(&self, name: &str) {
         self.with(|world| world.missing = Some(name.to_owned()));
     }
 
     /// The network of one machine.
-    pub(crate) fn of(&self, node: NodeUuid) -> MachineAddresses {
+    pub(super) fn of(&self, node: NodeUuid) -> MachineAddresses {
         MachineAddresses { node, all: self.clone() }
     }
 }
 
-pub(crate) struct MachineAddresses {
+pub(super) struct MachineAddresses {
     node: NodeUuid,
     all: Addresses,
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use futures_util::future::BoxFuture;
-use gantry_daemon::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use gantry_engine::state::STATE_LEVELS;
 use gantry_host::{ImagePaths, Inline, NodeResources, Verdict};
 use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_link::Link;
-use gantry_link::sim::SimNetwork;
+use gantry_link::sim::{SimConfig, SimNetwork};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{KeyGeneration, NodeUuid};
 use gantry_model::levels::Levels;
@@ -31,13 +31,13 @@ use gantry_wire::{BootId, NodeId, Role};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::addresses::Addresses;
-use crate::authority::SimAuthority;
-use crate::crash::{CrashPlan, CrashSchedule};
-use crate::disk::{DiskUse, SimDisk};
-use crate::management::Management;
-use crate::power::Power;
-use crate::seeds::{derived_seed, derived_uuid};
+use super::addresses::Addresses;
+use super::authority::SimAuthority;
+use super::crash::{CrashPlan, CrashSchedule};
+use super::disk::{DiskUse, SimDisk};
+use super::management::Management;
+use super::power::Power;
+use super::seeds::{derived_seed, derived_uuid};
 
 /// A machine by its place, from 1 as in the names of nodes. The first holds the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,55 +45,77 @@ pub struct MachineNumber(pub usize);
 
 /// What all machines of a cluster share.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
-    pub(crate) seed: u64,
+pub struct Surroundings {
+    pub seed: u64,
     /// How many candidates the cluster wants.
-    pub(crate) pool: u32,
-    pub(crate) begun: Instant,
-    pub(crate) network: SimNetwork,
-    pub(crate) guests: FakeWorld,
-    pub(crate) disks: FakeStore,
-    pub(crate) management: Management,
-    pub(crate) addresses: Addresses,
-    pub(crate) schedule: CrashSchedule,
+    pub pool: u32,
+    pub begun: Instant,
+    pub network: SimNetwork,
+    pub guests: FakeWorld,
+    pub disks: FakeStore,
+    pub management: Management,
+    pub addresses: Addresses,
+    pub schedule: CrashSchedule,
+}
+
+impl Surroundings {
+    /// A network and empty worlds, whose effects are crash points.
+    #[must_use]
+    pub fn new(seed: u64, pool: u32, config: SimConfig) -> Self {
+        let schedule = CrashSchedule::default();
+        let (guests, disks) = (FakeWorld::in_memory(), FakeStore::in_memory());
+        let at_guests = schedule.clone();
+        guests.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
+            at_guests.at_effect(&effect, point)
+        })));
+        let at_disks = schedule.clone();
+        disks.injector().set_crash_hook(Some(Arc::new(move |effect, point| {
+            at_disks.at_effect(&effect, point)
+        })));
+        let (network, begun) = (SimNetwork::new(seed, config), Instant::now());
+        let (management, addresses) = (Management::new(&guests, &disks), Addresses::default());
+        Self { seed, pool, begun, network, guests, disks, management, addresses, schedule }
+    }
 }
 
 /// A machine with its disks.
-pub(crate) struct Machine {
-    pub(crate) number: MachineNumber,
-    pub(crate) node: NodeUuid,
-    pub(crate) name: NodeName,
+pub struct Machine {
+    pub number: MachineNumber,
+    pub node: NodeUuid,
+    pub name: NodeName,
     /// The master as this machine knows it.
     master: NodeUuid,
     /// Whether it holds the log.
-    pub(crate) holds_log: bool,
+    pub holds_log: bool,
     /// Whether its log was open while others could reach it.
     log_in_use: bool,
     /// Whether the leader wants it to, from the next start on.
     wanted: Arc<AtomicBool>,
     /// Which state levels the program knows that is installed on it.
-    pub(crate) levels: Levels,
+    pub levels: Levels,
+    /// What it has, from its next start on.
+    pub resources: NodeResources,
     log: SimDisk,
     journal: SimDisk,
     boots: u64,
     forgotten: Arc<AtomicBool>,
     believed: Arc<Mutex<String>>,
     /// What operators have put there.
-    pub(crate) scripts: FakeScripts,
+    pub scripts: FakeScripts,
     /// Whom it must not obey, as it was told.
-    pub(crate) distrust: watch::Sender<Distrust>,
+    pub distrust: watch::Sender<Distrust>,
     /// How it reaches others, while it runs.
     link: Arc<Mutex<Option<Arc<dyn Link>>>>,
     /// Where the agent is to die next.
     agent_crash: Arc<Mutex<Option<CrashSpec>>>,
-    pub(crate) running: Option<Running>,
+    pub running: Option<Running>,
 }
 
 /// One run of its daemon.
-pub(crate) struct Running {
-    pub(crate) assembly: Assembly,
-    pub(crate) power: Power,
-    pub(crate) left: watch::Receiver<bool>,
+pub struct Running {
+    pub assembly: Assembly,
+    pub power: Power,
+    pub left: watch::Receiver<bool>,
 }
 
 impl Drop for Running {
@@ -104,7 +126,7 @@ impl Drop for Running {
 }
 
 impl Machine {
-    pub(crate) fn new(
+    pub fn new(
         number: MachineNumber,
         node: NodeUuid,
         name: NodeName,
@@ -126,6 +148,13 @@ impl Machine {
             log_in_use: false,
             wanted: Arc::new(AtomicBool::new(node == master)),
             levels: STATE_LEVELS,
+            resources: NodeResources {
+                memory_total_bytes: 64 << 30,
+                memory_available_bytes: 48 << 30,
+                cpus: 8,
+                boot_time_seconds: 1_577_836_000,
+                ..NodeResources::default()
+            },
             log: disk(DiskUse::Log),
             journal: disk(DiskUse::Journal),
             boots: 0,
@@ -139,12 +168,12 @@ impl Machine {
         }
     }
 
-    pub(crate) fn id(&self) -> NodeId {
+    pub fn id(&self) -> NodeId {
         self.node.into()
     }
 
     /// The log of this machine, to be opened or made.
-    pub(crate) fn log_parts(&self) -> LogParts {
+    pub fn log_parts(&self) -> LogParts {
         LogParts {
             dir: PathBuf::from(format!("simulated-{}", self.name)),
             in_use: self.log_in_use,
@@ -155,7 +184,7 @@ impl Machine {
     }
 
     /// A platform for its next boot. Its wall clock goes on where the simulation is.
-    pub(crate) fn platform(&mut self, around: &Surroundings) -> Platform {
+    pub fn platform(&mut self, around: &Surroundings) -> Platform {
         self.boots += 1;
         let seed = derived_seed(around.seed, self.name.as_str(), self.boots);
         let platform = Platform::simulated(seed);
@@ -167,7 +196,7 @@ impl Machine {
     }
 
     /// Starts its daemon, which knows where the other `holders` of the log are.
-    pub(crate) async fn boot(
+    pub async fn boot(
         &mut self,
         around: &Surroundings,
         plan: Option<CrashPlan>,
@@ -216,7 +245,7 @@ impl Machine {
     }
 
     /// Returns when it knows who leads, or has waited for that long enough.
-    pub(crate) async fn settle(&self) {
+    pub async fn settle(&self) {
         if let Some(running) = &self.running {
             running.assembly.settle().await;
         }
@@ -242,13 +271,7 @@ impl Machine {
                 .with(Arc::new(DisklessStorage))
                 .with(Arc::new(storage))
                 .with(Arc::new(mirrored)),
-            machine: Arc::new(FixedMachine(NodeResources {
-                memory_total_bytes: 64 << 30,
-                memory_available_bytes: 48 << 30,
-                cpus: 8,
-                boot_time_seconds: 1_577_836_000,
-                ..NodeResources::default()
-            })),
+            machine: Arc::new(FixedMachine(self.resources)),
             membership: Arc::new(SimMembership {
                 holds_log: self.holds_log,
                 wanted: self.wanted.clone(),
@@ -282,29 +305,29 @@ impl Machine {
         })
     }
 
-    pub(crate) fn slow_flushes(&self, takes: Duration) {
+    pub fn slow_flushes(&self, takes: Duration) {
         self.log.bytes.slow_syncs(takes);
     }
 
-    pub(crate) fn fill_log_disk(&self, bytes: Option<u64>) {
+    pub fn fill_log_disk(&self, bytes: Option<u64>) {
         self.log.bytes.fill_up(bytes);
     }
 
-    pub(crate) fn crash_agent_at(&self, spec: CrashSpec) {
+    pub fn crash_agent_at(&self, spec: CrashSpec) {
         *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = Some(spec);
     }
 
-    pub(crate) fn spare_agent(&self) {
+    pub fn spare_agent(&self) {
         *self.agent_crash.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Whether it was told to hold the log, or no more, and has to start again for it.
-    pub(crate) fn must_change(&self) -> bool {
+    pub fn must_change(&self) -> bool {
         !self.is_forgotten() && self.wanted.load(Ordering::Acquire) != self.holds_log
     }
 
     /// From the next start on it is as the leader wants it.
-    pub(crate) fn change(&mut self) {
+    pub fn change(&mut self) {
         self.holds_log = self.wanted.load(Ordering::Acquire);
         self.log_in_use = false;
         if !self.holds_log {
@@ -313,14 +336,14 @@ impl Machine {
     }
 
     /// Nothing is left of what it had written.
-    pub(crate) fn lose_disks(&mut self) {
+    pub fn lose_disks(&mut self) {
         self.log_in_use = false;
         self.log.bytes = FaultyDisk::in_memory();
         self.journal.bytes = FaultyDisk::in_memory();
     }
 
     /// From the next start on it is what the cluster has said.
-    pub(crate) fn come_again(&mut self, joined: &Joined) {
+    pub fn come_again(&mut self, joined: &Joined) {
         self.master = joined.master.uuid;
         self.distrust.send_replace(joined.distrust.clone());
         self.holds_log = joined.hold_log;
@@ -328,7 +351,7 @@ impl Machine {
     }
 
     /// Cuts its power, if it runs, and clears away what is left of the daemon.
-    pub(crate) fn crash(&mut self) {
+    pub fn crash(&mut self) {
         let Some(running) = self.running.take() else { return };
         running.power.cut();
         if let Some(store) = running.assembly.store() {
@@ -336,21 +359,21 @@ impl Machine {
         }
     }
 
-    pub(crate) fn is_down(&self) -> bool {
+    pub fn is_down(&self) -> bool {
         self.running.as_ref().is_none_or(|running| running.power.is_cut())
     }
 
-    pub(crate) fn store(&self) -> Option<&Store> {
+    pub fn store(&self) -> Option<&Store> {
         let running = self.running.as_ref().filter(|running| !running.power.is_cut())?;
         running.assembly.store()
     }
 
     /// The authorities that it was told to believe last.
-    pub(crate) fn believed(&self) -> String {
+    pub fn believed(&self) -> String {
         self.believed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn is_forgotten(&self) -> bool {
+    pub fn is_forgotten(&self) -> bool {
         self.forgotten.load(Ordering::Acquire)
     }
 }

@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 use uuid::{Builder, Uuid};
 
 /// Sixteen bytes that follow from the seed, what they are for, and a number.
-pub(crate) fn derived(seed: u64, what: &str, number: u64) -> [u8; 16] {
+pub fn derived(seed: u64, what: &str, number: u64) -> [u8; 16] {
     let mut hasher = Sha256::new();
     hasher.update(seed.to_be_bytes());
     hasher.update(what.as_bytes());
@@ -15,12 +15,12 @@ pub(crate) fn derived(seed: u64, what: &str, number: u64) -> [u8; 16] {
 }
 
 /// The same as an id.
-pub(crate) fn derived_uuid(seed: u64, what: &str, number: u64) -> Uuid {
+pub fn derived_uuid(seed: u64, what: &str, number: u64) -> Uuid {
     Builder::from_random_bytes(derived(seed, what, number)).into_uuid()
 }
 
 /// The same as a seed of something else.
-pub(crate) fn derived_seed(seed: u64, what: &str, number: u64) -> u64 {
+pub fn derived_seed(seed: u64, what: &str, number: u64) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = derived(seed, what, number);
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }

@@ -8,21 +8,21 @@ use gantry_wire::NodeId;
 /// Cuts everything of a machine at once: network, tasks, what its disks have not flushed. It may be
 /// used from inside of what it cuts. Its guests live on, as they do when only the agent dies.
 #[derive(Clone)]
-pub(crate) struct Power {
-    pub(crate) network: SimNetwork,
-    pub(crate) node: NodeId,
-    pub(crate) sim: SimNode,
-    pub(crate) disks: [FaultyDisk; 2],
+pub struct Power {
+    pub network: SimNetwork,
+    pub node: NodeId,
+    pub sim: SimNode,
+    pub disks: [FaultyDisk; 2],
 }
 
 impl Power {
     /// Cuts it. Done again, it changes nothing.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         self.cut_torn(None);
     }
 
     /// The same; a seed decides which unflushed sectors reach the disks.
-    pub(crate) fn cut_torn(&self, torn_by: Option<u64>) {
+    pub fn cut_torn(&self, torn_by: Option<u64>) {
         if self.sim.is_crashed() {
             return;
         }
@@ -34,7 +34,7 @@ impl Power {
         }
     }
 
-    pub(crate) fn is_cut(&self) -> bool {
+    pub fn is_cut(&self) -> bool {
         self.sim.is_crashed()
     }
 }

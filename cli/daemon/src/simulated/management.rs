@@ -13,8 +13,14 @@ use gantry_host::{Command, CommandError, CommandRunner, ExitStatus, Output, Proc
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-use crate::invariants::world_name;
-use crate::power::Power;
+use super::power::Power;
+
+/// What a node is called in the worlds of guests and disks.
+#[must_use]
+pub fn world_name(name: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
+    name.chars().map(plain).collect()
+}
 
 /// Where the helper is, for the node parameter `oob_program`.
 pub const OOB_PROGRAM: &str = "/usr/local/bin/oob";
@@ -39,7 +45,7 @@ struct Machines {
 }
 
 impl Management {
-    pub(crate) fn new(guests: &FakeWorld, disks: &FakeStore) -> Self {
+    pub fn new(guests: &FakeWorld, disks: &FakeStore) -> Self {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
     }
 
@@ -62,7 +68,7 @@ impl Management {
     }
 
     /// A machine has power.
-    pub(crate) fn started(&self, name: &str, power: Power) {
+    pub fn started(&self, name: &str, power: Power) {
         self.with(|machines| {
             machines.powers.insert(name.to_owned(), power);
             machines.off.remove(name);
@@ -70,11 +76,15 @@ impl Management {
     }
 
     /// A machine has none any more.
-    pub(crate) fn has_ended(&self, name: &str) {
+    pub fn has_ended(&self, name: &str) {
         self.with(|machines| machines.off.insert(name.to_owned()));
     }
 
-    async fn switch_off(&self, name: &str) {
+    /// Cuts the power of a machine and its guests.
+    ///
+    /// # Panics
+    /// Never with worlds in memory.
+    pub async fn switch_off(&self, name: &str) {
         if let Some(power) = self.with(|machines| machines.powers.remove(name)) {
             power.cut();
         }

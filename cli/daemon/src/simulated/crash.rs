@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gantry_host::{CrashPoint, Verdict};
 
-use crate::disk::DiskUse;
-use crate::machine::MachineNumber;
-use crate::power::Power;
+use super::disk::DiskUse;
+use super::machine::MachineNumber;
+use super::power::Power;
 
 /// On which side of something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub(super) enum Moment {
     Before,
     After,
 }
@@ -45,16 +45,16 @@ impl std::fmt::Debug for CrashSchedule {
 }
 
 impl CrashSchedule {
-    pub(crate) fn arm(&self, plan: CrashPlan, power: Power) {
+    pub fn arm(&self, plan: CrashPlan, power: Power) {
         *self.armed() = Some(Armed { plan, power, passed: Vec::new(), fired: false });
     }
 
     /// Counts no further; what was passed, in order, and whether the crash has happened.
-    pub(crate) fn disarm(&self) -> (Vec<String>, bool) {
+    pub fn disarm(&self) -> (Vec<String>, bool) {
         self.armed().take().map(|armed| (armed.passed, armed.fired)).unwrap_or_default()
     }
 
-    pub(crate) fn at_disk(&self, machine: MachineNumber, used_for: DiskUse, moment: Moment) {
+    pub(super) fn at_disk(&self, machine: MachineNumber, used_for: DiskUse, moment: Moment) {
         self.pass(|plan| {
             let is_victims = plan.victim == machine;
             is_victims.then(|| format!("{moment:?} a flush of the {used_for:?}"))
@@ -62,7 +62,7 @@ impl CrashSchedule {
     }
 
     /// At an effect in one of the worlds.
-    pub(crate) fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> Verdict {
+    pub fn at_effect(&self, effect: &dyn std::fmt::Debug, point: CrashPoint) -> Verdict {
         let dies = self.pass(|_| Some(format!("{point:?} {effect:?}")));
         match dies {
             Some(CrashPlan { acts_itself: true, .. }) => Verdict::Hang,

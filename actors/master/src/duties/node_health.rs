@@ -1,0 +1,54 @@
+//! Stops the guests and replicas of nodes that are marked offline but answer, if the cluster has
+//! `maintain_node_health` (rows S181, V61).
+//!
+//! The master calls the nodes, and not they the master: a former candidate that boots knows no
+//! master, and is the most likely node to run something that has moved on.
+
+use std::time::Duration;
+
+use gantry_model::messages::StandDown;
+use gantry_model::node_calls::node_path;
+
+use super::Duty;
+use crate::context::MasterContext;
+
+/// Lower calls dead machines more often, higher lets an outdated guest run for longer.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// A message that has not arrived by then is dropped, so it cannot hit a node that has been online
+/// for long. The node finishes its work even if the answer comes too late.
+const ANSWER: Duration = Duration::from_secs(5);
+
+pub(super) struct Keeper(pub(super) MasterContext);
+
+impl Duty for Keeper {
+    async fn round(&mut self) {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Self(context) = self;
+        let Ok(state) = context.believed_state() else { return };
+        let is_wanted = state.cluster.as_ref().is_some_and(|it| it.settings.maintain_node_health);
+        if !is_wanted || state.watcher_pause(context.now()).is_some() {
+            return;
+        }
+        let order = StandDown { reign: context.reign };
+        let asked = state.nodes.values().filter(|node| node.offline).map(|node| {
+            let agent = context.system.remote::<StandDown>(node.uuid.into(), node_path(node.uuid));
+            async move { (&node.name, agent.ask(order, ANSWER).await) }
+        });
+        for (node, answer) in futures_util::future::join_all(asked).await {
+            match answer {
+                Ok(Ok(stopped)) if stopped.is_empty() => {}
+                Ok(Ok(stopped)) => {
+                    let stopped = stopped.join(", ");
+                    tracing::warn!(%node, stopped, "stopped what an offline node was running");
+                }
+                Ok(Err(fault)) => {
+                    let fault = fault.one_line();
+                    tracing::warn!(%node, fault, "an offline node could not stop what it runs");
+                }
+                // It is off, as it should be.
+                Err(_) => {}
+            }
+        }
+    }
+}

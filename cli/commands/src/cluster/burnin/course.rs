@@ -1,0 +1,240 @@
+//! Runs the phases, checks the instances after each, and removes them.
+
+use std::time::Duration;
+
+use gantry_model::messages::NewJob;
+use gantry_model::names::InstanceName;
+use gantry_model::objects::{DiskTemplate, NicMode};
+use gantry_model::opcodes::{BackupQuery, OpRequest};
+use gantry_model::params::{GivenParams, HvOverrides};
+use gantry_model::query::Resource;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Args;
+use super::phases::{PHASES, Phase, RENAMING, Setup, Subject, op};
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::error_text::failure_lines;
+use crate::instance::os_parameters;
+use crate::jobs::{end_many, run_quietly};
+use crate::options::{OpOptions, SubmitArgs};
+use crate::parse::params::hypervisor_overrides;
+use crate::placement::http_get;
+use crate::records::{Record, items, leaf, records};
+
+/// How long the master may take to hear that a guest runs, after the job that started it.
+const REPORTED: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let setup = set_up(ctx, args).await?;
+    let names: Vec<&str> = all_names(&setup.args).collect();
+    ctx.hint_if_interrupted =
+        Some(format!("remove what is left of {} with `gnt-instance remove`", names.join(", ")));
+    let (mut phases, mut burnt) = (Vec::new(), Ok(()));
+    for phase in PHASES.iter().filter(|phase| !(phase.is_off)(&setup.args)) {
+        match run_phase(ctx, &setup, phase).await {
+            Ok(outcome) => phases.push(outcome),
+            Err(error) => {
+                phases.push(json!({ "phase": phase.title, "result": "failed" }));
+                burnt = Err(error);
+                break;
+            }
+        }
+    }
+    let removed = if setup.args.keep_instances { Ok(()) } else { remove(ctx, &setup).await };
+    ctx.set_document(json!({ "phases": phases }));
+    if let (Err(_), Err(also)) = (&burnt, &removed) {
+        ctx.warn(&format!("The removal failed too: {}", failure_lines(&also.error).join(" ")))?;
+    }
+    burnt.and(removed)?;
+    ctx.say("The burn-in has passed.")
+}
+
+fn all_names(args: &Args) -> impl Iterator<Item = &str> {
+    args.names.iter().chain(&args.rename).map(InstanceName::as_str)
+}
+
+fn check_arguments(args: &Args) -> Result<(), CommandError> {
+    let refuse = |text: &str| Err(CommandError::argument(text));
+    let names: Vec<&str> = all_names(args).collect();
+    if let Some(at) = (0..names.len()).find(|at| names[..*at].contains(&names[*at])) {
+        return refuse(&format!("the name {} is given twice", names[at]));
+    }
+    if args.memory().0 > args.memory().1 {
+        return refuse("--minmem-size must not be larger than --maxmem-size");
+    }
+    match (args.disk_template, &args.provider) {
+        (DiskTemplate::Blockdev, _) => refuse("disks of template blockdev cannot be created"),
+        (DiskTemplate::Ext, None) => refuse("the template ext needs --provider"),
+        (DiskTemplate::Ext, Some(_)) | (_, None) => Ok(()),
+        (_, Some(_)) => refuse("--provider is only for the template ext"),
+    }
+}
+
+async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError> {
+    check_arguments(&args)?;
+    let given = args.hypervisor_parameters.as_ref();
+    let given = given.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
+    let osparams = json!(os_parameters(args.os_parameters.as_ref())?);
+    let client = ctx.client().await?;
+    let cluster = client.cluster().await?.cluster;
+    let default = cluster.enabled_hypervisors.first().copied();
+    let hypervisor = given.as_ref().map(HvOverrides::kind).or(default);
+    let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
+    let named: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
+    ctx.typed(Resource::Node, &named);
+    let fields = ["name", "offline", "drained", "vm_capable"];
+    let table = client.query(Resource::Node, &fields, &named).await?;
+    let takes = |row: &Record<'_>| {
+        let is = |flag| row.flag(flag) == Some(true);
+        !is("offline") && !is("drained") && row.flag("vm_capable") != Some(false)
+    };
+    let nodes: Vec<String> = records(&table).filter(takes).map(|row| row.text("name")).collect();
+    let n_needed = if args.disk_template.is_mirrored() { 2 } else { 1 };
+    if nodes.len() < n_needed {
+        let template = args.disk_template;
+        let text = format!("the template {template} needs {n_needed} node(s) that take instances");
+        return Err(CommandError::argument(text));
+    }
+    let (instances, exports) = existing(ctx, &args).await?;
+    if let Some(name) = instances.first().or(exports.first()) {
+        let text = format!("there is an instance or an export named {name}, which would be lost");
+        return Err(CommandError::argument(text).hint("choose names that are not in use"));
+    }
+    let hvparams = json!(given.as_ref().map(GivenParams::from).unwrap_or_default());
+    let is_routed = cluster.nicparams.mode == NicMode::Routed;
+    Ok(Setup { args, nodes, hypervisor, hvparams, osparams, is_routed })
+}
+
+/// The instances and the exports that have one of our names. A short name counts too, because an
+/// opcode would complete it.
+async fn existing(
+    ctx: &mut Context<'_>,
+    args: &Args,
+) -> Result<(Vec<String>, Vec<String>), CommandError> {
+    let is_ours = |name: &String| {
+        let rest = |ours| name.strip_prefix(ours);
+        all_names(args).filter_map(rest).any(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    let table = ctx.client().await?.query(Resource::Instance, &["name"], &[]).await?;
+    let instances = records(&table).map(|row| row.text("name")).filter(is_ours).collect();
+    let ends = run_quietly(ctx, vec![vec![BackupQuery { nodes: Vec::new() }.into()]]).await?;
+    let rows = ends.iter().flat_map(|end| &end.results).flat_map(items);
+    Ok((instances, rows.map(|row| leaf(&row[1])).filter(is_ours).collect()))
+}
+
+/// The instances, and the first one that is not running, with its status.
+async fn subjects(
+    ctx: &mut Context<'_>,
+    args: &Args,
+) -> Result<(Vec<Subject>, Option<String>), CommandError> {
+    let fields = ["name", "pnode", "snodes", "live_migration", "status"];
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let (mut all, mut down) = (Vec::new(), None);
+    for (number, name) in args.names.iter().map(ToString::to_string).enumerate() {
+        let row = records(&table).find(|row| row.text("name") == name);
+        let text = |field| row.map(|row| row.text(field));
+        if text("status").is_none_or(|status| status != "running") {
+            let status = text("status").unwrap_or_else(|| "missing".to_owned());
+            down = down.or(Some(format!("{name} is {status}")));
+        }
+        all.push(Subject {
+            number,
+            primary: text("pnode").unwrap_or_default(),
+            secondary: row.and_then(|row| row.items("snodes").first().map(leaf)),
+            migrates: row.is_some_and(|row| row.flag("live_migration") != Some(false)),
+            name,
+        });
+    }
+    Ok((all, down))
+}
+
+async fn run_phase(
+    ctx: &mut Context<'_>,
+    setup: &Setup,
+    phase: &Phase,
+) -> Result<Value, CommandError> {
+    let (begun, (all, _)) = (Instant::now(), subjects(ctx, &setup.args).await?);
+    let ops = |it: &Subject| Ok((it.name.clone(), (phase.ops)(setup, it)?));
+    let jobs = match all.iter().map(ops).collect::<Result<Vec<_>, &str>>() {
+        Ok(jobs) => jobs,
+        Err(why) => {
+            ctx.say(&format!("- {}: skipped, because {why}", phase.title))?;
+            return Ok(json!({ "phase": phase.title, "result": "skipped", "why": why }));
+        }
+    };
+    ctx.say(&format!("- {}", phase.title))?;
+    let n_at_once = if setup.args.parallel && phase.title != RENAMING { jobs.len() } else { 1 };
+    for batch in jobs.chunks(n_at_once) {
+        run_jobs(ctx, batch, setup.args.verbose).await?;
+    }
+    check_running(ctx, &setup.args).await?;
+    let seconds = begun.elapsed().as_secs_f64();
+    Ok(json!({ "phase": phase.title, "result": "passed", "seconds": seconds }))
+}
+
+async fn run_jobs(
+    ctx: &mut Context<'_>,
+    jobs: &[(String, Vec<Value>)],
+    verbose: bool,
+) -> Result<(), CommandError> {
+    let mut requests = Vec::new();
+    for (name, documents) in jobs {
+        ctx.say(&format!("  * {name}"))?;
+        let ops = documents.iter().map(OpRequest::from_ganeti).collect::<Result<Vec<_>, _>>();
+        requests.push(ops.map_err(|error| {
+            let failure = Failure::Argument(format!("the options make no valid opcode: {error}"));
+            CommandError::new(CommandErrorKind::Failed, failure)
+        })?);
+    }
+    if !verbose {
+        return run_quietly(ctx, requests).await.map(drop);
+    }
+    let own = |op: OpRequest| ctx.request(op, &OpOptions::default());
+    let new = requests.into_iter().map(|ops| NewJob { ops: ops.into_iter().map(own).collect() });
+    let new = new.collect();
+    let answers = ctx.client().await?.submit(new).await?;
+    let named = jobs.iter().map(|(name, _)| name.clone()).zip(answers).collect();
+    end_many(ctx, named, SubmitArgs::default(), false).await
+}
+
+async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
+    let until = Instant::now() + REPORTED;
+    while let (_, Some(down)) = subjects(ctx, args).await? {
+        if Instant::now() >= until {
+            return Err(CommandError::failure(format!("{down}, but should be running")));
+        }
+        sleep(PAUSE).await;
+    }
+    for name in args.names.iter().filter(|_| args.http_check) {
+        let address = format!("http://{name}");
+        let (until, mut why) = (Instant::now() + args.net_timeout.into(), "no answer".to_owned());
+        loop {
+            match timeout_at(until, http_get(&address, "/hostname.txt")).await {
+                Ok(Ok(text)) if text.trim_ascii() == name.as_str().as_bytes() => break,
+                Ok(Ok(_)) => why = "its hostname.txt has another name".to_owned(),
+                Ok(Err(error)) => why = error,
+                Err(_) => {}
+            }
+            if Instant::now() >= until {
+                return Err(CommandError::failure(format!("the check of {name} failed: {why}")));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+async fn remove(ctx: &mut Context<'_>, setup: &Setup) -> Result<(), CommandError> {
+    ctx.say("- Removing instances")?;
+    let (instances, exports) = existing(ctx, &setup.args).await?;
+    let fields = json!({ "shutdown_timeout": setup.timeout() });
+    let instances =
+        instances.into_iter().map(|it| (op("INSTANCE_REMOVE", &it, fields.clone()), it));
+    let exports = exports.into_iter().map(|it| (op("BACKUP_REMOVE", &it, json!({})), it));
+    let is_exact = |(_, name): &(Value, String)| all_names(&setup.args).any(|ours| ours == name);
+    let jobs = instances.chain(exports).filter(is_exact).map(|(op, name)| (name, vec![op]));
+    run_jobs(ctx, &jobs.collect::<Vec<_>>(), false).await
+}

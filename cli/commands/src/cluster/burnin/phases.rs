@@ -1,0 +1,326 @@
+//! The phases, and the opcodes of each for one instance. Pure.
+//!
+//! Opcodes are written as Ganeti's documents, the way that scripts submit them.
+
+use gantry_model::disks::DiskKind;
+use gantry_model::objects::DiskTemplate;
+use gantry_model::params::HypervisorKind;
+use gantry_model::units::MiB;
+use serde_json::{Value, json};
+
+use super::Args;
+
+/// What all phases know.
+pub(super) struct Setup {
+    pub(super) args: Args,
+    /// Never empty.
+    pub(super) nodes: Vec<String>,
+    pub(super) hypervisor: HypervisorKind,
+    pub(super) hvparams: Value,
+    pub(super) osparams: Value,
+    /// Routed interfaces need an address each.
+    pub(super) is_routed: bool,
+}
+
+/// An instance, as it is before a phase.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subject {
+    pub(super) name: String,
+    pub(super) number: usize,
+    pub(super) primary: String,
+    pub(super) secondary: Option<String>,
+    pub(super) migrates: bool,
+}
+
+/// The opcodes for one instance, or why the phase does not apply.
+type Ops = Result<Vec<Value>, &'static str>;
+
+pub(super) struct Phase {
+    pub(super) title: &'static str,
+    /// Whether an option leaves it out.
+    pub(super) is_off: fn(&Args) -> bool,
+    pub(super) ops: fn(&Setup, &Subject) -> Ops,
+}
+
+const fn phase(
+    title: &'static str,
+    is_off: fn(&Args) -> bool,
+    ops: fn(&Setup, &Subject) -> Ops,
+) -> Phase {
+    Phase { title, is_off, ops }
+}
+
+/// All instances pass through one name in it, so it cannot be done in parallel.
+pub(super) const RENAMING: &str = "Renaming instances";
+
+/// In Ganeti's order. Each leaves the instance running.
+pub(super) const PHASES: &[Phase] = &[
+    phase("Creating instances", |_| false, |setup, it| Ok(vec![setup.create(it)])),
+    phase("Stopping and starting", |args| args.no_startstop, |setup, it| setup.stopped(it, [])),
+    phase("Changing the memory", |args| args.memory().0 == args.memory().1, Setup::balloon),
+    phase("Replacing disks on the same nodes", |args| args.no_replace1, Setup::replace_in_place),
+    phase("Changing the secondary node", |args| args.no_replace2, Setup::new_secondary),
+    phase("Growing disks", |args| args.disk_growth.iter().all(|it| it.0 == 0), Setup::grow),
+    phase("Failing over", |args| args.no_failover, Setup::fail_over),
+    phase("Migrating", |args| args.no_migrate, Setup::migrate),
+    phase("Moving", |args| args.no_move, Setup::move_disks),
+    phase("Exporting and importing", |args| args.no_importexport, Setup::export),
+    phase("Reinstalling", |args| args.no_reinstall, Setup::reinstall),
+    phase("Rebooting", |args| args.no_reboot, Setup::reboot),
+    phase("Renaming to the same name", |args| args.no_renamesame, Setup::rename_same),
+    phase("Adding and removing an interface", |args| args.no_add_nics, Setup::add_nic),
+    phase("Activating and deactivating disks", |args| args.no_activate_disks, Setup::activate),
+    phase("Adding and removing a disk", |args| args.no_add_disks, Setup::add_disk),
+    phase(RENAMING, |args| args.rename.is_none(), Setup::rename),
+];
+
+/// An opcode on an instance.
+pub(super) fn op(id: &str, name: &str, mut fields: Value) -> Value {
+    fields["OP_ID"] = json!(format!("OP_{id}"));
+    fields["instance_name"] = json!(name);
+    fields
+}
+
+fn only_if(holds: bool, otherwise: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+impl Args {
+    /// The least and the most.
+    pub(super) fn memory(&self) -> (MiB, MiB) {
+        self.mem_size.map_or((self.minmem_size, self.maxmem_size), |size| (size, size))
+    }
+}
+
+impl Setup {
+    pub(super) fn timeout(&self) -> u64 {
+        self.args.shutdown_timeout.0.div_ceil(1000)
+    }
+
+    fn template(&self) -> DiskTemplate {
+        self.args.disk_template
+    }
+
+    fn has_disks(&self) -> Result<(), &'static str> {
+        only_if(self.template() != DiskTemplate::Diskless, "the instances have no disks")
+    }
+
+    fn has_data(&self) -> Result<(), &'static str> {
+        self.has_disks()?;
+        only_if(self.template().rules().kind != DiskKind::Record, "fake disks hold no data")
+    }
+
+    fn is_container(&self) -> bool {
+        matches!(self.hypervisor, HypervisorKind::Lxc | HypervisorKind::Chroot)
+    }
+
+    /// The next node after the primary one that has nothing of the instance.
+    fn other_node(&self, it: &Subject) -> Result<&String, &'static str> {
+        let from = self.nodes.iter().position(|node| *node == it.primary).unwrap_or_default();
+        let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
+        let is_free = |node: &&String| **node != it.primary && Some(*node) != it.secondary.as_ref();
+        nodes.find(is_free).ok_or("there is no other node")
+    }
+
+    /// The target of a failover or migration; DRBD's is not named.
+    fn target(&self, it: &Subject) -> Result<Option<&String>, &'static str> {
+        if self.template().is_mirrored() {
+            return Ok(None);
+        }
+        only_if(self.template().is_everywhere(), "the disks are on one node only")?;
+        self.other_node(it).map(Some)
+    }
+
+    fn stopped(&self, it: &Subject, ops: impl IntoIterator<Item = Value>) -> Ops {
+        let stop = op("INSTANCE_SHUTDOWN", &it.name, json!({ "timeout": self.timeout() }));
+        let start = op("INSTANCE_STARTUP", &it.name, json!({}));
+        Ok([stop].into_iter().chain(ops).chain([start]).collect())
+    }
+
+    fn disk(&self, size: MiB) -> Value {
+        match &self.args.provider {
+            Some(provider) => json!({ "size": size, "ext_params": { "provider": provider } }),
+            None => json!({ "size": size }),
+        }
+    }
+
+    fn create(&self, it: &Subject) -> Value {
+        let args = &self.args;
+        let sizes = args.disk_size.iter().filter(|_| self.has_disks().is_ok());
+        let (minmem, maxmem) = args.memory();
+        let mut fields = json!({
+            "mode": "create",
+            "disk_template": self.template(),
+            "disks": Vec::from_iter(sizes.map(|size| self.disk(*size))),
+            "nics": if args.no_nics { json!([]) } else { json!([{}]) },
+            "os_type": args.os,
+            "osparams": self.osparams,
+            "hypervisor": self.hypervisor,
+            "hvparams": self.hvparams,
+            "beparams": { "minmem": minmem, "maxmem": maxmem, "vcpus": args.vcpu_count },
+            "name_check": args.name_check,
+            "ip_check": args.ip_check,
+        });
+        let node = |after: usize| &self.nodes[(it.number + after) % self.nodes.len()];
+        match args.iallocator.clone() {
+            Some(allocator) => fields["iallocator"] = json!(allocator.named()),
+            None => {
+                fields["pnode"] = json!(node(0));
+                fields["snode"] = json!(self.template().is_mirrored().then(|| node(1)));
+            }
+        }
+        op("INSTANCE_CREATE", &it.name, fields)
+    }
+
+    fn balloon(&self, it: &Subject) -> Ops {
+        only_if(!self.is_container(), "containers have no balloon")?;
+        let (least, most) = self.args.memory();
+        let set = |size| op("INSTANCE_SET_PARAMS", &it.name, json!({ "runtime_mem": size }));
+        Ok(vec![set(least), set(most)])
+    }
+
+    fn replace(&self, it: &Subject, mode: &str, node: Option<&String>) -> Value {
+        let early_release = self.args.early_release;
+        let fields = json!({ "mode": mode, "remote_node": node, "early_release": early_release });
+        op("INSTANCE_REPLACE_DISKS", &it.name, fields)
+    }
+
+    fn replace_in_place(&self, it: &Subject) -> Ops {
+        only_if(self.template().is_mirrored(), "the disks have no replicas")?;
+        let modes = ["replace_on_secondary", "replace_on_primary"];
+        Ok(modes.map(|mode| self.replace(it, mode, None)).into())
+    }
+
+    fn new_secondary(&self, it: &Subject) -> Ops {
+        only_if(self.template().is_mirrored(), "the disks have no replicas")?;
+        Ok(vec![self.replace(it, "replace_new_secondary", Some(self.other_node(it)?))])
+    }
+
+    fn grow(&self, it: &Subject) -> Ops {
+        self.has_disks()?;
+        let amounts = self.args.disk_growth.iter().take(self.args.disk_size.len()).enumerate();
+        let grow = |(disk, amount): (usize, &MiB)| {
+            op("INSTANCE_GROW_DISK", &it.name, json!({ "disk": disk, "amount": amount }))
+        };
+        Ok(amounts.filter(|(_, amount)| amount.0 > 0).map(grow).collect())
+    }
+
+    fn fail_over(&self, it: &Subject) -> Ops {
+        let fields = json!({ "target_node": self.target(it)?, "shutdown_timeout": self.timeout() });
+        Ok(vec![op("INSTANCE_FAILOVER", &it.name, fields)])
+    }
+
+    fn migrate(&self, it: &Subject) -> Ops {
+        let target = self.target(it)?;
+        only_if(it.migrates, "the hypervisor cannot migrate these guests")?;
+        Ok(vec![
+            op("INSTANCE_MIGRATE", &it.name, json!({ "target_node": target })),
+            op("INSTANCE_MIGRATE", &it.name, json!({ "cleanup": true })),
+        ])
+    }
+
+    fn move_disks(&self, it: &Subject) -> Ops {
+        let is_local = !self.template().is_mirrored() && !self.template().is_everywhere();
+        only_if(is_local, "the disks need not be copied")?;
+        let target = self.other_node(it)?;
+        let fields = json!({ "target_node": target, "shutdown_timeout": self.timeout() });
+        Ok(vec![op("INSTANCE_MOVE", &it.name, fields)])
+    }
+
+    fn export(&self, it: &Subject) -> Ops {
+        self.has_data()?;
+        let (node, timeout) = (self.other_node(it).unwrap_or(&it.primary), self.timeout());
+        let export =
+            json!({ "target_node": node, "shutdown_timeout": timeout, "long_sleep": true });
+        let mut import = self.create(it);
+        import["mode"] = json!("import");
+        import["src_node"] = json!(node);
+        import["src_path"] = json!(it.name);
+        // The export has the disks as they have grown, and the OS with its parameters.
+        let disk =
+            |size: &MiB, more: Option<&MiB>| self.disk(MiB(size.0 + more.map_or(0, |it| it.0)));
+        let sizes = self.args.disk_size.iter().enumerate();
+        import["disks"] =
+            sizes.map(|(at, size)| disk(size, self.args.disk_growth.get(at))).collect();
+        import["os_type"] = Value::Null;
+        import["osparams"] = json!({});
+        Ok(vec![
+            op("BACKUP_EXPORT", &it.name, export),
+            op("INSTANCE_REMOVE", &it.name, json!({ "shutdown_timeout": timeout })),
+            import,
+            op("BACKUP_REMOVE", &it.name, json!({})),
+        ])
+    }
+
+    fn reinstall(&self, it: &Subject) -> Ops {
+        self.has_data()?;
+        let named = json!({ "os_type": self.args.os });
+        self.stopped(
+            it,
+            [json!({}), named].map(|fields| op("INSTANCE_REINSTALL", &it.name, fields)),
+        )
+    }
+
+    fn reboot(&self, it: &Subject) -> Ops {
+        let reboot = |kind| {
+            let fields = json!({ "reboot_type": kind, "shutdown_timeout": self.timeout() });
+            op("INSTANCE_REBOOT", &it.name, fields)
+        };
+        Ok(self.args.reboot_types.iter().map(reboot).collect())
+    }
+
+    fn renaming(&self, from: &str, to: &str) -> Value {
+        let Args { name_check, ip_check, .. } = self.args;
+        let fields = json!({ "new_name": to, "name_check": name_check, "ip_check": ip_check });
+        op("INSTANCE_RENAME", from, fields)
+    }
+
+    fn rename_same(&self, it: &Subject) -> Ops {
+        self.stopped(it, [self.renaming(&it.name, &it.name)])
+    }
+
+    fn rename(&self, it: &Subject) -> Ops {
+        let name = self.args.rename.as_ref().ok_or("there is no other name")?.to_string();
+        let other = Subject { name, ..it.clone() };
+        let mut ops = Vec::new();
+        for (from, to) in [(it, &other), (&other, it)] {
+            ops.extend([
+                op("INSTANCE_SHUTDOWN", &from.name, json!({ "timeout": self.timeout() })),
+                self.renaming(&from.name, &to.name),
+                op("INSTANCE_STARTUP", &to.name, json!({})),
+            ]);
+        }
+        Ok(ops)
+    }
+
+    /// The guest starts with the device, which shows that it can be used. Taking it from a running
+    /// guest would need that guest's help.
+    fn add_device(&self, it: &Subject, kind: &str, values: &Value) -> Ops {
+        let change = |action: &str, values: &Value| {
+            op("INSTANCE_SET_PARAMS", &it.name, json!({ kind: [[action, -1, values]] }))
+        };
+        let mut ops = self.stopped(it, [change("add", values)])?;
+        ops.extend(self.stopped(it, [change("remove", &json!({}))])?);
+        Ok(ops)
+    }
+
+    fn add_nic(&self, it: &Subject) -> Ops {
+        only_if(!self.args.no_nics, "--no-nics was given")?;
+        only_if(!self.is_routed, "a routed interface would need an address")?;
+        self.add_device(it, "nics", &json!({}))
+    }
+
+    fn add_disk(&self, it: &Subject) -> Ops {
+        self.has_disks()?;
+        only_if(!self.is_container(), "a container has one disk")?;
+        let size = self.args.disk_size.first().copied().unwrap_or_default();
+        self.add_device(it, "disks", &self.disk(size))
+    }
+
+    fn activate(&self, it: &Subject) -> Ops {
+        self.has_disks()?;
+        let activate = op("INSTANCE_ACTIVATE_DISKS", &it.name, json!({}));
+        let deactivate = op("INSTANCE_DEACTIVATE_DISKS", &it.name, json!({}));
+        Ok([vec![activate.clone()], self.stopped(it, [activate, deactivate])?].concat())
+    }
+}

@@ -1,0 +1,87 @@
+//! `gantry cluster maintain`
+
+use gantry_model::names::{GroupName, NodeName};
+use gantry_model::units::Millis;
+use gantry_model::verify::Code;
+
+use super::rolling::{Guests, Step, Work, abort, roll};
+use super::verify::code_argument;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::parse::duration::parse_duration;
+use crate::reached::NodesArgs;
+
+/// Run a command on nodes, each while it is out of service
+///
+/// The command chooses nodes that can be down together and migrates their guests away. It runs the
+/// shell command there, verifies the cluster, and brings the guests back. One node goes first, and
+/// the master and this machine go last. The cluster must be healthy.
+///
+/// It stops at the first problem. After that, or after a crash, run it again with the same shell
+/// command on any master candidate: it continues, and repeats only a command that has failed.
+///
+/// Example: gantry cluster maintain --reboot -- apt-get -y upgrade
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The command; as with ssh, all its words are joined into one line for /bin/sh
+    #[arg(value_name = "COMMAND", trailing_var_arg = true)]
+    words: Vec<String>,
+    /// Only these nodes
+    #[arg(short, long, value_name = "NODE,...", value_delimiter = ',')]
+    nodes: Vec<NodeName>,
+    /// Only the nodes of this group
+    #[arg(short = 'g', long, value_name = "GROUP")]
+    node_group: Option<GroupName>,
+    /// Reboot each node after the command has succeeded, and wait for it
+    #[arg(long)]
+    reboot: bool,
+    /// Shut down instances that cannot migrate, and start them again afterwards
+    #[arg(long)]
+    stop_instances: bool,
+    /// Most nodes that are out of service at the same time
+    #[arg(long, value_name = "NUMBER", default_value = "4",
+        value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+    /// Time for the command on a node, and again for the reboot
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    timeout: Millis,
+    /// Continue although verify reports an error with this code; can be repeated
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    ignore_errors: Vec<Code>,
+    /// End an unfinished maintenance or upgrade, and bring the guests back
+    #[arg(long)]
+    abort: bool,
+    /// Only show the order of the nodes
+    #[arg(long)]
+    plan: bool,
+    /// Do not ask for confirmation; with --abort, do not wait for a command that is running
+    #[arg(short, long)]
+    force: bool,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let command = Some(args.words.join(" ")).filter(|line| !line.trim().is_empty());
+    let mut steps: Vec<Step> = command.into_iter().map(Step::new).collect();
+    if args.reboot && !steps.iter().any(|step| step.reboots) {
+        steps.push(Step::new("reboot".to_owned()));
+    }
+    match (args.abort, steps.is_empty() && !args.plan) {
+        (true, true) => return abort(ctx, args.force).await,
+        (true, false) => {
+            return Err(CommandError::argument("--abort takes no command, --reboot or --plan"));
+        }
+        (false, true) => return Err(CommandError::argument("give a command, or --reboot")),
+        (false, false) => {}
+    }
+    let work = Work {
+        steps,
+        program: None,
+        guests: if args.stop_instances { Guests::MigrateOrStop } else { Guests::Migrate },
+        n_parallel: args.parallel.into(),
+        timeout: args.timeout,
+        ignored: args.ignore_errors,
+        only_plan: args.plan,
+        force: args.force,
+    };
+    roll(ctx, &NodesArgs { nodes: args.nodes, node_group: args.node_group }, &work).await
+}

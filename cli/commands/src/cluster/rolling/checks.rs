@@ -1,0 +1,133 @@
+//! Whether the cluster can spare some nodes, and whether they have come back well.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gantry_model::messages::ClusterInfo;
+use gantry_model::names::GroupName;
+use gantry_model::opcodes::ClusterVerifyGroup;
+use gantry_model::verify::Code;
+use tokio::time::{Instant, sleep};
+
+use super::members::{Member, names};
+use super::rounds::n_spare_voters;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_quietly;
+
+/// Between two examinations of nodes that are not healthy yet. Each is a job.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// Most findings that a message shows.
+const SHOWN_MAX: usize = 5;
+
+/// Fails if `gnt-cluster verify` has an error.
+pub(super) async fn check_health(
+    ctx: &mut Context<'_>,
+    ignored: &[Code],
+) -> Result<(), CommandError> {
+    let verdict = ctx.client().await?.health(None).await?;
+    let findings = verdict.parts.iter().flat_map(|part| &part.findings);
+    let errors = findings.filter(|it| it.problem.is_error && !ignored.contains(&it.problem.code));
+    let lines = errors
+        .take(SHOWN_MAX)
+        .map(|it| format!("\n  {} {}: {}", it.problem.code.as_str(), it.object, it.problem.text));
+    match lines.collect::<String>() {
+        lines if lines.is_empty() => Ok(()),
+        lines => Err(CommandError::failure(format!("the cluster is not healthy:{lines}"))
+            .hint("`gnt-cluster verify` says what to do; --ignore-errors CODE accepts a finding")),
+    }
+}
+
+/// Examines the groups of these nodes until the cluster is healthy, for at most `patience`.
+pub(super) async fn await_health(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+    ignored: &[Code],
+    patience: Duration,
+) -> Result<(), CommandError> {
+    let until = Instant::now() + patience;
+    // The nodes still count as out of service, so N+1 would ask for one more spare node.
+    let ignored = [ignored, &[Code::NodeN1]].concat();
+    let groups: BTreeSet<_> =
+        nodes.iter().filter_map(|it| GroupName::new(&it.group).ok()).collect();
+    let job = |group_name: &GroupName| {
+        let op = ClusterVerifyGroup {
+            group_name: group_name.clone(),
+            debug_simulate_errors: false,
+            error_codes: false,
+            ignore_errors: ignored.clone(),
+            verbose: false,
+            skip_checks: Vec::new(),
+        };
+        vec![op.into()]
+    };
+    loop {
+        let ends = run_quietly(ctx, groups.iter().map(job).collect()).await?;
+        let mut checked = check_health(ctx, &ignored).await;
+        // Only the job knows what the hooks have said.
+        let failed = ends.iter().find(|end| end.results.iter().any(|it| *it == false));
+        if let (Ok(()), Some(end)) = (&checked, failed) {
+            checked = Err(CommandError::failure("the verification has found an error")
+                .hint(format!("for details, run `gantry job info {}`", end.job)));
+        }
+        if checked.is_ok() || Instant::now() >= until {
+            return checked;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Waits until the voters outside `nodes` are a majority. One that has just restarted needs a
+/// moment to be heard.
+pub(super) async fn await_majority(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+    patience: Duration,
+) -> Result<ClusterInfo, CommandError> {
+    let until = Instant::now() + patience;
+    loop {
+        let mut info = ctx.client().await?.cluster().await?;
+        let is_meant = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
+        info.holders.silent.retain(|name| !is_meant(name));
+        let n_leaving = info.holders.voters.iter().filter(|name| is_meant(name)).count();
+        // A single voter has no majority to lose: it hands over, or the cluster waits for it.
+        if n_leaving <= n_spare_voters(&info.holders) || info.holders.voters.len() == 1 {
+            return Ok(info);
+        }
+        if Instant::now() >= until {
+            let text = format!("the cluster would have no master without {}", names(nodes));
+            return Err(CommandError::failure(text)
+                .hint("`gnt-cluster info` shows which voting nodes do not answer"));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Makes another candidate the master if one of `nodes` is. `all` has the nodes that are done.
+pub(super) async fn hand_over(
+    ctx: &mut Context<'_>,
+    info: &ClusterInfo,
+    nodes: &[Member],
+    all: &[Member],
+) -> Result<(), CommandError> {
+    if nodes.iter().all(|node| node.uuid != info.master.uuid) {
+        return Ok(());
+    }
+    let is_in = |names: &[String], node: &Member| names.iter().any(|it| it == node.name.as_str());
+    let is_able = |node: &&Member| {
+        node.is_candidate
+            && !node.is_offline
+            && !node.marks.is_out
+            && node.uuid != info.master.uuid
+            && !is_in(&info.holders.silent, node)
+    };
+    let rank = |node: &&Member| (!is_in(&info.holders.voters, node), node.marks.todo.is_some());
+    let Some(next) = all.iter().filter(is_able).min_by_key(rank) else {
+        return ctx.warn(
+            "  Warning: there is no other master candidate; no job runs while this one is down",
+        );
+    };
+    ctx.say(&format!("  Making {} the master", next.name))?;
+    Ok(ctx.client().await?.fail_master_over(next.uuid).await?)
+}

@@ -1,0 +1,193 @@
+//! Takes the guests off the nodes of a round, and brings them back.
+
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::DiskTemplate;
+use gantry_model::opcodes::{
+    Expected, InstanceActivateDisks, InstanceMigrate, InstanceShutdown, InstanceStartup, OpRequest,
+    SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
+};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
+
+use super::members::Member;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_quietly;
+use crate::records::{Record, leaf, records};
+
+/// Followed by the id of the node that an instance has left for the maintenance.
+const MOVED: &str = "gantry:maintain:moved:";
+/// The same for one that was stopped there.
+const STOPPED: &str = "gantry:maintain:stopped:";
+
+/// Most instances that a message names.
+const NAMED_MAX: usize = 10;
+
+pub(super) struct Guest {
+    name: InstanceName,
+    primary: String,
+    secondary: Option<String>,
+    is_up: bool,
+    can_migrate: bool,
+    tags: Vec<String>,
+}
+
+pub(super) async fn guests(ctx: &mut Context<'_>) -> Result<Vec<Guest>, CommandError> {
+    let fields = [
+        "name",
+        "pnode",
+        "snodes",
+        "admin_state",
+        "status",
+        "disk_template",
+        "live_migration",
+        "tags",
+    ];
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let guest = |row: Record<'_>| {
+        let template = DiskTemplate::from_word(&row.text("disk_template"));
+        let is_shared = template.is_some_and(|it| it.is_mirrored() || it.is_everywhere());
+        let status = row.text("status");
+        Some(Guest {
+            name: InstanceName::new(&row.text("name")).ok()?,
+            primary: row.text("pnode"),
+            secondary: row.items("snodes").first().map(leaf),
+            is_up: (row.text("admin_state") == "up" && status != "USER_down")
+                || status == "ERROR_up",
+            can_migrate: is_shared && row.flag("live_migration") != Some(false),
+            tags: row.items("tags").iter().map(leaf).collect(),
+        })
+    };
+    Ok(records(&table).filter_map(guest).collect())
+}
+
+impl Guest {
+    fn runs_on<'a>(&self, nodes: &'a [Member]) -> Option<&'a Member> {
+        nodes.iter().find(|node| self.is_up && node.name.as_str() == self.primary)
+    }
+
+    fn object(&self) -> TagObject {
+        TagObject::Instance(self.name.clone())
+    }
+
+    /// The tag comes first, so that the instance is not forgotten.
+    fn way_out(&self, node: &Member) -> Vec<OpRequest> {
+        let instance_name = self.name.clone();
+        let (prefix, mut op) = match self.can_migrate {
+            true => (MOVED, OpRequest::from(InstanceMigrate::new(instance_name))),
+            false => {
+                let (timeout, no_remember, force) = (SHUTDOWN_TIMEOUT, false, false);
+                let ignore_offline_nodes = false;
+                let op = InstanceShutdown {
+                    instance_name,
+                    timeout,
+                    no_remember,
+                    force,
+                    ignore_offline_nodes,
+                };
+                (STOPPED, op.into())
+            }
+        };
+        // The job of an interrupted attempt may move it first, and this one would move it back.
+        op.common.expected =
+            vec![Expected::PrimaryOut { instance: self.name.clone(), offline: false }];
+        let tags = vec![format!("{prefix}{}", node.uuid)];
+        vec![TagsSet { object: self.object(), tags }.into(), op]
+    }
+
+    /// Empty if it has not left this node. One that was shut down meanwhile stays where it is.
+    fn way_back(&self, node: &Member) -> Vec<OpRequest> {
+        let (moved, stopped) = (format!("{MOVED}{}", node.uuid), format!("{STOPPED}{}", node.uuid));
+        let Some(tag) = self.tags.iter().find(|tag| **tag == moved || **tag == stopped) else {
+            return Vec::new();
+        };
+        let op = if *tag == stopped {
+            Some(InstanceStartup::new(self.name.clone()).into())
+        } else {
+            let target_node: Option<NodeName> = Some(node.name.clone());
+            let op = InstanceMigrate { target_node, ..InstanceMigrate::new(self.name.clone()) };
+            (self.is_up && self.primary != node.name.as_str()).then(|| op.into())
+        };
+        let forget = TagsDel { object: self.object(), tags: vec![tag.clone()] };
+        op.into_iter().chain([forget.into()]).collect()
+    }
+}
+
+fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
+    let names: Vec<&str> = guests.map(|guest| guest.name.as_str()).collect();
+    let (named, more) = names.split_at(names.len().min(NAMED_MAX));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
+}
+
+/// The names of those that run on these nodes and cannot migrate.
+pub(super) fn bound(guests: &[Guest], nodes: &[Member]) -> Option<String> {
+    listed(guests.iter().filter(|guest| !guest.can_migrate && guest.runs_on(nodes).is_some()))
+}
+
+/// Refuses to continue if a guest would have to be stopped.
+pub(super) fn check_all_migrate(guests: &[Guest], nodes: &[Member]) -> Result<(), CommandError> {
+    let Some(names) = bound(guests, nodes) else { return Ok(()) };
+    Err(CommandError::failure(format!("these instances cannot migrate: {names}"))
+        .hint("use --stop-instances to shut them down while their node is out of service"))
+}
+
+/// Afterwards no guest runs on these nodes.
+pub(super) async fn evacuate(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+    may_stop: bool,
+) -> Result<(), CommandError> {
+    let before = guests(ctx).await?;
+    if !may_stop {
+        check_all_migrate(&before, nodes)?;
+    }
+    let here = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
+    if let Some(names) = listed(here().filter(|guest| guest.can_migrate)) {
+        ctx.say(&format!("  Migrating {names}"))?;
+    }
+    if let Some(names) = bound(&before, nodes) {
+        ctx.say(&format!("  Shutting down {names}"))?;
+    }
+    let jobs = before.iter().filter_map(|guest| Some(guest.way_out(guest.runs_on(nodes)?)));
+    let moved = run_quietly(ctx, jobs.collect()).await;
+    // What counts is where they are: an earlier job may have done the work of one that failed.
+    let after = guests(ctx).await?;
+    let Some(names) = listed(after.iter().filter(|guest| guest.runs_on(nodes).is_some())) else {
+        return Ok(());
+    };
+    moved?;
+    Err(CommandError::failure(format!("these instances have not left their node: {names}")))
+}
+
+/// Waits until the replicas on these nodes have caught up.
+pub(super) async fn resynchronise(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+) -> Result<(), CommandError> {
+    let mut mirrored = guests(ctx).await?;
+    let is_here = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
+    mirrored.retain(|guest| guest.is_up && guest.secondary.as_ref().is_some_and(is_here));
+    let Some(names) = listed(mirrored.iter()) else { return Ok(()) };
+    ctx.say(&format!("  Synchronizing the disks of {names}"))?;
+    let job = |guest: Guest| {
+        vec![InstanceActivateDisks { instance_name: guest.name, wait_for_sync: true }.into()]
+    };
+    run_quietly(ctx, mirrored.into_iter().map(job).collect()).await.map(drop)
+}
+
+/// Migrates back what has left these nodes, and starts what was stopped there.
+pub(super) async fn bring_back(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+) -> Result<(), CommandError> {
+    let way = |guest: &Guest| nodes.iter().flat_map(|it| guest.way_back(it)).collect::<Vec<_>>();
+    let before = guests(ctx).await?;
+    let Some(names) = listed(before.iter().filter(|guest| !way(guest).is_empty())) else {
+        return Ok(());
+    };
+    ctx.say(&format!("  Bringing back {names}"))?;
+    let moved = run_quietly(ctx, before.iter().map(way).collect()).await;
+    let is_done = guests(ctx).await?.iter().all(|guest| way(guest).is_empty());
+    if is_done { Ok(()) } else { moved.map(drop) }
+}

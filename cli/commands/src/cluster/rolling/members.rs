@@ -1,0 +1,157 @@
+//! The nodes, and the tags that say how far the work on each has come.
+
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::objects::Node;
+use gantry_model::opcodes::{OpRequest, TagsDel, TagsSet};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::records::{Record, leaf, records};
+
+/// All tags of nodes begin with it.
+const PREFIX: &str = "gantry:maintain:";
+/// Followed by a [`Todo`].
+const TODO: &str = "gantry:maintain:todo:";
+/// Followed by a [`Position`].
+const AT: &str = "gantry:maintain:at:";
+
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) uuid: NodeUuid,
+    pub(super) name: NodeName,
+    pub(super) group: String,
+    pub(super) is_offline: bool,
+    pub(super) is_candidate: bool,
+    /// Rises with each change, also of its tags.
+    pub(super) serial: u64,
+    pub(super) marks: Marks,
+    /// Those that the marks were read from. Two clients at once may have left more than one of a
+    /// kind.
+    tags: Vec<String>,
+}
+
+/// What the tags of a node say.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Marks {
+    pub(super) todo: Option<Todo>,
+    pub(super) is_out: bool,
+    pub(super) at: Position,
+}
+
+/// Work that is still to be done on a node. Nothing in it is random, so that two clients which
+/// begin at the same moment ask the node for the same run.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Todo {
+    pub(super) digest: String,
+    /// Of the node before the work began; tells it from the same work last week.
+    pub(super) serial: u64,
+}
+
+/// How far a node is. It only ever rises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) step: usize,
+    /// How often this step has failed.
+    pub(super) attempt: u32,
+    pub(super) stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// The node has to be checked first.
+    #[default]
+    Waiting,
+    /// The node may have started the command.
+    Running,
+    /// The same with a command that reboots it.
+    Rebooting,
+}
+
+const STAGES: [(Stage, &str); 3] =
+    [(Stage::Waiting, "waiting"), (Stage::Running, "running"), (Stage::Rebooting, "rebooting")];
+
+impl Marks {
+    fn read(tags: &[String]) -> Self {
+        let after =
+            |prefix: &'static str| tags.iter().filter_map(move |it| it.strip_prefix(prefix));
+        let todo = |text: &str| {
+            let (digest, serial) = text.split_once(':')?;
+            Some(Todo { digest: digest.to_owned(), serial: serial.parse().ok()? })
+        };
+        let position = |text: &str| {
+            let [step, attempt, word] = text.split(':').collect::<Vec<_>>().try_into().ok()?;
+            let (stage, _) = STAGES.into_iter().find(|(_, known)| *known == word)?;
+            Some(Position { step: step.parse().ok()?, attempt: attempt.parse().ok()?, stage })
+        };
+        Self {
+            todo: after(TODO).filter_map(todo).min(),
+            is_out: tags.iter().any(|tag| tag == Node::IN_MAINTENANCE),
+            at: after(AT).filter_map(position).max().unwrap_or_default(),
+        }
+    }
+
+    fn tags(&self) -> Vec<String> {
+        let todo = self.todo.as_ref().map(|it| format!("{TODO}{}:{}", it.digest, it.serial));
+        let out = self.is_out.then(|| Node::IN_MAINTENANCE.to_owned());
+        let Position { step, attempt, stage } = self.at;
+        let at = format!("{AT}{step}:{attempt}:{}", STAGES[stage as usize].1);
+        [todo, out, (self.at != Position::default()).then_some(at)].into_iter().flatten().collect()
+    }
+
+    /// The id under which the node runs its present step.
+    pub(super) fn run(&self) -> Uuid {
+        let Position { step, attempt, .. } = self.at;
+        let todo = self.todo.as_ref().map(|it| format!("{}:{}", it.digest, it.serial));
+        let hash = Sha256::digest(format!("{}:{step}:{attempt}", todo.unwrap_or_default()));
+        Uuid::from_slice(&hash[..16]).unwrap_or_default()
+    }
+}
+
+impl Member {
+    pub(super) fn is_marked(&self) -> bool {
+        !self.tags.is_empty()
+    }
+
+    /// Changes its marks, and returns the job that records that.
+    pub(super) fn mark(&mut self, change: impl FnOnce(&mut Marks)) -> Vec<OpRequest> {
+        change(&mut self.marks);
+        let (after, before) =
+            (self.marks.tags(), std::mem::replace(&mut self.tags, self.marks.tags()));
+        let only = |one: &[String], other: &[String]| {
+            let tags: Vec<String> = one.iter().filter(|it| !other.contains(it)).cloned().collect();
+            (!tags.is_empty()).then(|| (TagObject::Node(self.name.clone()), tags))
+        };
+        let set = only(&after, &before).map(|(object, tags)| TagsSet { object, tags }.into());
+        let del = only(&before, &after).map(|(object, tags)| TagsDel { object, tags }.into());
+        set.into_iter().chain(del).collect()
+    }
+}
+
+pub(super) async fn members(ctx: &mut Context<'_>) -> Result<Vec<Member>, CommandError> {
+    let fields = ["name", "uuid", "group", "offline", "master_candidate", "serial_no", "tags"];
+    let table = ctx.client().await?.query(Resource::Node, &fields, &[]).await?;
+    let member = |row: Record<'_>| {
+        let tags = row.items("tags").iter().map(leaf).filter(|tag| tag.starts_with(PREFIX));
+        let tags: Vec<String> = tags.collect();
+        Some(Member {
+            uuid: row.text("uuid").parse().ok()?,
+            name: NodeName::new(&row.text("name")).ok()?,
+            group: row.text("group"),
+            is_offline: row.flag("offline") == Some(true),
+            is_candidate: row.flag("master_candidate") == Some(true),
+            serial: row.number("serial_no").unwrap_or_default(),
+            marks: Marks::read(&tags),
+            tags,
+        })
+    };
+    Ok(records(&table).filter_map(member).collect())
+}
+
+pub(super) fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
+    members.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,96 @@
+//! Which nodes are next. Pure.
+
+use gantry_model::messages::LogHolders;
+
+/// What limits a round.
+pub(super) struct Rules<'a> {
+    pub(super) holders: &'a LogHolders,
+    pub(super) master: &'a str,
+    /// The node on which this command runs. It comes last, because a reboot ends the command.
+    pub(super) own: Option<&'a str>,
+    pub(super) n_max: usize,
+    /// The largest group among some nodes whose guests have room elsewhere; may be empty.
+    pub(super) together: &'a (dyn Fn(&[&str]) -> Vec<String> + Sync),
+}
+
+/// How many more voters may be down without the loss of the majority.
+pub(super) fn n_spare_voters(holders: &LogHolders) -> usize {
+    let n_silent = holders.voters.iter().filter(|voter| holders.silent.contains(voter)).count();
+    (holders.voters.len().saturating_sub(1) / 2).saturating_sub(n_silent)
+}
+
+impl Rules<'_> {
+    /// At least one of `left`, unless that is empty. The first round has one node, so that a wrong
+    /// command harms only that.
+    pub(super) fn next(&self, left: &[&str], is_first: bool) -> Vec<String> {
+        let votes = |name: &str| self.holders.voters.iter().any(|voter| voter == name);
+        let rank = |name: &&str| (Some(*name) == self.own, *name == self.master, votes(name));
+        let Some(first) = left.iter().copied().min_by_key(rank) else { return Vec::new() };
+        let is_ordinary = |name: &&str| Some(*name) != self.own && *name != self.master;
+        let ordinary: Vec<&str> = left.iter().copied().filter(is_ordinary).collect();
+        let is_alone = is_first || self.n_max == 1 || ordinary.len() < 2;
+        let mut round = if is_alone { Vec::new() } else { (self.together)(&ordinary) };
+        // One more would leave no room for a failure, whatever the majority allows.
+        let mut n_voters_left = n_spare_voters(self.holders).min(1);
+        round.retain(|name| {
+            let fits = !votes(name) || n_voters_left > 0;
+            n_voters_left -= usize::from(fits && votes(name));
+            fits
+        });
+        round.truncate(self.n_max);
+        if round.is_empty() { vec![first.to_owned()] } else { round }
+    }
+
+    /// All rounds, if nothing changes meanwhile.
+    pub(super) fn all(&self, mut left: Vec<&str>) -> Vec<Vec<String>> {
+        let mut rounds: Vec<Vec<String>> = Vec::new();
+        while !left.is_empty() {
+            let round = self.next(&left, rounds.is_empty());
+            left.retain(|name| !round.iter().any(|it| it == name));
+            rounds.push(round);
+        }
+        rounds
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rounds(nodes: &str, voters: &str, own: &str, n_max: usize) -> String {
+        let voters = voters.split(' ').map(str::to_owned).collect();
+        let holders = LogHolders { voters, ..LogHolders::default() };
+        // Nodes whose names end in ! cannot be down together with others.
+        let together = |names: &[&str]| {
+            names.iter().filter(|it| !it.ends_with('!')).map(|it| (*it).to_owned()).collect()
+        };
+        let rules =
+            Rules { holders: &holders, master: "m", own: Some(own), n_max, together: &together };
+        let rounds = rules.all(nodes.split(' ').collect());
+        rounds.iter().map(|round| round.join(" ")).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn one_node_goes_first_and_the_master_and_the_own_node_last() {
+        assert_eq!(rounds("own m a b c d e", "m", "own", 3), "a, b c d, e, m, own");
+    }
+
+    #[test]
+    fn two_voters_are_never_down_together() {
+        assert_eq!(rounds("m v w x y a b", "m v w x y", "m", 9), "a, v b, w, x, y, m");
+    }
+
+    #[test]
+    fn nodes_that_fit_no_group_go_alone() {
+        assert_eq!(rounds("a b! c! d e", "m", "m", 9), "a, d e, b!, c!");
+    }
+
+    #[test]
+    fn a_silent_voter_uses_up_the_spare_one() {
+        let voters = ["a", "b", "c"].map(String::from).to_vec();
+        let mut holders = LogHolders { voters, ..LogHolders::default() };
+        assert_eq!(n_spare_voters(&holders), 1);
+        holders.silent = vec!["c".to_owned()];
+        assert_eq!(n_spare_voters(&holders), 0);
+    }
+}

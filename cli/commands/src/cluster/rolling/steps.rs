@@ -1,0 +1,212 @@
+//! Runs a command on the nodes of a round, through restarts of their daemons and machines.
+
+use std::time::Duration;
+
+use gantry_client::ClientError;
+use gantry_model::messages::{RunOnce, RunProgress, RunShell, RunState};
+use gantry_model::names::NodeName;
+use gantry_model::units::Millis;
+use tokio::time::{Instant, sleep};
+
+use super::members::{Member, Stage, names};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::reached::{show_output, why_not};
+
+/// The pause between two questions starts short, because many commands end at once, and doubles.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// After its timeout a command has ten seconds to end, and the answer needs a moment too.
+const GRACE: Duration = Duration::from_secs(20);
+
+/// The exit status of `timeout`, and the lowest of a shell whose command a signal has ended.
+const TIMED_OUT: u8 = 124;
+const SIGNALLED: u8 = 129;
+
+/// A command line for `/bin/sh`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) command: String,
+    /// It is only over when the machine has booted again.
+    pub(crate) reboots: bool,
+}
+
+impl Step {
+    /// A command line that ends with a reboot is recognised: the node answers for some seconds
+    /// after such a command, and must not get its guests back then.
+    pub(crate) fn new(command: String) -> Self {
+        let last = command.trim_end_matches([' ', ';', '&', '\n']).rsplit([';', '&', '|', '\n']);
+        let words = last.take(1).flat_map(str::split_whitespace);
+        let words: Vec<&str> = words.filter_map(|word| word.rsplit('/').next()).collect();
+        let reboots = matches!(
+            words.strip_prefix(&["sudo"]).unwrap_or(&words),
+            ["reboot" | "shutdown", ..] | ["systemctl", "reboot" | "kexec", ..] | ["init", "6"]
+        );
+        Self { command, reboots }
+    }
+
+    fn judge(&self, progress: &RunProgress) -> Standing {
+        let failed = |why: &str| Standing::Failed(why.to_owned());
+        let has_gone_down = match &progress.state {
+            RunState::NotStarted | RunState::Running => {
+                return Standing::Waiting("the command has not ended");
+            }
+            RunState::Ended(ran) if ran.status == TIMED_OUT => {
+                return failed("the command was killed because of --timeout");
+            }
+            RunState::Ended(ran) if ran.status == 0 => self.reboots,
+            RunState::Ended(ran) if self.reboots && ran.status >= SIGNALLED => true,
+            RunState::Ended(ran) => {
+                return failed(&format!("the command ended with exit code {}", ran.status));
+            }
+            RunState::Interrupted if self.reboots => true,
+            RunState::Interrupted => return failed("the command was interrupted"),
+        };
+        match has_gone_down && !progress.has_rebooted {
+            true => Standing::Waiting("it has not rebooted"),
+            false => Standing::Done,
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Standing {
+    Waiting(&'static str),
+    Done,
+    /// The command is over, so the next attempt may run it again.
+    Failed(String),
+}
+
+/// Why a step has not succeeded on a node.
+pub(super) struct Setback {
+    pub(super) node: NodeName,
+    pub(super) why: String,
+    /// Whether the command is known to be over.
+    pub(super) is_over: bool,
+}
+
+/// Runs a step on all nodes at once, and waits until it has ended on each.
+pub(super) async fn run_step(
+    ctx: &mut Context<'_>,
+    nodes: &[Member],
+    step: &Step,
+    timeout: Millis,
+) -> Result<Vec<Setback>, CommandError> {
+    let until = Instant::now() + Duration::from(timeout) + GRACE;
+    let (mut open, mut setbacks) = (Vec::from_iter(nodes), Vec::new());
+    let mut pause = PAUSE_FIRST;
+    loop {
+        let (mut waiting, is_late) = (Vec::new(), Instant::now() >= until);
+        for node in open {
+            let shell = Some(RunShell { command: step.command.clone(), timeout });
+            let asked = RunOnce { run: node.marks.run(), shell };
+            let (why, is_over) = match look(ctx, node, step, &asked).await? {
+                Ok(Standing::Done) => continue,
+                Ok(Standing::Failed(why)) => (why, true),
+                Ok(Standing::Waiting(_)) | Err(_) if !is_late => {
+                    waiting.push(node);
+                    continue;
+                }
+                Ok(Standing::Waiting(why)) => (why.to_owned(), false),
+                Err(why) => (format!("it does not answer: {why}"), false),
+            };
+            setbacks.push(Setback { node: node.name.clone(), why, is_over });
+        }
+        if waiting.is_empty() {
+            return Ok(setbacks);
+        }
+        if ctx.io.stderr_is_terminal {
+            let left = until.saturating_duration_since(Instant::now()).as_secs();
+            let nodes = names(waiting.iter().copied());
+            ctx.show_status(&format!("  Waiting up to {left} s for {nodes}"))?;
+        }
+        sleep(pause).await;
+        (open, pause) = (waiting, (pause * 2).min(PAUSE_MAX));
+    }
+}
+
+/// Fails while the node is still working, or cannot say that it is not.
+pub(super) async fn check_is_idle(
+    ctx: &mut Context<'_>,
+    node: &Member,
+) -> Result<(), CommandError> {
+    let stage = node.marks.at.stage;
+    if stage == Stage::Waiting {
+        return Ok(());
+    }
+    let asked = RunOnce { run: node.marks.run(), shell: None };
+    let step = Step { command: String::new(), reboots: stage == Stage::Rebooting };
+    let why = match ctx.client().await?.run_once(node.uuid, &asked).await {
+        Ok(progress) => match step.judge(&progress) {
+            Standing::Waiting(why) if progress.state != RunState::NotStarted => why.to_owned(),
+            _ => return Ok(()),
+        },
+        Err(error) => format!("it does not answer: {}", why_not(&error)),
+    };
+    Err(CommandError::failure(format!("{} cannot have its guests back: {why}", node.name))
+        .hint("wait for it, or mark it offline if it will not return")
+        .hint("--force brings the guests back anyway"))
+}
+
+/// The inner error is why the node cannot be asked now.
+async fn look(
+    ctx: &mut Context<'_>,
+    node: &Member,
+    step: &Step,
+    asked: &RunOnce,
+) -> Result<Result<Standing, String>, CommandError> {
+    let Ok(client) = ctx.client().await else {
+        return Ok(Err("the daemon to which this command talks is not running".to_owned()));
+    };
+    let progress = match client.run_once(node.uuid, asked).await {
+        Ok(progress) => progress,
+        Err(error @ ClientError::Fault(_)) => {
+            return Err(CommandError::failure(format!("{}: {}", node.name, why_not(&error))));
+        }
+        Err(error) => {
+            ctx.forget_connection();
+            return Ok(Err(why_not(&error)));
+        }
+    };
+    let standing = step.judge(&progress);
+    if let (RunState::Ended(ran), Standing::Done | Standing::Failed(_)) =
+        (&progress.state, &standing)
+    {
+        show_output(ctx, &node.name, &ran.output, true)?;
+    }
+    Ok(Ok(standing))
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::node_calls::Ran;
+
+    use super::*;
+
+    #[test]
+    fn a_reboot_at_the_end_of_a_command_line_is_recognised() {
+        let reboots = |line: &str| Step::new(line.to_owned()).reboots;
+        for line in ["reboot", "apt -y upgrade && /sbin/reboot", "a; systemctl reboot;", "reboot &"]
+        {
+            assert!(reboots(line), "{line}");
+        }
+        for line in ["", "cat /run/reboot-required", "echo reboot", "systemctl restart gantry"] {
+            assert!(!reboots(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_reboot_is_over_only_when_the_machine_has_booted() {
+        let ended = |status| RunState::Ended(Ran { status, output: String::new() });
+        let judge = |line: &str, state, has_rebooted| {
+            Step::new(line.to_owned()).judge(&RunProgress { state, has_rebooted })
+        };
+        for state in [ended(0), ended(143), RunState::Interrupted] {
+            assert!(matches!(judge("reboot", state.clone(), false), Standing::Waiting(_)));
+            assert_eq!(judge("reboot", state, true), Standing::Done);
+        }
+        assert!(matches!(judge("false && reboot", ended(1), false), Standing::Failed(_)));
+        assert!(matches!(judge("apt upgrade", RunState::Interrupted, true), Standing::Failed(_)));
+    }
+}

@@ -1,0 +1,98 @@
+//! `gantry cluster upgrade` (C32, S173, P84)
+
+use std::path::{Path, PathBuf};
+
+use gantry_model::units::Millis;
+use gantry_model::verify::Code;
+
+use super::rolling::{Guests, Step, Work, roll};
+use super::verify::code_argument;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::parse::duration::parse_duration;
+use crate::reached::NodesArgs;
+
+/// Largest program. It is in memory; a build with debugging information has a few hundred MiB.
+const PROGRAM_BYTES_MAX: u64 = 1 << 30;
+
+/// Runs on each node after `new=…`. The new program must start and talk to the old daemon before
+/// anything is replaced.
+const SCRIPT: &str = r#"set -e
+[ "$new" = "$GANTRY_PROGRAM" ] || trap 'rm -f "$new"' EXIT
+"$new" --version | grep '^gantry ' || { echo "$new is not a Gantry for this machine"; exit 1; }
+"$new" local list >/dev/null
+is_running() { [ "/proc/$GANTRY_PID/exe" -ef "$GANTRY_PROGRAM" ]; }
+if [ "$new" != "$GANTRY_PROGRAM" ]; then
+  ! is_running || ln -f "$GANTRY_PROGRAM" "$GANTRY_PROGRAM.previous"
+  mv "$new" "$GANTRY_PROGRAM"
+  sync "${GANTRY_PROGRAM%/*}"
+fi
+is_running && { echo "the daemon runs this program already"; exit; }
+kill -USR2 "$GANTRY_PID"
+until is_running; do kill -0 "$GANTRY_PID"; sleep 0.1; done"#;
+
+/// Upgrade Gantry node by node, while guests and jobs keep running
+///
+/// Each daemon restarts with the new program, and the cluster is verified before the next one
+/// follows. Either run `gantry install` on all nodes first, or name the new program with --to.
+/// The command stops at the first problem; run it again to continue.
+///
+/// Example: gantry cluster upgrade --plan
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Copy this program to the nodes; each keeps its old one, with .previous after the name
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    #[command(flatten)]
+    nodes: NodesArgs,
+    /// Time for each daemon to come back
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_duration)]
+    timeout: Millis,
+    /// Continue although verify reports an error with this code; can be repeated
+    #[arg(short = 'I', long, value_name = "CODE", value_parser = code_argument)]
+    ignore_errors: Vec<Code>,
+    /// Ignored: the same command always continues an unfinished upgrade
+    #[arg(long)]
+    resume: bool,
+    /// Only show the order of the nodes
+    #[arg(long)]
+    plan: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+fn read_program(file: &Path) -> std::io::Result<Vec<u8>> {
+    let about = file.metadata()?;
+    let is_small = about.is_file() && about.len() <= PROGRAM_BYTES_MAX;
+    let program = if is_small { std::fs::read(file)? } else { Vec::new() };
+    match program.starts_with(b"\x7fELF") {
+        true => Ok(program),
+        false => Err(std::io::Error::other("it is not a program")),
+    }
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let read = |file: &PathBuf| {
+        read_program(file).map_err(|error| {
+            CommandError::argument(format!("cannot use --to {}: {error}", file.display()))
+                .hint("--to takes the file of the new gantry program, not a version")
+        })
+    };
+    let program = args.to.as_ref().map(read).transpose()?;
+    let suffix = if program.is_some() { ".new" } else { "" };
+    let command = format!("new=$GANTRY_PROGRAM{suffix}\n{SCRIPT}");
+    // Versions differ until the end, and a restart needs no spare memory.
+    let ignored = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
+    let work = Work {
+        steps: vec![Step { command, reboots: false }],
+        program,
+        guests: Guests::Stay,
+        n_parallel: 1,
+        timeout: args.timeout,
+        ignored,
+        only_plan: args.plan,
+        force: args.force,
+    };
+    roll(ctx, &args.nodes, &work).await
+}

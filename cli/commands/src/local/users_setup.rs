@@ -1,0 +1,44 @@
+//! `gantry local users-setup`, `users-setup` (C256, S248)
+
+use serde_json::json;
+
+use crate::confirm::confirm;
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::tools::GROUPS;
+
+/// Create the groups whose members may use Gantry on this machine
+///
+/// Members of gantry-admin may do everything, which makes them root on all nodes. Members of
+/// gantry-rdonly may look, and those of gantry-console may also read serial consoles. No users are
+/// created, because Gantry has one daemon, which runs as root.
+///
+/// Example: gantry local users-setup
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes_do_it: bool,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let question = format!("Create the groups {} on this machine?", GROUPS.join(", "));
+    if !args.yes_do_it && !confirm(ctx, &question, "Create them").await? {
+        let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
+        return Err(declined.hint("use --yes-do-it to skip the question"));
+    }
+    let (machine, mut created) = (ctx.machine.clone(), Vec::new());
+    for group in GROUPS {
+        if machine.create_group(group).await? {
+            created.push(group);
+            ctx.say(&format!("Created the group {group}."))?;
+        } else {
+            ctx.say(&format!("The group {group} exists already."))?;
+        }
+    }
+    ctx.set_document(json!({ "created": created }));
+    match created.is_empty() {
+        true => Ok(()),
+        false => ctx.say("Add users with `gpasswd -a USER GROUP`, and restart the daemon."),
+    }
+}

@@ -1,0 +1,147 @@
+//! `gantry local watcher`, `ganeti-watcher` (C239, V60 to V69, X211)
+
+use gantry_model::messages::ClusterInfo;
+use gantry_model::names::{GroupName, InstanceName};
+use gantry_model::opcodes::{
+    GroupVerifyDisks, InstanceActivateDisks, InstanceStartup, OpRequest, Reason,
+};
+use gantry_model::query::Resource;
+use gantry_model::units::Millis;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind};
+use crate::jobs::{JobEnd, run_quietly};
+use crate::options::Priority;
+use crate::parse::duration::parse_duration;
+use crate::records::{items, leaf, records};
+
+/// The source in the reason trail, by which the master counts attempts to start an instance.
+const WATCHER: &str = "gnt:watcher";
+
+/// Run one round of the watcher, for cron
+///
+/// The master restarts instances, reconnects replicas and archives jobs without this command. It
+/// adds the scripts in the hook directory `watcher`; on the master it also activates disks that are
+/// inactive, and archives jobs of the given age. It prints nothing unless something is wrong, and
+/// does nothing while the watcher is paused or on a machine that is in no cluster.
+///
+/// Example: gantry local watcher --job-age 2h
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Look only at the instances of this group
+    #[arg(long, value_name = "GROUP")]
+    node_group: Option<GroupName>,
+    /// Work even while the watcher is paused, and start the instances that are down once
+    #[arg(long)]
+    ignore_pause: bool,
+    /// Archive jobs that have ended longer ago
+    #[arg(short = 'A', long, value_name = "TIME", default_value = "6h",
+        value_parser = parse_duration)]
+    job_age: Millis,
+    /// Do not look for inactive disks
+    #[arg(long)]
+    no_verify_disks: bool,
+    /// Skip instances that jobs are using when it looks for inactive disks
+    #[arg(long)]
+    no_strict: bool,
+    /// Ignored: it has no child processes
+    #[arg(long, alias = "no-wait-children")]
+    wait_children: bool,
+    /// Ignored: the daemon is not probed over the remote API
+    #[arg(long, value_name = "ADDRESS")]
+    rapi_ip: Option<String>,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let client = match ctx.client().await {
+        Err(error) if error.kind == CommandErrorKind::NotACluster => return Ok(()),
+        client => client?,
+    };
+    let info = client.cluster().await?;
+    let pause = info.cluster.settings.watcher_pause;
+    let is_paused = pause.and_then(|pause| pause.in_force_until((ctx.io.now)())).is_some();
+    ctx.set_document(json!({ "paused": is_paused }));
+    if is_paused && !args.ignore_pause {
+        return Ok(());
+    }
+    let (machine, state_dir) = (ctx.machine.clone(), ctx.state_dir());
+    let is_master = machine.node_name(&state_dir).as_ref() == Some(&info.master.name);
+    for failure in machine.run_watcher_hooks(state_dir).await {
+        ctx.warn(&failure)?;
+    }
+    if !is_master {
+        return Ok(());
+    }
+    client.auto_archive(Some(args.job_age)).await?;
+    let groups = groups(ctx, &info, &args).await?;
+    let mut ops = if is_paused { starts(ctx, &groups).await? } else { Vec::new() };
+    if !args.no_verify_disks {
+        ops.extend(activations(ctx, groups, !args.no_strict).await?);
+    }
+    submit_and_wait(ctx, ops).await.map(drop)
+}
+
+async fn groups(
+    ctx: &mut Context<'_>,
+    info: &ClusterInfo,
+    args: &Args,
+) -> Result<Vec<GroupName>, CommandError> {
+    let Some(typed) = &args.node_group else {
+        return Ok(info.groups.iter().map(|group| group.name.clone()).collect());
+    };
+    let table = ctx.client().await?.query(Resource::Group, &["name"], &[typed.to_string()]).await?;
+    Ok(records(&table).filter_map(|row| GroupName::new(&row.text("name")).ok()).collect())
+}
+
+async fn starts(
+    ctx: &mut Context<'_>,
+    groups: &[GroupName],
+) -> Result<Vec<OpRequest>, CommandError> {
+    let fields = ["name", "status", "pnode.group"];
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let down = records(&table).filter(|row| {
+        let group = row.text("pnode.group");
+        row.text("status") == "ERROR_down" && groups.iter().any(|it| it.as_str() == group)
+    });
+    let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
+    Ok(down.filter_map(|row| InstanceName::new(&row.text("name")).ok()).map(start).collect())
+}
+
+async fn activations(
+    ctx: &mut Context<'_>,
+    groups: Vec<GroupName>,
+    is_strict: bool,
+) -> Result<Vec<OpRequest>, CommandError> {
+    // While long jobs hold the locks, each run would add another one that waits.
+    let table = ctx.client().await?.query(Resource::Job, &["status", "summary"], &[]).await?;
+    let is_pending = records(&table).any(|job| {
+        matches!(job.text("status").as_str(), "queued" | "waiting" | "running")
+            && job.text("summary").contains("GROUP_VERIFY_DISKS")
+    });
+    let groups = groups.into_iter().filter(|_| !is_pending);
+    let ops = groups.map(|group_name| GroupVerifyDisks { group_name, is_strict }.into()).collect();
+    let ends = submit_and_wait(ctx, ops).await?;
+    // The answer has the errors of nodes, the inactive instances, and those that lack a volume.
+    let inactive = ends.iter().flat_map(|end| &end.results).flat_map(|answer| {
+        items(&answer[1]).iter().map(leaf).filter(|name| answer[2].get(name).is_none())
+    });
+    let activate = |instance_name| InstanceActivateDisks { instance_name, wait_for_sync: false };
+    Ok(inactive
+        .filter_map(|it| InstanceName::new(&it).ok())
+        .map(|it| activate(it).into())
+        .collect())
+}
+
+async fn submit_and_wait(
+    ctx: &mut Context<'_>,
+    ops: Vec<OpRequest>,
+) -> Result<Vec<JobEnd>, CommandError> {
+    let at_ns = (ctx.io.now)().0.saturating_mul(1000);
+    let job = |mut op: OpRequest| {
+        op.common.priority = Priority::Low.number();
+        op.common.reason.push(Reason { source: WATCHER.into(), text: "cron".into(), at_ns });
+        vec![op]
+    };
+    run_quietly(ctx, ops.into_iter().map(job).collect()).await
+}

@@ -1,0 +1,224 @@
+//! `gantry state sanitize`, `sanitize-config` (C255, S245, S246)
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+
+use gantry_model::names::ClusterName;
+use serde_json::{Value, json};
+
+use super::export::{configuration, save};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::options::Choice;
+use crate::records::{entries, items};
+
+/// The objects whose keys are names. All other keys are field names.
+const BY_NAME: [&str; 6] =
+    ["/groups", "/nodes", "/instances", "/networks", OS_PARAMETERS, OS_HVPARAMS];
+const OS_PARAMETERS: &str = "/cluster/settings/os/parameters";
+const OS_HVPARAMS: &str = "/cluster/settings/os/hvparams";
+
+/// Of a host name.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Write the configuration as JSON that can be attached to a bug report
+///
+/// Keys, DRBD secrets and private parameters are always left out. Names, IP addresses and OS names
+/// are replaced wherever they appear. Tags, paths and other parameters are kept otherwise, so read
+/// the file before you publish it. It cannot restore a cluster; `gantry state export` is for that.
+///
+/// Example: gantry state sanitize /tmp/report/config.json
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// File to write, or - for standard output
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Read this file of `gantry state export` instead of the cluster
+    #[arg(long, value_name = "FILE")]
+    path: Option<PathBuf>,
+    /// Replace the names of the cluster, its groups, nodes, instances and networks
+    #[arg(long, value_name = "yes|no", default_value = "yes", hide_possible_values = true)]
+    sanitize_names: Choice,
+    /// Replace IP addresses
+    #[arg(long, value_name = "yes|no", default_value = "yes", hide_possible_values = true)]
+    sanitize_ips: Choice,
+    /// Replace OS names
+    #[arg(long, value_name = "yes|no", default_value = "yes", hide_possible_values = true)]
+    sanitize_os_names: Choice,
+    /// Replace the names of logical volumes
+    #[arg(long, value_name = "yes|no", default_value = "no", hide_possible_values = true)]
+    sanitize_lvs: Choice,
+    /// Replace nothing; secrets are still left out
+    #[arg(long)]
+    no_randomization: bool,
+    /// Domain of the new names
+    #[arg(long, value_name = "DOMAIN", default_value = "example.com")]
+    base_domain: ClusterName,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let config = sanitized(configuration(ctx, args.path.as_deref()).await?, &args);
+    if args.file.as_os_str() != "-" {
+        ctx.set_document(json!({ "file": args.file }));
+        return save(&args.file, format!("{config:#}\n").as_bytes());
+    }
+    if ctx.json() {
+        ctx.set_document(config);
+        return Ok(());
+    }
+    ctx.say(&format!("{config:#}"))
+}
+
+fn sanitized(mut config: Value, args: &Args) -> Value {
+    let is = |choice| choice == Choice::Yes && !args.no_randomization;
+    let mut new = Replacements { replaces_ips: is(args.sanitize_ips), ..Replacements::default() };
+    let domain = format!(".{}", args.base_domain);
+    let instances = || entries(&config["instances"]).map(|(_, instance)| instance);
+    if is(args.sanitize_names) {
+        new.number("cluster", &domain, config["cluster"]["name"].as_str());
+        let kinds = [("node", &*domain), ("instance", &domain), ("group", ""), ("network", "")];
+        for (kind, suffix) in kinds {
+            let names = entries(&config[format!("{kind}s")]).map(|(name, _)| name.as_str());
+            // Everyone has a group of this name, and parameters have it as their value.
+            new.number(kind, suffix, names.filter(|name| *name != "default"));
+        }
+        let owners = entries(&config["disks"]).filter_map(|(_, disk)| disk["owner"].as_str());
+        new.number("former", &domain, owners);
+        let addresses = entries(&config["nodes"]).filter_map(|(_, it)| it["address"].as_str());
+        let hosts = addresses.map(gantry_model::objects::host_of);
+        new.number("host", &domain, hosts.filter(|host| host.parse::<IpAddr>().is_err()));
+    }
+    if is(args.sanitize_os_names) {
+        let settings = &config["cluster"]["settings"]["os"];
+        let listed = ["hidden", "blacklisted"].into_iter().flat_map(|list| items(&settings[list]));
+        let used = instances().map(|it| &it["os"]).chain(listed).filter_map(Value::as_str);
+        let keyed = [OS_PARAMETERS, OS_HVPARAMS].into_iter().filter_map(|it| config.pointer(it));
+        let systems = used.chain(keyed.flat_map(entries).map(|(name, _)| name.as_str()));
+        let systems = systems.filter_map(|os| os.trim_start_matches("image:").split('+').next());
+        new.number("os", "", systems);
+        let images = items(&config["cluster"]["images"]);
+        new.number("image", "", images.iter().filter_map(|image| image["name"].as_str()));
+    }
+    if is(args.sanitize_lvs) {
+        let disks = instances().flat_map(|it| items(&it["disks"]));
+        let places = disks.flat_map(|disk| entries(&disk["location"])).map(|(_, place)| place);
+        let volumes = places.filter(|place| place.get("group").is_some());
+        let names = volumes.flat_map(|it| [&it["name"], &it["meta_name"]]);
+        new.number("volume", "", names.filter_map(Value::as_str));
+    }
+    // It has the name of the cluster inside.
+    config["cluster"]["ca_certificate"] = json!("");
+    new.apply(&mut config);
+    for path in BY_NAME {
+        if let Some(Value::Object(objects)) = config.pointer_mut(path) {
+            let renamed = std::mem::take(objects).into_iter();
+            objects.extend(renamed.map(|(name, object)| (new.text(&name), object)));
+        }
+    }
+    config
+}
+
+#[derive(Default)]
+struct Replacements {
+    words: BTreeMap<String, String>,
+    short: BTreeMap<String, String>,
+    replaces_ips: bool,
+    /// The number of each /24 or /112. The rest of an address stays, so neighbours remain that.
+    subnets: BTreeMap<IpAddr, u16>,
+}
+
+impl Replacements {
+    fn number<'a>(&mut self, kind: &str, suffix: &str, names: impl IntoIterator<Item = &'a str>) {
+        let mut number = 0;
+        for name in names.into_iter().filter(|name| !name.is_empty()) {
+            if self.words.contains_key(name) {
+                continue;
+            }
+            number += 1;
+            self.words.insert(name.to_owned(), format!("{kind}{number}{suffix}"));
+            // People shorten host names.
+            if let Some((short, _)) = name.split_once('.').filter(|_| !suffix.is_empty()) {
+                self.short.entry(short.to_owned()).or_insert(format!("{kind}{number}"));
+            }
+        }
+    }
+
+    fn apply(&mut self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.text(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.apply(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.apply(field)),
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+
+    /// Wherever a word begins, the longest name or address that ends with a word is replaced.
+    fn text(&mut self, mut rest: &str) -> String {
+        let mut new = String::new();
+        while let Some(first) = rest.chars().next() {
+            let breaks = rest.char_indices().filter(|(at, c)| *at > 0 && !c.is_alphanumeric());
+            let ends = breaks.map(|(at, _)| at).chain([rest.len()]);
+            let ends: Vec<usize> = ends.take_while(|end| *end <= NAME_BYTES_MAX).collect();
+            let found = ends.iter().rev().find_map(|&end| Some((end, self.word(&rest[..end])?)));
+            let (end, word) = found.unwrap_or_else(|| {
+                let end = ends.first().filter(|_| first.is_alphanumeric());
+                let end = end.copied().unwrap_or(first.len_utf8());
+                (end, rest[..end].to_owned())
+            });
+            new.push_str(&word);
+            rest = &rest[end..];
+        }
+        new
+    }
+
+    fn word(&mut self, word: &str) -> Option<String> {
+        let known = self.words.get(word).or(self.short.get(word)).cloned();
+        known.or_else(|| self.address(word.parse().ok()?))
+    }
+
+    fn address(&mut self, ip: IpAddr) -> Option<String> {
+        if !self.replaces_ips || ip.is_loopback() || ip.is_unspecified() {
+            return None;
+        }
+        let subnet: IpAddr = match ip {
+            IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & !0xff).into(),
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & !0xffff).into(),
+        };
+        let next = u16::try_from(self.subnets.len()).unwrap_or(u16::MAX);
+        let number = *self.subnets.entry(subnet).or_insert(next);
+        let [high, low] = number.to_be_bytes();
+        Some(match ip {
+            IpAddr::V4(ip) => Ipv4Addr::new(10, high, low, ip.octets()[3]).to_string(),
+            IpAddr::V6(ip) => {
+                Ipv6Addr::new(0x2001, 0xdb8, number, 0, 0, 0, 0, ip.segments()[7]).to_string()
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_addresses_are_replaced_inside_other_texts() {
+        let mut new = Replacements { replaces_ips: true, ..Replacements::default() };
+        new.number("node", ".example.com", ["a-1.corp", "b.corp"]);
+        for (old, expected) in [
+            ("/srv/b.corp/disk", "/srv/node2.example.com/disk"),
+            ("home:a-1.corp", "home:node1.example.com"),
+            ("ab.corp", "ab.corp"),
+            ("192.0.2.7:1811", "10.0.0.7:1811"),
+            ("198.51.100.1-198.51.100.9", "10.0.1.1-10.0.1.9"),
+            ("192.0.2.0/24", "10.0.0.0/24"),
+            ("[fd00:1::5]:1811", "[2001:db8:2::5]:1811"),
+            ("backup-b.corp.img dns:a-1", "backup-node2.example.com.img dns:node1"),
+            ("gw:fd00:1::6 ip_192.0.2.8", "gw:2001:db8:2::6 ip_10.0.0.8"),
+            ("aa:00:00:12:34:56", "aa:00:00:12:34:56"),
+            ("127.0.0.1", "127.0.0.1"),
+        ] {
+            assert_eq!(new.text(old), expected);
+        }
+    }
+}

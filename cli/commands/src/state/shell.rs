@@ -1,0 +1,178 @@
+//! `gantry state shell`, `cfgshell` (C253, S242)
+
+use std::path::{Path, PathBuf};
+
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::opcodes::{InstanceRemove, NodeRemove, OpRequest, SHUTDOWN_TIMEOUT};
+use serde_json::Value;
+
+use super::export::configuration;
+use crate::confirm::{answer, confirm};
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::error_text::error_lines;
+use crate::jobs::run_one;
+use crate::options::{OpOptions, SubmitArgs};
+use crate::records::entries;
+
+const HELP: &str = "\
+ls [PATH]     list the entries; directories end with /
+cd [PATH]     change the directory
+pwd           print the directory
+cat PATH      print an entry as JSON
+load [FILE]   read the cluster again, or a file of `gantry state export`
+verify        check the cluster's configuration
+rm PATH       remove an instance, even if its node fails, or a node
+quit          leave";
+
+/// Browse the configuration like a file system
+///
+/// It reads commands from standard input; `help` lists them. If no daemon is running, it reads the
+/// log in the state directory. Secrets are not shown. The only change that it makes is `rm`, which
+/// is an ordinary job: the configuration cannot be edited behind the master's back.
+///
+/// Example: gantry state shell
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// File of `gantry state export` to read instead of the cluster
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+struct Shell {
+    config: Value,
+    is_file: bool,
+    /// The directory.
+    here: Vec<String>,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let mut shell = Shell::load(ctx, args.file.as_deref()).await?;
+    let mut has_failed = false;
+    loop {
+        if ctx.io.stdin_is_terminal {
+            ctx.prompt(&format!("(/{}) ", shell.here.join("/")))?;
+        }
+        let Some(line) = answer(ctx).await else { break };
+        let (verb, argument) = line.split_once(' ').unwrap_or((&line, ""));
+        if matches!(verb, "quit" | "exit") {
+            break;
+        }
+        if let Err(error) = shell.carry_out(ctx, verb, argument.trim()).await {
+            has_failed = true;
+            error_lines(&error, false).iter().try_for_each(|line| ctx.warn(line))?;
+        }
+    }
+    // A person has seen the errors, and a script has not.
+    match has_failed && !ctx.io.stdin_is_terminal {
+        true => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+        false => Ok(()),
+    }
+}
+
+impl Shell {
+    async fn load(ctx: &mut Context<'_>, file: Option<&Path>) -> Result<Self, CommandError> {
+        let config = configuration(ctx, file).await?;
+        Ok(Self { config, is_file: file.is_some(), here: Vec::new() })
+    }
+
+    fn find(&self, path: &str) -> Result<(Vec<String>, &Value), CommandError> {
+        let mut parts = if path.starts_with('/') { Vec::new() } else { self.here.clone() };
+        for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+            match part {
+                ".." => drop(parts.pop()),
+                _ => parts.push(part.to_owned()),
+            }
+        }
+        let found = parts.iter().try_fold(&self.config, |value, part| match value {
+            Value::Array(items) => items.get(part.parse::<usize>().ok()?),
+            _ => value.get(part),
+        });
+        let missing = || CommandError::argument(format!("there is no /{}", parts.join("/")));
+        found.ok_or_else(missing).map(|found| (parts.clone(), found))
+    }
+
+    async fn carry_out(
+        &mut self,
+        ctx: &mut Context<'_>,
+        verb: &str,
+        path: &str,
+    ) -> Result<(), CommandError> {
+        let is_directory = |value: &Value| value.is_object() || value.is_array();
+        match verb {
+            "" => Ok(()),
+            "help" | "?" => ctx.say(HELP),
+            "pwd" => ctx.say(&format!("/{}", self.here.join("/"))),
+            "cat" => ctx.say(&format!("{:#}", self.find(path)?.1)),
+            "ls" => {
+                let (_, directory) = self.find(path)?;
+                let numbered = directory.as_array().into_iter().flatten().enumerate();
+                let named = entries(directory).map(|(name, it)| (name.clone(), it));
+                named.chain(numbered.map(|(at, it)| (at.to_string(), it))).try_for_each(
+                    |(name, it)| {
+                        ctx.say(&format!("{name}{}", if is_directory(it) { "/" } else { "" }))
+                    },
+                )
+            }
+            "cd" => match self.find(if path.is_empty() { "/" } else { path })? {
+                (parts, found) if is_directory(found) => {
+                    self.here = parts;
+                    Ok(())
+                }
+                _ => Err(CommandError::argument(format!("{path} is not a directory"))),
+            },
+            "load" => {
+                *self = Self::load(ctx, Some(Path::new(path)).filter(|_| !path.is_empty())).await?;
+                Ok(())
+            }
+            "save" => ctx.say("There is nothing to save: a change takes effect at once."),
+            "verify" | "rm" if self.is_file => {
+                let error =
+                    CommandError::argument(format!("{verb} works on the cluster, not a file"));
+                Err(error.hint("`load` reads the cluster"))
+            }
+            "verify" => verify(ctx).await,
+            "rm" => self.remove(ctx, path).await,
+            _ => Err(CommandError::argument(format!("there is no command {verb}; try help"))),
+        }
+    }
+
+    async fn remove(&mut self, ctx: &mut Context<'_>, path: &str) -> Result<(), CommandError> {
+        let (parts, _) = self.find(path)?;
+        let wrong = || CommandError::argument("only instances and nodes can be removed");
+        let [kind, name] = parts.as_slice() else { return Err(wrong()) };
+        let (op, question): (OpRequest, _) = match kind.as_str() {
+            "instances" => {
+                let op = InstanceRemove {
+                    instance_name: InstanceName::new(name).map_err(|_| wrong())?,
+                    shutdown_timeout: SHUTDOWN_TIMEOUT,
+                    ignore_failures: true,
+                    serial: None,
+                };
+                (op.into(), format!("This stops {name} and deletes its disks too. Continue?"))
+            }
+            "nodes" => {
+                let op = NodeRemove { node_name: NodeName::new(name).map_err(|_| wrong())? };
+                (op.into(), format!("Remove node {name} from the cluster?"))
+            }
+            _ => return Err(wrong()),
+        };
+        if !confirm(ctx, &question, "Remove it").await? {
+            return Err(CommandError::new(CommandErrorKind::Declined, Failure::Declined));
+        }
+        run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
+        *self = Self { here: vec![kind.clone()], ..Self::load(ctx, None).await? };
+        Ok(())
+    }
+}
+
+async fn verify(ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    let verdict = ctx.client().await?.health(None).await?;
+    let parts = verdict.parts.iter().filter(|part| part.group.is_none());
+    let problems: Vec<_> = parts.flat_map(|part| &part.findings).map(|it| &it.problem).collect();
+    problems.iter().try_for_each(|it| ctx.say(&format!("{}; {}", it.text, it.fix)))?;
+    match problems.iter().any(|problem| problem.is_error) {
+        true => Err(CommandError::failure("the configuration has errors")),
+        false => ctx.say("The configuration has no errors."),
+    }
+}

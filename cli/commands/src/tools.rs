@@ -1,0 +1,92 @@
+//! What the administrator's tools need done by the daemon's code, given by the binary.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use futures_util::future::BoxFuture;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::units::{MiB, Millis};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::machine::MachineError;
+
+/// The groups whose members may use the daemon's socket, unless the daemon is told others: to do
+/// everything, to look, and to look at consoles too.
+pub const GROUPS: [&str; 3] = ["gantry-admin", "gantry-rdonly", "gantry-console"];
+
+/// `gantry simulate`: a cluster, and what happens to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scenario {
+    /// What `gantry state export` writes.
+    pub state: Vec<u8>,
+    /// The nodes that lose their power, all at once.
+    pub failing: BTreeSet<NodeName>,
+    /// The memory that each node has for more instances. A node that is missing has none.
+    pub free_memory: BTreeMap<NodeName, MiB>,
+    /// Instances whose secondary node lacks data.
+    pub degraded: BTreeSet<InstanceName>,
+}
+
+/// What has happened in the simulation. Times count from the failure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Forecast {
+    /// The master afterwards; `None` if the cluster has none.
+    pub master: Option<NodeName>,
+    /// How long there was no master, if another one has taken over.
+    #[serde(rename = "election_ms")]
+    pub election: Option<Millis>,
+    /// The instances that stop, by name.
+    pub stopped: Vec<Stopped>,
+    /// Instances that keep running, but with one replica.
+    pub unprotected: Vec<InstanceName>,
+}
+
+/// An instance that stops with its node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Stopped {
+    pub name: InstanceName,
+    pub node: NodeName,
+    /// Where it runs again; `None` if it is down until its node is back.
+    pub new_node: Option<NodeName>,
+    /// When its guest begins to boot there; `None` if that needs an operator.
+    #[serde(rename = "after_ms")]
+    pub after: Option<Millis>,
+    /// Why it is not restarted automatically, and what to change.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// What keeps an instance down.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Obstacle {
+    pub why: String,
+    pub advice: String,
+}
+
+/// The work behind `simulate` and Ganeti's tools.
+pub trait Tools {
+    /// The configuration in a saved state, without secrets: an object with `cluster`, and with
+    /// `groups`, `nodes`, `instances`, `networks`, `filters` and `disks` by name or id.
+    ///
+    /// # Errors
+    /// When it is no saved state of this version.
+    fn configuration(&self, state: &[u8]) -> Result<Value, MachineError>;
+
+    /// Plays a failure through in a simulated copy of a cluster.
+    fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>>;
+
+    /// Runs the scripts in the hook directory `watcher`, and returns a line for each that fails.
+    fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>>;
+
+    /// Creates a group of this machine; false if it exists already.
+    fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>>;
+
+    /// Starts a cluster of `n_nodes` daemons on loopback, with all their files in `directory`, and
+    /// leaves it running. It tells what happens through `say`, line by line.
+    fn virtual_cluster<'a>(
+        &'a self,
+        directory: PathBuf,
+        n_nodes: usize,
+        say: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, Result<(), MachineError>>;
+}

@@ -1,0 +1,131 @@
+//! `gantry simulate`
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gantry_model::names::{GroupName, InstanceName, NodeName};
+use gantry_model::query::Resource;
+use gantry_model::units::{MiB, Millis};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::output::table::{Column, format_table};
+use crate::placement::complete_info;
+use crate::reached::NodesArgs;
+use crate::records::records;
+use crate::tools::{Forecast, Obstacle, Scenario, Stopped};
+
+/// Most instances that a sentence names.
+const NAMED_MAX: usize = 10;
+
+/// Show what would happen if nodes failed now
+///
+/// A copy of the cluster runs in a simulation on this machine, with the code of the real master,
+/// and the nodes lose their power there. The result says which instances stop, when and where they
+/// run again, and what to change for those that do not. The real cluster is only read.
+///
+/// The times include neither the boot of the guests nor the time that an oob_program takes.
+///
+/// Example: gantry simulate node2.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Nodes that fail at the same time
+    #[arg(value_name = "NODE", required_unless_present = "node_group")]
+    nodes: Vec<NodeName>,
+    /// Let all nodes of this group fail, such as a site
+    #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "nodes")]
+    node_group: Option<GroupName>,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let selected = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
+    let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
+    let (client, mut free_memory) = (ctx.client().await?, BTreeMap::new());
+    complete_info(ctx, &client).await?;
+    let fields = ["name", "mfree"];
+    for row in records(&client.query(Resource::Node, &fields, &[]).await?) {
+        let Ok(name) = NodeName::new(&row.text("name")) else { continue };
+        if let Some(free) = row.number("mfree") {
+            free_memory.insert(name, MiB(free));
+        } else if row.has_no_data("mfree") && failing.insert(name.clone()) {
+            ctx.warn(&format!("Note: {name} does not answer, so it counts as failed too"))?;
+        }
+    }
+    let table = client.query(Resource::Instance, &["name", "disk_health"], &[]).await?;
+    let lacks_data = ["secondary-failed", "disconnected", "standalone", "syncing"];
+    let degraded = records(&table).filter(|row| lacks_data.contains(&&*row.text("disk_health")));
+    let degraded = degraded.filter_map(|row| InstanceName::new(&row.text("name")).ok()).collect();
+    let (state, machine) = (client.export_state().await?, ctx.machine.clone());
+    if ctx.io.stderr_is_terminal {
+        ctx.show_status("Simulating ...")?;
+    }
+    let scenario = Scenario { state, failing: failing.clone(), free_memory, degraded };
+    let forecast = machine.forecast(scenario).await?;
+    if ctx.json() {
+        ctx.set_document(json!({ "failing": failing, "forecast": forecast }));
+        return Ok(());
+    }
+    let verb = if failing.len() == 1 { "fails" } else { "fail" };
+    ctx.say(&format!("If {} {verb} now:", listed(failing.iter().map(NodeName::as_str))))?;
+    report(&forecast).iter().try_for_each(|line| ctx.say(line))
+}
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.into_iter().collect();
+    match names.split_at(names.len().min(NAMED_MAX)) {
+        (named, []) => named.join(", "),
+        (named, more) => format!("{} and {} more", named.join(", "), more.len()),
+    }
+}
+
+fn seconds(time: Millis) -> String {
+    format!("{} s", time.0.div_ceil(1000))
+}
+
+fn row(it: &Stopped) -> Vec<String> {
+    let time = match (&it.new_node, it.after) {
+        (Some(_), Some(after)) => seconds(after),
+        (Some(_), None) => "until you fail it over".to_owned(),
+        (None, _) => "until its node is back".to_owned(),
+    };
+    let new_node = it.new_node.as_ref().map_or("-", NodeName::as_str);
+    vec![it.name.to_string(), it.node.to_string(), time, new_node.to_owned()]
+}
+
+fn report(forecast: &Forecast) -> Vec<String> {
+    let Forecast { master, election, stopped, unprotected } = forecast;
+    let mut lines = vec![match (master, election) {
+        (Some(master), None) => format!("{master} remains the master."),
+        (Some(master), Some(time)) => {
+            format!("Another node, such as {master}, is the master after {}.", seconds(*time))
+        }
+        (None, _) => {
+            "The cluster has no master, because half or more of the voting nodes are gone. \
+                      No job runs; guests on the other nodes keep running."
+                .to_owned()
+        }
+    }];
+    if !unprotected.is_empty() {
+        let names = listed(unprotected.iter().map(InstanceName::as_str));
+        lines.push(format!("These instances keep running, with one replica: {names}"));
+    }
+    if stopped.is_empty() {
+        lines.push("No instance stops.".to_owned());
+        return lines;
+    }
+    let n_automatic = stopped.iter().filter(|it| it.after.is_some()).count();
+    let n_stopped = stopped.len();
+    lines.push(format!("{n_stopped} instance(s) stop, and {n_automatic} restart automatically."));
+    lines.push(String::new());
+    let columns = ["Instance", "Node", "Down", "Then on"].map(Column::left);
+    lines.extend(format_table(&columns, &Vec::from_iter(stopped.iter().map(row)), true, None));
+    let mut by_obstacle: BTreeMap<&Obstacle, Vec<&str>> = BTreeMap::new();
+    for (obstacle, it) in stopped.iter().filter_map(|it| Some((it.obstacle.as_ref()?, it))) {
+        by_obstacle.entry(obstacle).or_default().push(it.name.as_str());
+    }
+    for (Obstacle { why, advice }, names) in by_obstacle {
+        lines.extend([String::new(), format!("{}: {why}", listed(names))]);
+        lines.push(format!("  What to change: {advice}"));
+    }
+    lines
+}

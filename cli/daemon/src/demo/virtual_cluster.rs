@@ -1,0 +1,103 @@
+//! The cluster of the demo with any number of nodes, and scripts to stop and start it (row C268).
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use gantry_model::params::HypervisorKind;
+
+use super::Say;
+use super::stage::Stage;
+use crate::error::DaemonError;
+
+/// Begins each script. A daemon is found by its command line, so no pid can be out of date.
+const PRELUDE: &str = r#"daemon() { pgrep -xf -- "$gantry daemon --state-dir $1"; }"#;
+
+const SCRIPTS: [(&str, &str); 3] = [
+    (
+        "start-all",
+        r#"for node in "$dir"/node*/; do
+  node=${node%/}
+  daemon "$node" >/dev/null ||
+    setsid -f "$gantry" daemon --state-dir "$node" >>"$node.log" 2>&1 </dev/null
+done"#,
+    ),
+    (
+        "stop-all",
+        r#"for node in "$dir"/node*/; do daemon "${node%/}" | xargs -r kill; done
+for node in "$dir"/node*/; do
+  while daemon "${node%/}" >/dev/null; do sleep 0.1; done
+done"#,
+    ),
+    (
+        "status-all",
+        r#"for node in "$dir"/node*/; do
+  node=${node%/}
+  daemon "$node" >/dev/null && echo "${node##*/} is running" || echo "${node##*/} is stopped"
+done"#,
+    ),
+];
+
+/// An OS that installs nothing.
+const NOOP: [(&str, &str); 4] = [
+    ("create", "true"),
+    ("rename", "true"),
+    ("export", r#"cat "$EXPORT_DEVICE""#),
+    ("import", r#"dd of="$IMPORT_DEVICE" conv=notrunc status=none"#),
+];
+
+/// Makes the cluster and leaves it running. After a failure, no daemon of it runs.
+pub(crate) async fn virtual_cluster(
+    directory: &Path,
+    n_nodes: usize,
+    say: Say<'_>,
+) -> Result<(), DaemonError> {
+    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(DaemonError::Input(format!("{} is not empty", directory.display())));
+    }
+    let mut stage = Stage::set_up(Some(directory), n_nodes)?;
+    say(&format!("Starting {n_nodes} node(s) ..."));
+    let made = async {
+        let prelude = prelude(&stage)?;
+        stage.make_cluster(HypervisorKind::Fake, &mut |_| {}).await?;
+        write_scripts(&stage, n_nodes, &prelude).map_err(DaemonError::part("write the scripts"))
+    };
+    if let Err(error) = made.await {
+        return stage.tear_down(say).await.and(Err(error));
+    }
+    let dir = stage.directory().display();
+    say(&format!("Talk to it:  export GANTRY_STATE_DIR={dir}/node1; gantry node list"));
+    say(&format!("Stop it:     {dir}/stop-all"));
+    Ok(())
+}
+
+fn prelude(stage: &Stage) -> Result<String, DaemonError> {
+    // They become words of the shell, and parts of a pattern.
+    let plain = |path: &Path| {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
+        path.to_str().filter(|it| it.chars().all(is_plain)).map(str::to_owned).ok_or_else(|| {
+            let path = path.display();
+            DaemonError::Input(format!("the path {path} may only have letters, digits and /._-"))
+        })
+    };
+    let (gantry, dir) = (plain(stage.program())?, plain(stage.directory())?);
+    Ok(format!("#!/bin/sh\ngantry={gantry} dir={dir}\n{PRELUDE}"))
+}
+
+fn write_scripts(stage: &Stage, n_nodes: usize, prelude: &str) -> std::io::Result<()> {
+    let write = |path: &Path, text: String| {
+        std::fs::write(path, text)?;
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))
+    };
+    for (name, text) in SCRIPTS {
+        write(&stage.directory().join(name), format!("{prelude}\n{text}\n"))?;
+    }
+    (1..=n_nodes).map(|node| stage.state_dir(node)).try_for_each(|dir| {
+        let text = format!("#!/bin/sh\nGANTRY_STATE_DIR={} exec \"$@\"\n", dir.display());
+        write(&dir.join("cmd"), text)?;
+        let noop = dir.join("os/noop");
+        std::fs::create_dir_all(&noop)?;
+        std::fs::write(noop.join("ganeti_api_version"), "10\n")?;
+        NOOP.iter()
+            .try_for_each(|(name, text)| write(&noop.join(name), format!("#!/bin/sh\n{text}\n")))
+    })
+}

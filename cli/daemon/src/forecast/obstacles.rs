@@ -1,0 +1,98 @@
+//! Why an instance stays down, and what to change. The texts name no instance, so that those with
+//! the same obstacle are listed together.
+
+use gantry_commands::tools::{Obstacle, Scenario};
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::objects::Instance;
+use gantry_model::opcodes::OpCode;
+
+fn obstacle(why: impl Into<String>, advice: impl Into<String>) -> Obstacle {
+    Obstacle { why: why.into(), advice: advice.into() }
+}
+
+pub(super) fn no_master() -> Obstacle {
+    obstacle(
+        "nothing can be failed over without a master",
+        "have three or five master candidates that do not fail together, or add a witness",
+    )
+}
+
+pub(super) fn no_node() -> Obstacle {
+    obstacle("no other node of the group takes instances", "add a node to the group")
+}
+
+/// A job of the operator has failed.
+pub(super) fn refused(fault: &Fault) -> Obstacle {
+    match fault.code {
+        FaultCode::InsufficientResources => obstacle(
+            "the remaining nodes have too little free memory",
+            "balance the group with `hbal -L -X`, lower minmem, or add a node",
+        ),
+        _ => obstacle(fault.one_line(), "look at `gnt-cluster queue info` and `gnt-filter list`"),
+    }
+}
+
+/// Why no failover can help.
+pub(super) fn in_storage(
+    real: &ClusterState,
+    instance: &Instance,
+    scenario: &Scenario,
+) -> Option<Obstacle> {
+    let template = instance.disk_template;
+    let Some(secondary) = instance.secondary.and_then(|node| real.nodes.get(&node)) else {
+        let why = format!("no other node has the disks ({template})");
+        let advice =
+            "convert them with `gnt-instance modify -t drbd -n NODE`, or to shared storage";
+        return (!template.is_everywhere()).then(|| obstacle(why, advice));
+    };
+    if secondary.offline || secondary.is_closed() || scenario.failing.contains(&secondary.name) {
+        let why = format!("the secondary node {} is down or out of service", secondary.name);
+        return Some(obstacle(why, "choose another one with `gnt-instance replace-disks -n NODE`"));
+    }
+    let why = "the secondary node lacks data, which a failover would lose";
+    let is_degraded = scenario.degraded.contains(&instance.name);
+    is_degraded.then(|| obstacle(why, "do what `gnt-instance info` says about the disks"))
+}
+
+/// Why the master, whose state is now `twin`, has not restarted an instance that could move.
+pub(super) fn not_automatic(
+    real: &ClusterState,
+    twin: &ClusterState,
+    instance: &Instance,
+) -> Obstacle {
+    let Some(cluster) = &real.cluster else { return no_master() };
+    let home = real.name_of_node(instance.primary);
+    let has_switch =
+        real.nodes.get(&instance.primary).and_then(|it| real.oob_program(it)).is_some();
+    let switch = format!("`gnt-node modify --node-parameters oob_program=PROGRAM {home}`");
+    let enable = "`gnt-cluster modify --auto-failover yes`";
+    match (cluster.settings.auto_failover, has_switch) {
+        (false, false) => {
+            return obstacle("automatic failover is off", format!("run {switch} and {enable}"));
+        }
+        (false, true) => return obstacle("automatic failover is off", format!("run {enable}")),
+        (true, false) => {
+            return obstacle(
+                format!("nothing can confirm that {home} is off"),
+                format!("run {switch}"),
+            );
+        }
+        (true, true) => {}
+    }
+    if let Some(why) = real.why_it_stays(instance) {
+        return obstacle(why, "run `gnt-instance modify -B auto_balance=true`");
+    }
+    let is_its = |op: &OpCode| match op {
+        OpCode::InstanceFailover(op) => op.instance_name == instance.name,
+        _ => false,
+    };
+    let ops = twin.jobs.values().flat_map(|job| &job.ops).filter(|op| is_its(&op.input.op));
+    match ops.filter_map(|op| op.fault.as_ref()).next_back() {
+        Some(fault) => refused(fault),
+        None => obstacle(
+            "the master does not act: too many nodes are silent, or its jobs are refused",
+            "expect to fail over by hand if more than three nodes, or half of them, are lost",
+        ),
+    }
+}

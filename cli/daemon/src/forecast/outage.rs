@@ -1,0 +1,204 @@
+//! The failure. The cluster is left alone first; then an operator follows `docs/failures.md`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gantry_commands::tools::{Forecast, Scenario, Stopped};
+use gantry_engine::state::ClusterState;
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::NodeName;
+use gantry_model::objects::{AdminState, Instance};
+use gantry_model::opcodes::{InstanceFailover, NodeSetParams, SHUTDOWN_TIMEOUT};
+use gantry_model::units::Millis;
+use tokio::time::Instant;
+
+use super::obstacles;
+use super::twin::Twin;
+use crate::error::DaemonError;
+use crate::simulated::world_name;
+use crate::tools::read_state;
+
+/// How long the cluster is left alone: a minute until it gives a node up, and time for two retries.
+const ALONE: Duration = Duration::from_secs(300);
+
+/// Enough for an election, if nothing else can happen.
+const ELECTION: Duration = Duration::from_secs(30);
+
+/// How long an operator waits for a job.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// Unoptimised builds have large futures.
+const STACK_BYTES: usize = 32 << 20;
+
+/// On a thread of its own, because a simulation has its own event loop and clock.
+pub(crate) async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError> {
+    let (send, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
+    let playing = move || drop(send.send(gantry_runtime::simulate(Box::pin(play(&scenario)))));
+    thread.spawn(playing).map_err(DaemonError::part("start a thread"))?;
+    result.await.map_err(DaemonError::part("the simulation has crashed"))?
+}
+
+async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
+    let kept = read_state(&scenario.state)?;
+    let (real, mut twin) = (&kept.state, Twin::of(&kept, scenario).await?);
+    let failing = |node| real.nodes.get(&node).filter(|it| scenario.failing.contains(&it.name));
+    let up = real.instance_names.values().filter_map(|id| real.instances.get(id));
+    let up: Vec<&Instance> =
+        up.filter(|it| it.admin_state == AdminState::Up).map(AsRef::as_ref).collect();
+    let stop = |it: &&Instance| {
+        let (name, node) = (it.name.clone(), failing(it.primary)?.name.clone());
+        Some(Stopped { name, node, new_node: None, after: None, obstacle: None })
+    };
+    let loses_replica =
+        |it: &&&Instance| failing(it.primary).is_none() && it.secondary.and_then(failing).is_some();
+    let mut forecast = Forecast {
+        master: None,
+        election: None,
+        stopped: up.iter().filter_map(stop).collect(),
+        unprotected: up.iter().filter(loses_replica).map(|it| it.name.clone()).collect(),
+    };
+    for node in real.nodes.keys().filter(|node| failing(**node).is_some()) {
+        twin.cut_power(*node).await;
+    }
+    leave_alone(&mut twin, real, &mut forecast).await?;
+    let has_majority = twin.has_majority().await;
+    let Some(left_alone) = twin.state().filter(|_| has_majority) else {
+        (forecast.master, forecast.election) = (None, None);
+        forecast.stopped.iter_mut().for_each(|it| it.obstacle = Some(obstacles::no_master()));
+        return Ok(forecast);
+    };
+    let mut by_hand = Vec::new();
+    for stopped in forecast.stopped.iter_mut().filter(|it| it.new_node.is_none()) {
+        let Some(instance) = real.instance_by_name(&stopped.name) else { continue };
+        stopped.obstacle = obstacles::in_storage(real, instance, scenario);
+        if stopped.obstacle.is_none() {
+            stopped.obstacle = Some(obstacles::not_automatic(real, &left_alone, instance));
+            by_hand.push((instance.as_ref(), stopped));
+        }
+    }
+    if !by_hand.is_empty() {
+        act_as_operator(&mut twin, (real, &left_alone), scenario, by_hand).await?;
+    }
+    Ok(forecast)
+}
+
+/// Notes the master, and when each instance runs again.
+async fn leave_alone(
+    twin: &mut Twin,
+    real: &ClusterState,
+    forecast: &mut Forecast,
+) -> Result<(), DaemonError> {
+    let begun = Instant::now();
+    let since = || Millis(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX));
+    let is_automatic = real.cluster.as_ref().is_some_and(|it| it.settings.auto_failover);
+    let may_move = |it: &Stopped| {
+        let instance = real.instance_by_name(&it.name);
+        is_automatic
+            && it.after.is_none()
+            && instance.is_some_and(|it| real.why_it_stays(it).is_none())
+    };
+    while begun.elapsed() < if forecast.stopped.iter().any(may_move) { ALONE } else { ELECTION } {
+        twin.tick().await?;
+        let state = twin.state();
+        let master = state.as_ref().and_then(|state| state.nodes.get(&state.master?));
+        forecast.master = master.map(|node| node.name.clone());
+        let Some(state) = state.as_ref() else { continue };
+        if state.master != real.master && forecast.election.is_none() {
+            forecast.election = Some(since());
+        }
+        let has_moved = |it: &&mut Stopped| {
+            it.after.is_none() && home(state, it).is_some_and(|node| node != it.node)
+        };
+        let moved: Vec<&mut Stopped> = forecast.stopped.iter_mut().filter(has_moved).collect();
+        if moved.is_empty() {
+            continue;
+        }
+        let running =
+            twin.around.guests.running().await.map_err(DaemonError::part("list guests"))?;
+        for it in moved {
+            let (id, node) = (state.instance_names.get(&it.name), home(state, it));
+            let world = node.as_ref().map(|node| world_name(node.as_str()));
+            let mut guests = running.iter().filter(|guest| Some(&guest.instance) == id);
+            if guests.any(|guest| guest.executes && Some(&guest.node) == world.as_ref()) {
+                (it.new_node, it.after) = (node, Some(since()));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn home(state: &ClusterState, stopped: &Stopped) -> Option<NodeName> {
+    let instance = state.instance_by_name(&stopped.name)?;
+    Some(state.nodes.get(&instance.primary)?.name.clone())
+}
+
+/// Marks the nodes offline, and fails each instance over: the largest first, to the emptiest node.
+async fn act_as_operator(
+    twin: &mut Twin,
+    (real, now): (&ClusterState, &ClusterState),
+    scenario: &Scenario,
+    mut instances: Vec<(&Instance, &mut Stopped)>,
+) -> Result<(), DaemonError> {
+    let online =
+        scenario.failing.iter().filter(|it| now.node_by_name(it).is_some_and(|it| !it.offline));
+    let offline = |name: &NodeName| {
+        let op = NodeSetParams::new(name.clone());
+        NodeSetParams { offline: Some(true), force: true, auto_promote: true, ..op }.into()
+    };
+    let marked = twin.run(online.map(offline).collect(), PATIENCE).await?;
+    if let Some(fault) = marked.into_iter().find_map(Result::err) {
+        instances.iter_mut().for_each(|(_, it)| it.obstacle = Some(obstacles::refused(&fault)));
+        return Ok(());
+    }
+    let defaults = real.cluster.as_ref().map(|it| it.beparams.clone()).unwrap_or_default();
+    let memory = |instance: &Instance| i64::from(instance.beparams.over(&defaults).maxmem);
+    let takers = real.nodes.values().filter(|node| {
+        node.vm_capable
+            && !node.offline
+            && !node.is_closed()
+            && !scenario.failing.contains(&node.name)
+    });
+    let free = |name| scenario.free_memory.get(name).map_or(0, |it| it.0.cast_signed());
+    let mut free: BTreeMap<NodeUuid, i64> = takers.map(|it| (it.uuid, free(&it.name))).collect();
+    for moved in now.instances.values() {
+        if real.instance_by_name(&moved.name).is_some_and(|it| it.primary != moved.primary) {
+            free.entry(moved.primary).and_modify(|free| *free -= memory(moved));
+        }
+    }
+    instances
+        .sort_by_key(|(instance, _)| (instance.secondary.is_none(), Reverse(memory(instance))));
+    let (mut ops, mut tried) = (Vec::new(), Vec::new());
+    for (instance, stopped) in instances {
+        let group = real.group_of(instance.primary);
+        let nearby = free.iter().filter(|(node, _)| real.group_of(**node) == group);
+        let emptiest = nearby.max_by_key(|(_, free)| **free).map(|(node, _)| *node);
+        let Some(target) = instance.secondary.or(emptiest).and_then(|it| real.nodes.get(&it))
+        else {
+            stopped.obstacle = Some(obstacles::no_node());
+            continue;
+        };
+        free.entry(target.uuid).and_modify(|free| *free -= memory(instance));
+        ops.push(failover(instance, &target.name).into());
+        tried.push((stopped, target.name.clone()));
+    }
+    for ((stopped, target), end) in tried.into_iter().zip(twin.run(ops, PATIENCE).await?) {
+        match end {
+            Ok(()) => stopped.new_node = Some(target),
+            Err(fault) => stopped.obstacle = Some(obstacles::refused(&fault)),
+        }
+    }
+    Ok(())
+}
+
+fn failover(instance: &Instance, target: &NodeName) -> InstanceFailover {
+    InstanceFailover {
+        instance_name: instance.name.clone(),
+        shutdown_timeout: SHUTDOWN_TIMEOUT,
+        ignore_consistency: false,
+        target_node: instance.secondary.is_none().then(|| target.clone()),
+        iallocator: None,
+        ignore_ipolicy: true,
+    }
+}

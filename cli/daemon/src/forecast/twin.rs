@@ -1,0 +1,328 @@
+//! A simulated copy of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_commands::tools::Scenario;
+use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LEVEL};
+use gantry_link::sim::SimConfig;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
+use gantry_model::job_filters::JobFilter;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::{NewJob, SubmitJobs, cluster_path};
+use gantry_model::objects::{
+    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup,
+};
+use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpRequest};
+use gantry_model::params::HypervisorKind;
+use gantry_model::tags::Tagged;
+use gantry_model::units::{MiB, Timestamp};
+use gantry_store::{KeptLog, Leadership, Snapshot, Store};
+use gantry_wire::RequestId;
+use tokio::time::{Instant, sleep};
+
+use crate::error::DaemonError;
+use crate::simulated::{Machine, MachineNumber, OOB_PROGRAM, Surroundings};
+
+/// The same question gets the same answer.
+const SEED: u64 = 1;
+
+/// Between two looks, in simulated time; the precision of the times in the result.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// How long, in simulated time, anything may take that must happen.
+const SOON: Duration = Duration::from_secs(600);
+
+/// Jobs at once; the queue holds, and remembers, some thousand.
+const BATCH: usize = 1_000;
+
+/// The simulated clocks begin later than this.
+const LONG_AGO: Timestamp = Timestamp(0);
+
+pub(super) struct Twin {
+    pub(super) around: Surroundings,
+    machines: Vec<Machine>,
+}
+
+fn broken(what: &str) -> DaemonError {
+    DaemonError::Input(format!("in the simulation, {what}; please report this as a bug"))
+}
+
+impl Twin {
+    /// Only the groups of the failing nodes get their instances: no failover leaves a group.
+    pub(super) async fn of(kept: &KeptLog, scenario: &Scenario) -> Result<Self, DaemonError> {
+        let real = &kept.state;
+        let (Some(cluster), Some(master)) = (&real.cluster, real.master) else {
+            return Err(DaemonError::Input("the state has no cluster".to_owned()));
+        };
+        let failing = scenario.failing.iter().filter_map(|name| real.node_by_name(name));
+        let groups: BTreeSet<_> = failing.map(|node| node.group).collect();
+        let instances = groups.iter().flat_map(|group| real.instances_in(*group));
+        let instances: Vec<&Instance> = instances.map(AsRef::as_ref).collect();
+        let around = Surroundings::new(SEED, cluster.candidate_pool_size, SimConfig::default());
+        let mut twin = Self { around, machines: Vec::new() };
+        twin.add_machines(real, master, scenario, &instances);
+        twin.start(kept, cluster).await?;
+        let creations = instances.iter().map(|it| creation(real, it, scenario).into()).collect();
+        if let Some(fault) = twin.run(creations, SOON).await?.into_iter().find_map(Result::err) {
+            return Err(DaemonError::Refused { attempted: "copy an instance", fault });
+        }
+        twin.adopt_settings(real, cluster).await?;
+        Ok(twin)
+    }
+
+    /// The master comes first. Each has as much free memory as its original once the guests run.
+    fn add_machines(
+        &mut self,
+        real: &ClusterState,
+        master: NodeUuid,
+        scenario: &Scenario,
+        instances: &[&Instance],
+    ) {
+        let defaults = real.cluster.as_ref().map(|it| it.beparams.clone()).unwrap_or_default();
+        let mut used: BTreeMap<NodeUuid, u64> = BTreeMap::new();
+        for instance in instances.iter().filter(|it| it.admin_state == AdminState::Up) {
+            *used.entry(instance.primary).or_default() +=
+                u64::from(instance.beparams.over(&defaults).maxmem);
+        }
+        let mut nodes: Vec<&Arc<Node>> = real.nodes.values().collect();
+        nodes.sort_by_key(|node| node.uuid != master);
+        for (number, node) in (1..).map(MachineNumber).zip(nodes) {
+            let mut machine =
+                Machine::new(number, node.uuid, node.name.clone(), master, &self.around);
+            let free = scenario.free_memory.get(&node.name).copied().unwrap_or_default();
+            let bytes = (free.0 + used.get(&node.uuid).copied().unwrap_or_default()) << 20;
+            machine.resources.memory_available_bytes = bytes;
+            machine.resources.memory_total_bytes = bytes + (1 << 30);
+            self.machines.push(machine);
+        }
+    }
+
+    /// At first only the real voters are candidates, so that the same nodes vote.
+    async fn start(&mut self, kept: &KeptLog, real: &Cluster) -> Result<(), DaemonError> {
+        let state = &kept.state;
+        let node = |machine: &Machine| {
+            let real = &state.nodes[&machine.node];
+            let address = self.around.network.addr(machine.id()).to_string();
+            let oob = state.oob_program(real).map(|_| ("oob_program".into(), OOB_PROGRAM.into()));
+            Node {
+                master_candidate: kept.voters.contains(&real.uuid) && !real.witness,
+                master_capable: real.master_capable,
+                vm_capable: real.vm_capable,
+                witness: real.witness,
+                ndparams: oob.into_iter().collect(),
+                ..Node::new(real.uuid, real.name.clone(), address, real.group, LONG_AGO)
+            }
+        };
+        let mut nodes: Vec<Node> = self.machines.iter().map(node).collect();
+        let first = nodes.remove(0);
+        let group = |real: &Arc<NodeGroup>| NodeGroup::new(real.uuid, real.name.clone(), LONG_AGO);
+        let cluster = Cluster {
+            enabled_hypervisors: vec![HypervisorKind::Fake],
+            enabled_disk_templates: [
+                DiskTemplate::Fake,
+                DiskTemplate::FakeMirrored,
+                DiskTemplate::Diskless,
+            ]
+            .into(),
+            beparams: real.beparams.clone(),
+            candidate_pool_size: real.candidate_pool_size,
+            max_running_jobs: real.max_running_jobs,
+            ..Cluster::new(real.uuid, real.name.clone(), LONG_AGO)
+        };
+        let others = state.groups.values().filter(|it| it.uuid != first.group);
+        let mut deltas: Vec<_> = others.map(|it| ConfigDelta::GroupAdd(group(it).into())).collect();
+        deltas.extend(nodes.into_iter().map(|node| ConfigDelta::NodeAdd(node.into())));
+        let (master, group) = (first.uuid, group(&state.groups[&first.group]));
+        let entry = InitCluster { cluster, group, node: first, level: STATE_LEVEL };
+        let platform = self.machines[0].platform(&self.around);
+        self.machines[0].log_parts().bootstrap(master, &platform, entry).await?;
+        self.boot(0).await?;
+        self.machines[0].settle().await;
+        self.change(deltas).await?;
+        for at in 1..self.machines.len() {
+            self.boot(at).await?;
+        }
+        let has_voters = |twin: &Self| {
+            twin.store().is_some_and(|store| store.members().voters == [kept.voters.clone()])
+        };
+        match self.until(SOON, has_voters).await? {
+            true => Ok(()),
+            false => Err(DaemonError::Input("the voting nodes are changing; try again".into())),
+        }
+    }
+
+    /// What would have kept the instances from being created.
+    async fn adopt_settings(
+        &mut self,
+        state: &ClusterState,
+        real: &Cluster,
+    ) -> Result<(), DaemonError> {
+        let own = self.state().ok_or_else(|| broken("there is no master"))?;
+        let mut cluster =
+            Cluster::clone(own.cluster.as_ref().ok_or_else(|| broken("there is no cluster"))?);
+        cluster.settings.auto_failover = real.settings.auto_failover;
+        cluster.settings.queue_drained = real.settings.queue_drained;
+        let mut deltas =
+            vec![ConfigDelta::ClusterSet { expected: cluster.serial, cluster: cluster.into() }];
+        for node in state.nodes.values().filter(|it| own.nodes[&it.uuid].role() != it.role()) {
+            let change = NodeChange::role(node.role()).into();
+            deltas.push(ConfigDelta::NodeChange { node: node.uuid, expected: None, change });
+        }
+        let filter =
+            |it: &Arc<JobFilter>| JobFilter { watermark: own.last_job, ..JobFilter::clone(it) };
+        deltas.extend(state.filters.values().map(|it| ConfigDelta::FilterSet(filter(it).into())));
+        for node in state.nodes.values().filter(|node| node.is_in_maintenance()) {
+            let (object, add) = (Tagged::Node(node.uuid), vec![Node::IN_MAINTENANCE.to_owned()]);
+            deltas.push(ConfigDelta::Tags { object, add, remove: Vec::new() });
+        }
+        self.change(deltas).await?;
+        for node in state.nodes.values().filter(|node| node.offline) {
+            self.cut_power(node.uuid).await;
+        }
+        // The other candidates get the log, and all nodes report their memory.
+        self.until(Duration::from_secs(15), |_| false).await.map(drop)
+    }
+
+    async fn change(&self, deltas: Vec<ConfigDelta>) -> Result<(), DaemonError> {
+        let store = self.store().ok_or_else(|| broken("there is no master"))?;
+        let command = Command::Config { reign: store.snapshot().reign, deltas };
+        let attempted = "copy the configuration";
+        match store.propose(command, SOON).await.map_err(DaemonError::part(attempted))?.applied {
+            Applied::Refused(fault) => Err(DaemonError::Refused { attempted, fault }),
+            _ => Ok(()),
+        }
+    }
+
+    async fn boot(&mut self, at: usize) -> Result<(), DaemonError> {
+        self.machines[at].crash();
+        // The tasks of the old boot go when they are polled next.
+        sleep(Duration::from_millis(1)).await;
+        let holders = self.machines.iter().filter(|it| it.holds_log).map(Machine::id);
+        let holders: Vec<_> = holders.collect();
+        self.machines[at].boot(&self.around, None, &holders).await
+    }
+
+    pub(super) async fn cut_power(&mut self, node: NodeUuid) {
+        if let Some(machine) = self.machines.iter_mut().find(|machine| machine.node == node) {
+            machine.crash();
+            self.around.management.switch_off(machine.name.as_str()).await;
+        }
+    }
+
+    fn master(&self) -> Option<&Machine> {
+        let leads = |store: &Store| {
+            *store.leadership().borrow() == Leadership::Leader
+                && store.snapshot().master == Some(store.node())
+        };
+        self.machines.iter().find(|machine| machine.store().is_some_and(leads))
+    }
+
+    fn store(&self) -> Option<&Store> {
+        self.master()?.store()
+    }
+
+    /// `None` while there is no master.
+    pub(super) fn state(&self) -> Option<Snapshot> {
+        self.store().map(Store::snapshot)
+    }
+
+    /// A master that has lost its majority does not step down, but it can do nothing.
+    pub(super) async fn has_majority(&self) -> bool {
+        match self.store() {
+            Some(store) => store.read_index(Duration::from_secs(5)).await.is_ok(),
+            None => false,
+        }
+    }
+
+    /// Lets a moment pass. Daemons that get the log or give it up restart, as real ones do.
+    pub(super) async fn tick(&mut self) -> Result<(), DaemonError> {
+        for at in 0..self.machines.len() {
+            if !self.machines[at].is_down() && self.machines[at].must_change() {
+                self.machines[at].change();
+                self.boot(at).await?;
+            }
+        }
+        sleep(LOOK).await;
+        Ok(())
+    }
+
+    /// Whether the condition came true within `time`.
+    async fn until(
+        &mut self,
+        time: Duration,
+        holds: impl Fn(&Self) -> bool,
+    ) -> Result<bool, DaemonError> {
+        let until = Instant::now() + time;
+        while !holds(self) {
+            if Instant::now() >= until {
+                return Ok(false);
+            }
+            self.tick().await?;
+        }
+        Ok(true)
+    }
+
+    /// Runs each opcode as a job, and says how it has ended within `time`.
+    pub(super) async fn run(
+        &mut self,
+        ops: Vec<OpRequest>,
+        time: Duration,
+    ) -> Result<Vec<Result<(), Fault>>, DaemonError> {
+        let mut ends = Vec::new();
+        for batch in ops.chunks(BATCH) {
+            let running = self.master().and_then(|master| master.running.as_ref());
+            let system = running.ok_or_else(|| broken("there is no master"))?.assembly.system();
+            let request = RequestId(system.platform().random_uuid());
+            let jobs = batch.iter().map(|op| NewJob { ops: vec![op.clone()] }).collect();
+            let asked = system
+                .actor_ref::<SubmitJobs>(cluster_path())
+                .ask(SubmitJobs { request, jobs }, SOON);
+            let jobs = asked.await.map_err(DaemonError::part("submit jobs"))?;
+            let jobs = jobs.unwrap_or_else(|fault| vec![Err(fault); batch.len()]);
+            let have_ended =
+                |state: Snapshot| jobs.iter().flatten().all(|it| !state.unfinished.contains(it));
+            self.until(time, |twin| twin.state().is_some_and(have_ended)).await?;
+            let state = self.state().ok_or_else(|| broken("there is no master"))?;
+            ends.extend(jobs.into_iter().map(|job| {
+                match state.jobs.get(&job?) {
+                    Some(job) if job.status() == JobStatus::Success => Ok(()),
+                    job => Err(job
+                        .and_then(|job| job.ops.iter().find_map(|op| op.fault.clone()))
+                        .unwrap_or_else(|| {
+                            Fault::new(
+                                FaultCode::WrongState,
+                                "its job does not run; a filter may pause it",
+                            )
+                        })),
+                }
+            }));
+        }
+        Ok(ends)
+    }
+}
+
+/// An instance that can go where the real one can.
+fn creation(real: &ClusterState, instance: &Instance, scenario: &Scenario) -> InstanceCreate {
+    let name = |node: NodeUuid| real.nodes.get(&node).map(|node| node.name.clone());
+    let secondary = instance.secondary.filter(|_| !scenario.degraded.contains(&instance.name));
+    let template = match secondary {
+        Some(_) => DiskTemplate::FakeMirrored,
+        None if instance.disk_template.is_everywhere() => DiskTemplate::Diskless,
+        None => DiskTemplate::Fake,
+    };
+    let disk = DiskRequest { size: MiB(1), ..DiskRequest::default() };
+    InstanceCreate {
+        pnode: name(instance.primary),
+        snode: secondary.and_then(name),
+        disks: Vec::from_iter((template != DiskTemplate::Diskless).then_some(disk)),
+        beparams: instance.beparams.clone(),
+        os_type: Some("noop".to_owned()),
+        start: instance.admin_state == AdminState::Up,
+        ignore_ipolicy: true,
+        ..InstanceCreate::new(instance.name.clone(), template)
+    }
+}

@@ -1,0 +1,101 @@
+//! What the administrator's tools need done on this machine.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_commands::machine::MachineError;
+use gantry_commands::tools::{Forecast, Scenario, Tools};
+use gantry_engine::state::{ClusterState, STATE_LEVELS};
+use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
+use gantry_model::hooks::HOOKS_TIME;
+use gantry_model::objects::DetachedDisk;
+use gantry_node::{ScriptDirectories, Scripts as _};
+use gantry_store::KeptLog;
+use gantry_wire::ErrorChain;
+use serde_json::{Map, Value, json};
+
+use crate::error::DaemonError;
+use crate::machine::{LocalMachine, refused};
+
+/// It waits for the lock of /etc/group, for 15 seconds at most.
+const GROUPADD_TIME: Duration = Duration::from_secs(30);
+
+pub(crate) fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
+    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
+}
+
+impl Tools for LocalMachine {
+    fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
+        let kept = read_state(state).map_err(refused("read the configuration"))?;
+        Ok(without_secrets(&kept.state))
+    }
+
+    fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
+        Box::pin(async {
+            crate::forecast::forecast(scenario).await.map_err(refused("simulate the cluster"))
+        })
+    }
+
+    fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let state_dir = std::path::absolute(&state_dir).unwrap_or(state_dir);
+            let (scripts, mut failures) = (ScriptDirectories::of(&state_dir), Vec::new());
+            for script in scripts.find("watcher") {
+                let command = Command::new(&script.path).timeout(HOOKS_TIME.into());
+                if let Err(error) = scripts.run(command).await {
+                    let error = ErrorChain(&error);
+                    failures.push(format!("The watcher hook {} failed: {error}", script.name));
+                }
+            }
+            failures
+        })
+    }
+
+    fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
+        let creating = async move {
+            if accounts::group_named(name).map_err(DaemonError::part("look it up"))?.is_some() {
+                return Ok(false);
+            }
+            let command = Command::new("/usr/sbin/groupadd").args(["--system", name]);
+            let created = RealRunner.run(command.timeout(GROUPADD_TIME)).await;
+            created.map(|_| true).map_err(DaemonError::part("run groupadd"))
+        };
+        Box::pin(async { creating.await.map_err(refused("create a group")) })
+    }
+
+    fn virtual_cluster<'a>(
+        &'a self,
+        directory: PathBuf,
+        n_nodes: usize,
+        say: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, Result<(), MachineError>> {
+        Box::pin(async move {
+            let made = crate::demo::virtual_cluster(&directory, n_nodes, say).await;
+            made.map_err(refused("set up the virtual cluster"))
+        })
+    }
+}
+
+/// Only what a reader of the cluster may see too.
+fn without_secrets(state: &ClusterState) -> Value {
+    let by = |key: &str, objects: &mut dyn Iterator<Item = Value>| -> Map<String, Value> {
+        let named = |it: Value| Some((it.pointer(key)?.as_str()?.to_owned(), it));
+        objects.filter_map(named).collect()
+    };
+    let disk = |disk: &DetachedDisk| {
+        let mut shown = disk.clone();
+        shown.disk.location.redact();
+        json!(shown)
+    };
+    json!({
+        "cluster": state.cluster,
+        "master": state.master,
+        "groups": by("/name", &mut state.groups.values().map(|it| json!(it))),
+        "nodes": by("/name", &mut state.nodes.values().map(|it| json!(it))),
+        "instances": by("/name", &mut state.instances.values().map(|it| json!(it.redacted()))),
+        "networks": by("/name", &mut state.networks.values().map(|it| json!(it))),
+        "filters": by("/uuid", &mut state.filters.values().map(|it| json!(it))),
+        "disks": by("/disk/uuid", &mut state.detached.values().map(|it| disk(it))),
+    })
+}

@@ -1,0 +1,151 @@
+//! `maintain` and `upgrade` take real daemons out of service, and continue after a problem.
+
+use std::os::unix::fs::MetadataExt as _;
+
+use crate::rig::{Cluster, GANTRY, Launch, eventually, path};
+
+/// `shared` can migrate and `local` cannot; both run on node 2.
+fn with_guests(cluster: Cluster) -> Cluster {
+    let cluster = cluster.sharing_fakes();
+    cluster.line("cluster modify --enabled-hypervisors fake");
+    for (name, template) in [("shared", "sharedfile"), ("local", "file")] {
+        let options = "-s 4M -B memory=32 --no-nics -o noop --no-install -n node2.t";
+        cluster.line(&format!("instance add -t {template} {options} {name}"));
+        cluster.line(&format!("instance startup {name}"));
+    }
+    cluster
+}
+
+fn maintain(command: &str) -> [&str; 6] {
+    ["cluster", "maintain", "-f", "--stop-instances", "--", command]
+}
+
+fn assert_all_is_as_before(cluster: &Cluster) {
+    let instances = cluster.line("instance list --no-headers --separator=: -o name,pnode,status");
+    assert_eq!(instances, "local:node2.t:running\nshared:node2.t:running\n");
+    assert_eq!(cluster.gantry(&["cluster", "search-tags", "gantry:"]).stdout, "");
+}
+
+#[test]
+fn each_node_is_empty_while_its_command_runs_and_only_a_failed_one_is_repeated() {
+    let cluster = with_guests(Cluster::of_voters(3));
+    let refused = cluster.gantry(&["cluster", "maintain", "-f", "true"]);
+    assert!(refused.failure(1).contains("cannot migrate: local"), "{refused}");
+    let (log, broken) = (cluster.place.join("log"), cluster.place.join("broken-node3.t"));
+    std::fs::write(&broken, "").expect("written");
+    let command = format!(
+        "echo $GANTRY_NODE $($GANTRY_PROGRAM local list | grep -c running) >>{} && \
+         ! ls {}$GANTRY_NODE",
+        path(&log),
+        path(&cluster.place.join("broken-"))
+    );
+    let stopped = cluster.gantry(&maintain(&command));
+    assert!(
+        stopped.failure(1).contains("node3.t: the command ended with exit code 1"),
+        "{stopped}"
+    );
+    let other = cluster.gantry(&maintain("true"));
+    assert!(other.failure(1).contains("is unfinished on node1.t"), "{other}");
+    std::fs::remove_file(broken).expect("removed");
+    let finished = cluster.gantry(&maintain(&command));
+    finished.success();
+    let log = std::fs::read_to_string(log).expect("written");
+    let mut runs: Vec<&str> = log.lines().collect();
+    // The order depends on who is the master.
+    runs.sort_unstable();
+    assert_eq!(runs, ["node1.t 0", "node2.t 0", "node3.t 0", "node3.t 0"]);
+    assert_all_is_as_before(&cluster);
+}
+
+#[test]
+fn a_command_runs_once_although_its_client_and_its_daemon_are_killed() {
+    let mut cluster = with_guests(Cluster::of(2));
+    let (log, go) = (cluster.place.join("log"), cluster.place.join("go"));
+    let command = format!(
+        "echo $GANTRY_NODE >>{}; until [ -e {} ]; do sleep 0.1; done",
+        path(&log),
+        path(&go)
+    );
+    let mut client = cluster.spawn(1, &maintain(&command));
+    eventually("the command runs", || log.exists().then_some(()));
+    client.kill();
+    cluster.kill(2);
+    cluster.start(2);
+    cluster.wait_for_reports();
+    let aborted = cluster.gantry(&["cluster", "maintain", "--abort"]);
+    assert!(aborted.failure(1).contains("the command has not ended"), "{aborted}");
+    cluster.line("instance add -t diskless -B memory=32 --no-nics -o noop new");
+    assert_eq!(cluster.line("instance list --no-headers -o pnode new").trim(), "node1.t");
+    cluster.line("instance remove -f new");
+    std::fs::write(go, "").expect("written");
+    cluster.gantry(&maintain(&command)).success();
+    assert_eq!(std::fs::read_to_string(log).expect("written"), "node2.t\nnode1.t\n");
+    assert_all_is_as_before(&cluster);
+}
+
+#[test]
+fn two_clients_at_once_run_the_command_once() {
+    let cluster = Cluster::of(2);
+    let (log, go) = (cluster.place.join("log"), cluster.place.join("go"));
+    let command =
+        format!("echo ran >>{}; until [ -e {} ]; do sleep 0.1; done", path(&log), path(&go));
+    let words = ["cluster", "maintain", "-f", "-n", "node2.t", "--", &command];
+    let clients = [cluster.spawn(1, &words), cluster.spawn(1, &words)];
+    eventually("both wait for the command", || {
+        clients
+            .iter()
+            .all(|it| it.stdout().contains("Running") || !it.stderr().is_empty())
+            .then_some(())
+    });
+    std::fs::write(go, "").expect("written");
+    // One of them may find that the other has removed the tags.
+    drop(clients.map(|client| client.finish()));
+    assert_eq!(std::fs::read_to_string(log).expect("written"), "ran\n");
+}
+
+#[test]
+fn an_abort_brings_the_guests_back() {
+    let cluster = with_guests(Cluster::of(2));
+    cluster.gantry(&maintain("false")).failure(1);
+    assert!(cluster.line("cluster verify -I ENODEN1").contains("1 node(s) in maintenance"));
+    cluster.line("cluster maintain --abort");
+    assert_all_is_as_before(&cluster);
+}
+
+// covers: C32 S173 P84
+#[test]
+fn an_upgrade_restarts_each_daemon_with_the_installed_program_while_a_job_runs() {
+    let mut cluster = with_guests(Cluster::of_voters(3));
+    let (installed, new) = (cluster.place.join("gantry"), cluster.place.join("new"));
+    std::fs::copy(GANTRY, &installed).expect("copied");
+    for node in 1..=3 {
+        cluster.stop(node);
+        cluster.start_as(node, &Launch { program: Some(installed.clone()), ..Launch::default() });
+    }
+    cluster.wait_for_reports();
+    let job =
+        cluster.json(&["debug", "delay", "--submit", "--no-locks", "3600"])["job"].to_string();
+    std::fs::copy(GANTRY, &new).and_then(|_| std::fs::rename(new, &installed)).expect("replaced");
+    let upgraded = cluster.line("cluster upgrade -f");
+    for node in 1..=3 {
+        let running = std::fs::metadata(format!("/proc/{}/exe", cluster.daemon_pid(node)));
+        let inodes = [running, installed.metadata()].map(|it| it.expect("it exists").ino());
+        assert_eq!(inodes[0], inodes[1], "{upgraded}");
+    }
+    assert_eq!(cluster.line(&format!("job list --no-headers -o status {job}")).trim(), "running");
+    assert_all_is_as_before(&cluster);
+}
+
+// covers: S181 V61
+#[test]
+fn an_offline_former_voter_that_returns_loses_its_guests_if_that_is_wanted() {
+    let mut cluster = with_guests(Cluster::of_voters(3));
+    cluster.kill(2);
+    cluster.line("node modify -f --offline yes --auto-promote node2.t");
+    cluster.line("cluster modify --maintain-node-health yes");
+    cluster.start(2);
+    eventually("its guests are gone", || {
+        let guests = cluster.gantry_on(2, &["local", "list"]);
+        (guests.is_success() && !guests.stdout.contains("running")).then_some(())
+    });
+}

@@ -1,0 +1,175 @@
+//! The administrator's tools against real daemons.
+
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::rig::{Cluster, Finished, Program, eventually, has_qemu, path};
+
+const SMALL: &str = "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
+
+fn script(file: &Path, text: &str) {
+    std::fs::create_dir_all(file.parent().expect("it has one")).expect("made");
+    std::fs::write(file, format!("#!/bin/sh\n{text}\n")).expect("written");
+    std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o755)).expect("allowed");
+}
+
+fn add(cluster: &Cluster, options: &str) {
+    cluster.line(&format!("instance add -H fake --no-nics -o noop {options}"));
+}
+
+fn skipped(burnt: &str) -> Vec<&str> {
+    burnt.lines().filter_map(|line| Some(line.split_once(": skipped")?.0)).collect()
+}
+
+// covers: C250 S243 S244
+#[test]
+fn burnin_takes_a_real_guest_through_all_phases_and_leaves_nothing() {
+    if !has_qemu() {
+        return;
+    }
+    let cluster = Cluster::of(2);
+    let options = format!("{SMALL} --shutdown-timeout 0 -O os-image={}", cluster.image());
+    let burnt = cluster.line(&format!("cluster burnin -t sharedfile {options} --rename other one"));
+    let expected = [
+        "- Replacing disks on the same nodes",
+        "- Changing the secondary node",
+        "- Moving",
+        "- Adding and removing an interface",
+    ];
+    assert_eq!(skipped(&burnt), expected);
+    assert_eq!(cluster.line("backup list --no-headers"), "");
+    cluster.assert_nothing_left();
+}
+
+#[test]
+fn burnin_replaces_the_replicas_of_instances_in_parallel() {
+    let cluster = Cluster::of(3).sharing_fakes();
+    let template = "fake-mirrored";
+    cluster.line(&format!(
+        "cluster modify --enabled-disk-templates {template} --ipolicy-disk-templates {template}"
+    ));
+    let burnt =
+        cluster.line(&format!("cluster burnin -p -H fake -t {template} -o noop {SMALL} a b"));
+    assert!(burnt.contains("- Changing the secondary node\n"), "{burnt}");
+    cluster.assert_nothing_left();
+}
+
+#[test]
+fn burnin_refuses_a_name_that_is_in_use() {
+    let cluster = Cluster::of_one();
+    add(&cluster, "-t fake -s 4M web1.t");
+    let refused = cluster.gantry(&["cluster", "burnin", "-t", "fake", "-o", "noop", "new", "web1"]);
+    assert!(refused.failure(1).contains("named web1.t"), "{refused}");
+    cluster.wait_status("web1.t", "running");
+}
+
+/// Of each instance that stops its name, whether it restarts automatically, and its new node.
+fn fates(cluster: &Cluster, nodes: &[&str]) -> Vec<Value> {
+    let result = cluster.json(&[&["simulate"], nodes].concat());
+    let stopped = result["forecast"]["stopped"].as_array().expect("a list");
+    stopped.iter().map(|it| json!([it["name"], it["after_ms"].is_u64(), it["new_node"]])).collect()
+}
+
+// covers: S231
+#[test]
+fn a_forecast_follows_the_storage_the_voters_and_the_settings() {
+    let cluster = Cluster::of_voters(3).sharing_fakes();
+    let templates = "fake,fake-mirrored,diskless";
+    cluster.line(&format!(
+        "cluster modify --enabled-disk-templates {templates} --ipolicy-disk-templates {templates}"
+    ));
+    // Like a guest of another cluster, it votes and hosts nothing.
+    cluster.line("node modify -f --vm-capable no node3.t");
+    add(&cluster, "-t fake -s 4M -n node1.t local");
+    add(&cluster, "-t fake-mirrored -s 4M -n node1.t:node2.t mirrored");
+    add(&cluster, "-t diskless -n node1.t shared");
+    let expected = |is_automatic| {
+        let moved = |name| json!([name, is_automatic, "node2.t"]);
+        [json!(["local", false, null]), moved("mirrored"), moved("shared")]
+    };
+    assert_eq!(fates(&cluster, &["node1.t"]), expected(false));
+    cluster.line("node modify --node-parameters oob_program=/bin/true node1.t");
+    cluster.line("cluster modify --auto-failover yes");
+    assert_eq!(fates(&cluster, &["node1.t"]), expected(true));
+    assert!(cluster.line("simulate node1.t node3.t").contains("The cluster has no master"));
+    assert!(cluster.instances().iter().all(|(_, status)| status == "running"));
+}
+
+// covers: C255 S245 S246
+#[test]
+fn a_sanitized_configuration_has_neither_names_nor_secrets() {
+    let cluster = Cluster::of_one();
+    let private = "--os-parameters-private password=hunter2";
+    add(&cluster, &format!("-t file -s 4M --no-install --tags for:node1.t {private} payroll.corp"));
+    let plain = cluster.line("state sanitize --no-randomization -");
+    let sanitized = cluster.line("state sanitize -");
+    for word in ["payroll", "node1.t", "cluster.t", "noop"] {
+        assert!(plain.contains(word) && !sanitized.contains(word), "{word}: {sanitized}");
+    }
+    assert!(plain.contains("password") && !plain.contains("hunter2"), "{plain}");
+}
+
+// covers: C253 S242
+#[test]
+fn the_shell_browses_a_stopped_cluster_and_removes_nothing_unasked() {
+    let mut cluster = Cluster::of_one();
+    add(&cluster, "-t fake -s 4M web1.t");
+    let typed = |cluster: &Cluster, lines: &str| -> Finished {
+        let input = cluster.place.join("typed");
+        std::fs::write(&input, lines).expect("written");
+        cluster.spawn_with(1, &["state", "shell"], Some(&input)).finish()
+    };
+    assert!(typed(&cluster, "rm /instances/web1.t\ny\n").failure(1).contains("Not confirmed"));
+    cluster.stop(1);
+    let browsed = typed(&cluster, "cd instances\nls\ncd web1.t/disks/0\ncat size\ncd ..\npwd\n");
+    assert_eq!(browsed.success(), "web1.t/\n4\n/instances/web1.t/disks\n");
+}
+
+// covers: C239 V60 V62 V67 V69 X211
+#[test]
+fn the_watcher_command_runs_hooks_and_respects_the_pause() {
+    let cluster = Cluster::of_one();
+    add(&cluster, "-t fake -s 4M web1.t");
+    let ran = cluster.place.join("ran");
+    script(
+        &cluster.node(1).state_dir.join("hooks/watcher/10-note"),
+        &format!("touch {}", path(&ran)),
+    );
+    cluster.line("cluster watcher pause 1h");
+    cluster.line("instance shutdown --no-remember web1.t");
+    cluster.wait_status("web1.t", "ERROR_down");
+    assert_eq!(cluster.line("local watcher"), "");
+    assert!(!ran.exists());
+    assert_eq!(cluster.line("local watcher --ignore-pause --job-age 0"), "");
+    assert!(ran.exists());
+    cluster.wait_status("web1.t", "running");
+    let jobs = cluster.line("job list --no-headers -o summary");
+    assert!(jobs.contains("GROUP_VERIFY_DISKS") && !jobs.contains("CREATE"), "{jobs}");
+    cluster.run(&["local", "watcher", "--state-dir", "/nowhere"]).success();
+}
+
+// covers: C268
+#[test]
+fn a_virtual_cluster_is_stopped_and_started_by_its_scripts() {
+    let cluster = Cluster::made();
+    let dir = cluster.place.join("v");
+    cluster.run(&["debug", "vcluster-setup", "-c", "2", path(&dir)]).success();
+    let run = |name: &str| {
+        let words = [OsString::from(dir.join(name))];
+        Program::start(&cluster.place, &words, &[], None).finish().success().to_owned()
+    };
+    run("stop-all");
+    assert_eq!(run("status-all"), "node1 is stopped\nnode2 is stopped\n");
+    run("start-all");
+    let state_dir = dir.join("node1");
+    eventually("it answers", || {
+        cluster
+            .run(&["cluster", "verify", "--state-dir", path(&state_dir)])
+            .is_success()
+            .then_some(())
+    });
+    run("stop-all");
+}
