@@ -3,7 +3,6 @@
 use std::sync::Mutex;
 
 use futures_util::FutureExt;
-use gantry_link::identity::LEAF_LIFETIME_DAYS;
 use gantry_model::errors::FaultCode;
 use gantry_runtime::simulate;
 
@@ -11,17 +10,20 @@ use super::*;
 
 const DAY_S: u64 = 24 * 3600;
 
+/// A real certificate lives for a year, in which a daemon wakes up more than a million times.
+const LIFETIME_DAYS: u64 = 9;
+
 fn lifetime(from_unix_s: u64) -> CertificateLifetime {
     CertificateLifetime {
         not_before_unix_s: from_unix_s,
-        not_after_unix_s: from_unix_s + LEAF_LIFETIME_DAYS * DAY_S,
+        not_after_unix_s: from_unix_s + LIFETIME_DAYS * DAY_S,
     }
 }
 
 #[test]
 fn a_certificate_is_due_after_two_thirds_of_its_life_or_when_another_authority_signs() {
     let lifetime = lifetime(1_000);
-    let two_thirds = 1_000 + LEAF_LIFETIME_DAYS * DAY_S / 3 * 2;
+    let two_thirds = 1_000 + LIFETIME_DAYS * DAY_S / 3 * 2;
     assert_eq!(Due::of(lifetime, true, two_thirds - 1), Due::No);
     assert_eq!(Due::of(lifetime, true, two_thirds), Due::Age);
     assert_eq!(Due::of(lifetime, false, 1_000), Due::Authority);
@@ -93,14 +95,14 @@ fn days(days: u64) -> Duration {
 }
 
 #[test]
-fn a_node_renews_in_time_for_years() {
+fn a_node_renews_in_time_again_and_again() {
     simulate(async {
         let node = Node::new();
         let begun = node.now();
-        node.run_for(&Notify::new(), days(3 * LEAF_LIFETIME_DAYS)).await;
+        node.run_for(&Notify::new(), days(3 * LIFETIME_DAYS)).await;
         let renewed_at = node.see(|state| state.renewed_at.clone());
-        assert_eq!(renewed_at.len(), 4, "each after two thirds of a year: {renewed_at:?}");
-        let due = LEAF_LIFETIME_DAYS * DAY_S / 3 * 2;
+        assert_eq!(renewed_at.len(), 4, "each after two thirds of its life: {renewed_at:?}");
+        let due = LIFETIME_DAYS * DAY_S / 3 * 2;
         let first = renewed_at[0] - begun;
         assert!((due..=due + LOOK_INTERVAL.as_secs()).contains(&first), "{first}");
     });
@@ -110,13 +112,13 @@ fn a_node_renews_in_time_for_years() {
 fn a_node_without_a_master_asks_again_and_again_but_not_often() {
     simulate(async {
         let node = Node::new();
-        let back = node.now() + LEAF_LIFETIME_DAYS * DAY_S - DAY_S;
+        let back = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
         node.see(|state| state.away_until = back);
-        node.run_for(&Notify::new(), days(LEAF_LIFETIME_DAYS)).await;
+        node.run_for(&Notify::new(), days(LIFETIME_DAYS)).await;
         let (looks, renewed_at) = node.see(|state| (state.looks, state.renewed_at.clone()));
         assert_eq!(renewed_at.len(), 1, "on the last day");
         assert!(renewed_at[0] < back + RETRY_MAX.as_secs(), "soon after the master was back");
-        let most = LEAF_LIFETIME_DAYS * DAY_S / (RETRY_MAX.as_secs() * 8 / 10) + 100;
+        let most = LIFETIME_DAYS * DAY_S / (RETRY_MAX.as_secs() * 8 / 10) + 100;
         assert!(looks <= most, "{looks} looks, at most {most}");
     });
 }
@@ -138,13 +140,13 @@ fn a_nudge_makes_it_look_at_once() {
 fn a_nudge_that_comes_too_early_is_not_followed_by_a_long_pause() {
     simulate(async {
         let (node, nudge) = (Node::new(), Notify::new());
-        let back = node.now() + LEAF_LIFETIME_DAYS * DAY_S - DAY_S;
+        let back = node.now() + LIFETIME_DAYS * DAY_S - DAY_S;
         node.see(|state| state.away_until = back);
         let too_early = async {
             tokio::time::sleep(Duration::from_secs(back - node.now() - 1)).await;
             nudge.notify_one();
         };
-        tokio::join!(node.run_for(&nudge, days(LEAF_LIFETIME_DAYS)), too_early);
+        tokio::join!(node.run_for(&nudge, days(LIFETIME_DAYS)), too_early);
         let renewed_at = node.see(|state| state.renewed_at[0]);
         assert!(renewed_at <= back + 4 * RETRY_FIRST.as_secs().max(1), "{}", renewed_at - back);
     });

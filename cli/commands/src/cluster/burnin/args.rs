@@ -39,9 +39,9 @@ pub(crate) struct Args {
     #[arg(short = 't', long, value_name = "NAME", default_value = "drbd",
         value_parser = parse_template)]
     pub(super) disk_template: DiskTemplate,
-    /// Provider of disks with the template ext
-    #[arg(long, value_name = "NAME")]
-    pub(super) provider: Option<String>,
+    /// For the template ext: provider=NAME and its parameters
+    #[arg(short = 'e', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    pub(super) ext_params: Option<KeyValuesArgument>,
     /// Size of each disk
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', default_value = "1G",
         value_parser = size_argument)]

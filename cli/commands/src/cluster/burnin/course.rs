@@ -65,11 +65,11 @@ fn check_arguments(args: &Args) -> Result<(), CommandError> {
     if args.memory().0 > args.memory().1 {
         return refuse("--minmem-size must not be larger than --maxmem-size");
     }
-    match (args.disk_template, &args.provider) {
+    match (args.disk_template, &args.ext_params) {
         (DiskTemplate::Blockdev, _) => refuse("disks of template blockdev cannot be created"),
-        (DiskTemplate::Ext, None) => refuse("the template ext needs --provider"),
+        (DiskTemplate::Ext, None) => refuse("the template ext needs --ext-params provider=NAME"),
         (DiskTemplate::Ext, Some(_)) | (_, None) => Ok(()),
-        (_, Some(_)) => refuse("--provider is only for the template ext"),
+        (_, Some(_)) => refuse("--ext-params is only for the template ext"),
     }
 }
 
@@ -78,6 +78,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let given = args.hypervisor_parameters.as_ref();
     let given = given.map(|(name, pairs)| hypervisor_overrides(name, pairs)).transpose()?;
     let osparams = json!(os_parameters(args.os_parameters.as_ref())?);
+    let ext_params = json!(os_parameters(args.ext_params.as_ref())?);
     let client = ctx.client().await?;
     let cluster = client.cluster().await?.cluster;
     let default = cluster.enabled_hypervisors.first().copied();
@@ -105,7 +106,7 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     }
     let hvparams = json!(given.as_ref().map(GivenParams::from).unwrap_or_default());
     let is_routed = cluster.nicparams.mode == NicMode::Routed;
-    Ok(Setup { args, nodes, hypervisor, hvparams, osparams, is_routed })
+    Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
 
 /// The instances and the exports that have one of our names. A short name counts too, because an

@@ -18,6 +18,7 @@ pub(super) struct Setup {
     pub(super) hypervisor: HypervisorKind,
     pub(super) hvparams: Value,
     pub(super) osparams: Value,
+    pub(super) ext_params: Value,
     /// Routed interfaces need an address each.
     pub(super) is_routed: bool,
 }
@@ -138,9 +139,9 @@ impl Setup {
     }
 
     fn disk(&self, size: MiB) -> Value {
-        match &self.args.provider {
-            Some(provider) => json!({ "size": size, "ext_params": { "provider": provider } }),
-            None => json!({ "size": size }),
+        match self.template() {
+            DiskTemplate::Ext => json!({ "size": size, "ext_params": self.ext_params }),
+            _ => json!({ "size": size }),
         }
     }
 
