@@ -315,7 +315,7 @@ impl Setup {
         self.has_disks()?;
         only_if(!self.is_container(), "a container has one disk")?;
         let size = self.args.disk_size.first().copied().unwrap_or_default();
-        self.add_device(it, "disks", &self.disk(size))
+        self.add_device(it, "disks", &json!({ "size": size }))
     }
 
     fn activate(&self, it: &Subject) -> Ops {
