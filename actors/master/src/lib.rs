@@ -15,6 +15,7 @@ mod job_actor;
 mod lock_actor;
 mod lock_waits;
 pub mod lu;
+mod merging;
 mod reign;
 mod requests;
 pub mod witness;

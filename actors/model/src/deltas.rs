@@ -17,7 +17,7 @@ use crate::names::{GroupName, InstanceName};
 use crate::objects::{
     Address, AdminState, Cluster, DetachedDisk, Disk, DiskTemplate, GroupSettings, Growth,
     Instance, JoinTokenRecord, MasterIpSettings, Network, Nic, NicParams, Node, NodeChange,
-    NodeGroup, OpenMigration,
+    NodeGroup, OpenMigration, Successor,
 };
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
@@ -31,6 +31,9 @@ use crate::units::{MiB, Millis};
 pub enum ConfigDelta {
     /// The cluster ends; nothing is accepted after it.
     ClusterDestroy,
+    /// The cluster is merged into another one; nothing is accepted after it. Refused while a job is
+    /// unfinished, and unless each instance is among these, with its last epoch.
+    ClusterHandOver { successor: Successor, epochs: Vec<(InstanceUuid, RunEpoch)> },
     /// A node is added. Refused if its name or id exists.
     NodeAdd(Box<Node>),
     /// A node is removed. Refused while an instance has something on it.

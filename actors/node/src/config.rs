@@ -212,6 +212,15 @@ pub trait Membership: Send + Sync + 'static {
     /// it changes nothing, and says how far it has come.
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>>;
 
+    /// Stops the node in a moment, joins the cluster of this token, and starts it again.
+    ///
+    /// # Errors
+    /// When it is no token, or nothing can restart this node.
+    fn move_to(&self, _token: &str) -> Result<(), Fault> {
+        let code = gantry_model::errors::FaultCode::WrongState;
+        Err(Fault::new(code, "this node has no daemon that could join another cluster"))
+    }
+
     /// The node has left, and whoever asked for it has been answered: the daemon is to stop.
     fn left(&self);
 }

@@ -190,6 +190,19 @@ impl NodeEnv {
         self.blocking(BlockingClass::Disk, name, JOURNAL_WAIT, work).await
     }
 
+    /// The same for work on one path, whose failure is a fault of the machine.
+    pub(crate) async fn on_path<T: Send + 'static>(
+        &self,
+        attempted: &'static str,
+        path: &std::path::Path,
+        work: impl FnOnce(&std::path::Path) -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, Fault> {
+        let path = path.to_owned();
+        let done = self.on_disk(attempted, move || work(&path)).await;
+        let done = done.map_err(|error| pool_fault(&error, attempted))?;
+        done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
+    }
+
     async fn blocking<T: Send + 'static>(
         &self,
         class: BlockingClass,

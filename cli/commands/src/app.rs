@@ -17,7 +17,6 @@ use crate::image::ImageCommand;
 use crate::instance::InstanceCommand;
 use crate::io::Io;
 use crate::job::JobCommand;
-use crate::later::comes_later;
 use crate::local::LocalCommand;
 use crate::lvmstrap::LvmstrapCommand;
 use crate::network::NetworkCommand;
@@ -451,14 +450,6 @@ fn name_no_text(usage: &str, args: &[OsString]) -> String {
     usage.replace(NO_TEXT, &format!("{} is not valid UTF-8", bad.join(", ")))
 }
 
-/// The command of Ganeti that was meant and comes later.
-fn later(program: Program, args: &[OsString]) -> Option<String> {
-    let words = args.iter().skip(1).filter_map(|word| word.to_str());
-    let noun = program.noun();
-    let words: Vec<&str> = noun.into_iter().chain(words).collect();
-    comes_later(&words)
-}
-
 /// Why arguments are no command, by the definition that they were read with.
 fn no_command(
     program: Program,
@@ -484,10 +475,7 @@ fn no_command(
         | ErrorKind::MissingSubcommand
         | ErrorKind::InvalidSubcommand => {
             let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
-            let wrong = match later(program, args).filter(|_| is_unknown) {
-                Some(name) => format!("error: Gantry does not have {name} yet\n"),
-                None => text(io.stderr_is_coloured()),
-            };
+            let wrong = text(io.stderr_is_coloured());
             match program.noun().is_some() {
                 false => NoCommand::NoSubcommand { wrong, list: String::new() },
                 true => NoCommand::NoSubcommand {

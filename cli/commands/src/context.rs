@@ -162,6 +162,20 @@ impl<'a> Context<'a> {
         std::mem::swap(&mut self.client, &mut other.client);
     }
 
+    /// A client of another cluster.
+    ///
+    /// # Errors
+    /// When it cannot be reached.
+    pub(crate) async fn client_of(
+        &mut self,
+        other: &mut Destination,
+    ) -> Result<Client, CommandError> {
+        self.swap_cluster(other);
+        let client = self.client().await;
+        self.swap_cluster(other);
+        client
+    }
+
     /// From now on the cluster is shown as it was before this change.
     ///
     /// # Errors

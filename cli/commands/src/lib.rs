@@ -29,7 +29,6 @@ mod instance;
 mod io;
 mod job;
 mod jobs;
-mod later;
 mod listing;
 mod local;
 mod lvmstrap;

@@ -66,7 +66,7 @@ pub const LINKS: &[Program] = Program::ALL.split_at(1).1;
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 34] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -93,6 +93,10 @@ impl Program {
         Self::Harep,
         Self::Tool("burnin", ["cluster", "burnin"]),
         Self::Tool("cfgshell", ["state", "shell"]),
+        Self::Tool("cluster-merge", ["cluster", "merge"]),
+        Self::Tool("daemon-util", ["local", "daemon-util"]),
+        Self::Tool("fmtjson", ["debug", "fmtjson"]),
+        Self::Tool("ganeti-listrunner", ["debug", "listrunner"]),
         Self::Tool("ganeti-watcher", ["local", "watcher"]),
         Self::Tool("sanitize-config", ["state", "sanitize"]),
         Self::Tool("users-setup", ["local", "users-setup"]),

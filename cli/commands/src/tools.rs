@@ -1,9 +1,10 @@
 //! What the administrator's tools need done by the daemon's code, given by the binary.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
+use gantry_model::ids::ClusterUuid;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::units::{MiB, Millis};
 use serde::Serialize;
@@ -26,6 +27,8 @@ pub struct Scenario {
     pub free_memory: BTreeMap<NodeName, MiB>,
     /// Instances whose secondary node lacks data.
     pub degraded: BTreeSet<InstanceName>,
+    /// Instances that are marked as up, but whose users have shut them down.
+    pub user_down: BTreeSet<InstanceName>,
 }
 
 /// What has happened in the simulation. Times count from the failure.
@@ -72,11 +75,24 @@ pub trait Tools {
     /// When it is no saved state of this version.
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError>;
 
+    /// The cluster for which a directory has a certificate.
+    ///
+    /// # Errors
+    /// When it has none for an administrator.
+    fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError>;
+
     /// Plays a failure through in a simulated copy of a cluster.
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>>;
 
     /// Runs the scripts in the hook directory `watcher`, and returns a line for each that fails.
     fn run_watcher_hooks(&self, state_dir: PathBuf) -> BoxFuture<'_, Vec<String>>;
+
+    /// Runs a program of this machine for the user, and returns its output.
+    fn run_program(
+        &self,
+        words: Vec<String>,
+        time: std::time::Duration,
+    ) -> BoxFuture<'_, Result<String, MachineError>>;
 
     /// Creates a group of this machine; false if it exists already.
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>>;

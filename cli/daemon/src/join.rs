@@ -20,9 +20,9 @@ use gantry_link::identity::{
 };
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{ClusterUuid, NodeUuid};
 use gantry_model::messages::{Join, Joined, cluster_path};
-use gantry_wire::{BootId, Envelope, Message};
+use gantry_wire::{BootId, Envelope, ErrorChain, Message};
 use tokio::time::Instant;
 
 use crate::error::DaemonError;
@@ -82,10 +82,8 @@ pub async fn join(
     state_dir.check_outside(&cluster.shared_file_storage_dir)?;
     let credentials = key.certified(chain).map_err(failed)?;
     check_node(&credentials, node)?;
-    if let Some(before) = before.filter(|before| before.node != node) {
-        // It was removed from the cluster, and this is a new one.
-        state_dir.destroy_keys()?;
-        state_dir.retire(before.cluster)?;
+    if let Some(before) = &before {
+        clear_out(state_dir, before, (cluster.uuid, node))?;
     }
     let trust = Trust::from_pem(LinkCluster(cluster.uuid.0), &cluster.ca_certificate);
     dir.save_trust(&vouched(trust.map_err(failed)?, token)?).map_err(failed)?;
@@ -112,6 +110,35 @@ pub async fn join(
     state_dir.write_storage_paths(&file)?;
     state_dir.save_node(&file)?;
     Ok(file)
+}
+
+/// Puts away what must not stay of the node that the directory belonged to before.
+fn clear_out(
+    state_dir: &StateDir,
+    before: &NodeFile,
+    (cluster, node): (ClusterUuid, NodeUuid),
+) -> Result<(), DaemonError> {
+    if before.node != node {
+        // It was removed from the cluster, and this is a new one.
+        state_dir.destroy_keys()?;
+        state_dir.retire(before.cluster)?;
+    } else if before.cluster != cluster {
+        // Its cluster was merged into this one. Disks, images and scripts stay.
+        state_dir.destroy_keys()?;
+        state_dir.put_journal_away(before.cluster)?;
+    }
+    Ok(())
+}
+
+/// Joins the cluster that this node's own was merged into. After a failure it starts as the node
+/// that it was, so the merge can reach it again.
+pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: String) {
+    match join(state_dir, token, (address, true)).await {
+        Ok(file) => tracing::info!(cluster = %file.cluster_name, "joined another cluster"),
+        Err(error) => {
+            tracing::error!(error = %ErrorChain(&error), "could not join the other cluster");
+        }
+    }
 }
 
 /// The authority of the token, and no other that the answer names. While the authority is being

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_link::identity::JoinToken;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, NodeUuid};
 use gantry_model::messages::{FollowMaster, LogHeld};
@@ -32,6 +33,8 @@ pub(crate) struct NodeMembership {
     pub(crate) keyring: Option<Arc<Keyring>>,
     /// Set when the daemon is to start anew, because the node is to hold the log, or no more.
     pub(crate) change: watch::Sender<bool>,
+    /// The token of the cluster that the node joins before it starts again.
+    pub(crate) next_cluster: watch::Sender<Option<JoinToken>>,
     /// One change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
@@ -53,6 +56,7 @@ impl NodeMembership {
             distrust: watch::Sender::new(file.distrust.clone()),
             keyring,
             change,
+            next_cluster: watch::Sender::new(None),
             changing: tokio::sync::Mutex::default(),
         }
     }
@@ -158,6 +162,15 @@ impl Membership for NodeMembership {
 
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
         self.follow(order).boxed()
+    }
+
+    fn move_to(&self, token: &str) -> Result<(), Fault> {
+        let token = token.parse().map_err(|error| {
+            Fault::from_error(FaultCode::WrongInput, "read the join token", &error)
+        })?;
+        self.next_cluster.send_replace(Some(token));
+        self.change.send_replace(true);
+        Ok(())
     }
 
     fn left(&self) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::durable::FileLock;
-use gantry_link::identity::ClusterUuid as LinkCluster;
+use gantry_link::identity::{ClusterUuid as LinkCluster, JoinToken};
 use gantry_link::local::LocalListener;
 use gantry_link::quic::{PeerLimits, QuicConfig, QuicLink};
 use gantry_link::{Link, PeerEvent};
@@ -79,7 +79,7 @@ pub enum Ending {
     Stopped,
     /// It left its cluster, or the cluster was destroyed.
     Left,
-    /// It is to hold the log from now on, or no more: start it again.
+    /// It has another role or another cluster: start it again.
     Changed,
 }
 
@@ -90,7 +90,8 @@ pub struct RunningNode {
     up: Up,
     left: watch::Receiver<bool>,
     changed: watch::Receiver<bool>,
-    _lock: FileLock,
+    next_cluster: watch::Receiver<Option<JoinToken>>,
+    lock: FileLock,
 }
 
 /// What a node has when it answers.
@@ -183,6 +184,7 @@ impl RunningNode {
             keyring.clone(),
             signals,
         );
+        let next_cluster = membership.next_cluster.subscribe();
         let log = LogParts::real(state_dir.log(), file.log_in_use);
         let parts = NodeParts {
             platform: platform.clone(),
@@ -200,7 +202,7 @@ impl RunningNode {
         match begun.connect(&mut assembly, &certificates, keyring).await {
             Ok(up) => {
                 let Begun { state_dir, .. } = begun;
-                Ok(Self { state_dir, assembly, up, left, changed, _lock: lock })
+                Ok(Self { state_dir, assembly, up, left, changed, next_cluster, lock })
             }
             Err(error) => {
                 // The next attempt needs the log and the address.
@@ -284,6 +286,11 @@ impl RunningNode {
         if ending == Ending::Left {
             let aside = self.state_dir.retire(self.up.file.cluster)?;
             tracing::info!(aside = %aside.display(), "left the cluster; its state was moved aside");
+        }
+        let token = self.next_cluster.borrow().clone();
+        if let Some(token) = token.filter(|_| ending == Ending::Changed) {
+            drop(self.lock);
+            crate::join::move_over(&self.state_dir, &token, self.up.file.address).await;
         }
         Ok(ending)
     }

@@ -459,6 +459,18 @@ impl StateDir {
         durable::remove(&journal).map_err(|source| self.failed("remove", &journal, source))
     }
 
+    /// Moves the journal aside: its reigns and job numbers mean nothing in another cluster.
+    ///
+    /// # Errors
+    /// When it cannot be moved.
+    pub fn put_journal_away(&self, cluster: ClusterUuid) -> Result<(), StateDirError> {
+        let (from, to) = (self.journal(), self.aside(cluster)?.join(gantry_node::JOURNAL_FILE));
+        if !from.exists() {
+            return Ok(());
+        }
+        durable::rename(&from, &to).map_err(|source| self.failed("move aside", &from, source))
+    }
+
     /// Whether there is a journal. It gets its name when it is made, so that none is empty.
     #[must_use]
     pub fn has_journal(&self) -> bool {

@@ -1,18 +1,20 @@
 //! What the administrator's tools need done on this machine.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_commands::machine::MachineError;
+use gantry_commands::machine::{MachineError, MachineErrorKind};
 use gantry_commands::tools::{Forecast, Scenario, Tools};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
+use gantry_link::identity::IdentityDir;
 use gantry_model::hooks::HOOKS_TIME;
+use gantry_model::ids::ClusterUuid;
 use gantry_model::objects::DetachedDisk;
 use gantry_node::{ScriptDirectories, Scripts as _};
 use gantry_store::KeptLog;
-use gantry_wire::ErrorChain;
+use gantry_wire::{ErrorChain, Role};
 use serde_json::{Map, Value, json};
 
 use crate::error::DaemonError;
@@ -29,6 +31,22 @@ impl Tools for LocalMachine {
     fn configuration(&self, state: &[u8]) -> Result<Value, MachineError> {
         let kept = read_state(state).map_err(refused("read the configuration"))?;
         Ok(without_secrets(&kept.state))
+    }
+
+    fn cluster_of_certificate(&self, directory: &Path) -> Result<ClusterUuid, MachineError> {
+        // Opening an identity directory would create it.
+        let load = || IdentityDir::open(directory)?.load_credentials(Role::Admin);
+        let found = directory.join(gantry_client::ADMIN_FILE).exists().then(load).transpose();
+        let found = found.map_err(DaemonError::part("read the certificate"));
+        let found = found.map_err(refused("find the other cluster"))?.flatten();
+        found.map(|it| ClusterUuid(it.name().cluster.0)).ok_or_else(|| MachineError {
+            kind: MachineErrorKind::WrongInput,
+            message: format!("{} has no administrator's certificate", directory.display()),
+            source: None,
+            hints: vec![
+                "run `gantry cluster issue-certificate --role admin` in the other cluster".into(),
+            ],
+        })
     }
 
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
@@ -49,6 +67,25 @@ impl Tools for LocalMachine {
                 }
             }
             failures
+        })
+    }
+
+    fn run_program(
+        &self,
+        words: Vec<String>,
+        time: Duration,
+    ) -> BoxFuture<'_, Result<String, MachineError>> {
+        Box::pin(async move {
+            let mut words = words.into_iter();
+            let command = Command::new(words.next().unwrap_or_default()).args(words);
+            let command = command.inherit_env(&["PATH", "HOME", "SSH_AUTH_SOCK"]).timeout(time);
+            let output = RealRunner.run(command).await.map_err(|error| MachineError {
+                kind: MachineErrorKind::Failed,
+                message: ErrorChain(&error).to_string(),
+                source: None,
+                hints: Vec::new(),
+            });
+            Ok(output?.text())
         })
     }
 

@@ -34,6 +34,7 @@ mod readding;
 mod reports;
 mod roles;
 mod scenario;
+mod sites;
 mod slow_disk;
 mod spread;
 mod submission;

@@ -14,14 +14,15 @@ use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
     CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HastenStop, HoldMasterIp,
-    InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, OpenDisplay, PauseWatcher,
-    PlanJob, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryDistrust, QueryFields,
-    QueryFlight, QueryGuestAddresses, QueryHealth, QueryHistory, QueryJobs, QueryLinks,
-    QueryLocalGuests, QueryLocks, QueryNews, QueryTable, QueryTrust, ReadConsole, ReadLocalConsole,
-    ReleaseLocks, ReleaseMasterIp, Report, ReportLocal, RunOnce, RunShell, SearchTags, StandDown,
-    StartLocally, StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteLocalConsole,
-    cluster_path, job_path, local_path, locks_path, master_ip_path,
+    ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HandOver, HastenStop,
+    HoldMasterIp, InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, Merge,
+    MoveToCluster, OpenDisplay, PauseWatcher, PlanJob, PutFile, QueryActors, QueryCertificates,
+    QueryCluster, QueryDistrust, QueryFields, QueryFlight, QueryGuestAddresses, QueryHealth,
+    QueryHistory, QueryHoldings, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryNews,
+    QueryTable, QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report,
+    ReportLocal, RunOnce, RunShell, SearchTags, StandDown, StartLocally, StopLocally, SubmitJobs,
+    TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path, job_path, local_path,
+    locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -121,7 +122,18 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<ReadLocalConsole>(&local_path()),
         entry::<WriteLocalConsole>(&local_path()),
     ];
-    all.into_iter().chain(messages_to_a_machine(cluster)).collect()
+    let more = messages_to_a_machine(cluster).into_iter().chain(messages_of_a_merge(cluster));
+    all.into_iter().chain(more).collect()
+}
+
+fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
+    let (to, node) = (cluster_path(), node_path(cluster.node(MachineNumber(2))));
+    [
+        entry::<QueryHoldings>(&to),
+        entry::<HandOver>(&to),
+        entry::<Merge>(&to),
+        entry::<MoveToCluster>(&node),
+    ]
 }
 
 /// What acts on a machine without a job.
@@ -382,6 +394,8 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("NETWORK_SET_PARAMS", json!({ "network_name": "net1", "gateway": "none" })),
         ("NODE_EVACUATE", json!({ "node_name": node, "mode": "all" })),
         ("NODE_MIGRATE", json!({ "node_name": node })),
+        ("TEST_JQUEUE", json!({ "log_messages": ["a"] })),
+        ("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } })),
         ("TEST_ALLOCATOR", json!({ "direction": "in", "mode": "allocate", "name": "web2" })),
     ]
 }

@@ -16,7 +16,7 @@ use gantry_daemon::simulated::world_name;
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
 
-/// What a node is called in the worlds of the fakes.
+/// The node's name in the fake hypervisor and storage.
 fn name_in_worlds(state: &ClusterState, node: NodeUuid) -> String {
     state.nodes.get(&node).map(|node| world_name(node.name.as_str())).unwrap_or_default()
 }

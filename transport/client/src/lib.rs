@@ -25,6 +25,7 @@ mod guest;
 mod in_process;
 mod issue;
 mod local;
+mod merge;
 mod past;
 mod past_master;
 mod patience;

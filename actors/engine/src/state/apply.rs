@@ -135,6 +135,10 @@ impl ClusterState {
         if self.destroyed {
             return Err(Fault::new(FaultCode::WrongState, "the cluster has been destroyed"));
         }
+        if let Some(successor) = &self.successor {
+            let text = format!("this cluster has been merged into cluster {}", successor.name);
+            return Err(Fault::new(FaultCode::WrongState, text));
+        }
         Ok(())
     }
 

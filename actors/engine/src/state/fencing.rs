@@ -83,7 +83,7 @@ impl Fencing {
         now: Timestamp,
     ) -> Vec<FencingEffect> {
         let wanted = state.cluster.as_ref().is_some_and(|c| c.settings.auto_failover);
-        if !wanted || state.destroyed {
+        if !wanted || state.has_ended() {
             self.silent.clear();
             return Vec::new();
         }

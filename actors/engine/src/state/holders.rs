@@ -164,9 +164,10 @@ impl ClusterState {
         voters.iter().filter(answers).find(|node| !stays && fits(node)).copied()
     }
 
-    /// As many as [`n_voters`] says. The leader stays, then who votes already, so that votes do not
-    /// wander. A witness comes last, and only one: it is there to make the number of candidates
-    /// odd. Who is to lead next votes, for that moment also as one too many.
+    /// As many as [`n_voters`] says. The leader stays. The node groups take turns, because a group
+    /// is often a rack or a site; within that order, who votes already comes first, so that votes
+    /// do not wander. A witness comes last, and only one: it is there to make the number of
+    /// candidates odd. Who is to lead next votes, for that moment also as one too many.
     fn wanted_voters(
         &self,
         (leader, next): (NodeUuid, Option<NodeUuid>),
@@ -189,6 +190,13 @@ impl ClusterState {
             others.filter(|node| **node != leader).partition(|node| self.is_witness(node));
         let mut ranked = vec![leader];
         ranked.extend(candidates);
+        let (mut n_ranked, mut turns) = (BTreeMap::new(), BTreeMap::new());
+        for node in &ranked {
+            let of_group = n_ranked.entry(self.group_of(*node)).or_insert(0);
+            *of_group += 1;
+            turns.insert(*node, *of_group);
+        }
+        ranked.sort_by_key(|node| turns[node]);
         ranked.extend(witnesses.first());
         ranked.truncate(n_voters(ranked.len()));
         let heir = next.filter(|next| votes(next) || may_vote(next));

@@ -72,7 +72,7 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::RepositoryName;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{
-    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup,
+    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
 };
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_model::trust::{ClusterTrust, SealedSecret, SecretName};
@@ -114,6 +114,8 @@ pub struct ClusterState {
     pub cluster: Option<Arc<Cluster>>,
     /// Whether it has been destroyed: nothing is accepted any more.
     pub destroyed: bool,
+    /// The cluster that this one was merged into: nothing is accepted any more.
+    pub successor: Option<Successor>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<GroupUuid, NodeGroup>"))]
     pub groups: OrdMap<GroupUuid, Arc<NodeGroup>>,
     #[cfg_attr(feature = "schema", schemars(with = "Map<NodeUuid, Node>"))]
@@ -187,6 +189,12 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
+    /// Whether it was destroyed or merged into another cluster.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        self.destroyed || self.successor.is_some()
+    }
+
     /// What last became of the guest of an instance, if it was ever seen.
     #[must_use]
     pub fn last_transition(&self, instance: InstanceUuid) -> Option<&Transition> {

@@ -34,7 +34,7 @@ impl Reconnecting {
         now: Timestamp,
     ) -> Vec<NewJob> {
         self.0.retain(|id, _| cut_off.contains(id));
-        if cut_off.is_empty() || state.destroyed || state.watcher_pause(now).is_some() {
+        if cut_off.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
         let (busy, mut jobs) = (busy(state), Vec::new());

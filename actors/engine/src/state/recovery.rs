@@ -64,6 +64,8 @@ impl ClusterState {
         // Nobody else holds the new log, and this program knows its own level.
         self.level = self.level.max(STATE_LEVEL);
         self.revision = revision;
+        // The way back from a merge whose new cluster was lost before it had added anything.
+        self.successor = None;
         self.master = Some(node);
         self.generation = next_generation(self.generation, at);
         self.trust_mut().key_is_known = true;

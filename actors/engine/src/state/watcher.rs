@@ -75,7 +75,7 @@ impl Watcher {
         for id in down {
             self.down.entry(*id).or_insert(now);
         }
-        if self.down.is_empty() || state.destroyed || state.watcher_pause(now).is_some() {
+        if self.down.is_empty() || state.has_ended() || state.watcher_pause(now).is_some() {
             return Vec::new();
         }
         let settled = self.down.iter().filter(|(_, since)| since.has_passed(SETTLED, now));

@@ -14,6 +14,7 @@ mod failover;
 mod health;
 mod join;
 mod level;
+mod merge;
 mod plan;
 mod queries;
 mod questions;
@@ -37,10 +38,11 @@ use gantry_model::jobs::{JobRecord, JobStatus, follow_ups};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
-    ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, Join,
-    MasterFailover, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
-    QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryJobs, QueryNews, QueryTable,
-    QueryTrust, Report, ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob, job_path,
+    ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, HandOver, Join,
+    MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
+    QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryNews,
+    QueryTable, QueryTrust, Report, ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob,
+    job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -252,6 +254,9 @@ impl Actor for ClusterActor {
             .on::<CancelJob>()
             .on::<ChangeJobPriority>()
             .on::<ChangeQueue>()
+            .on::<QueryHoldings>()
+            .on::<HandOver>()
+            .on::<Merge>()
             .on::<MasterFailover>()
             .on::<PauseWatcher>()
             .on::<ExportState>()

@@ -161,7 +161,7 @@ impl Keeper {
     /// Asks what must be known, and does the next thing; whether there was one.
     async fn look(&mut self) -> bool {
         let state = self.context.state();
-        if state.divergence().is_some() || state.destroyed {
+        if state.divergence().is_some() || state.has_ended() {
             return false;
         }
         if state.trust.key_is_known && self.keyed.is_none_or(|at| at.elapsed() >= KEY_AGAIN) {

@@ -30,7 +30,7 @@ mod parameters;
 mod processors;
 mod repository;
 #[cfg(test)]
-mod rig;
+pub(crate) mod rig;
 #[cfg(test)]
 mod samples;
 mod storage;
@@ -59,7 +59,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
-pub(crate) use self::node::{check_readd, check_terms};
+pub(crate) use self::node::{check_addresses, check_readd, check_terms};
 
 /// What an opcode means.
 pub trait LogicalUnit {

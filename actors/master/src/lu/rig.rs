@@ -37,9 +37,9 @@ use nodes::guest_of;
 pub(super) use walk::{all_steps, done, journal, stages};
 
 /// The time of every entry and of the facts.
-pub(super) const NOW: Timestamp = Timestamp(5_000_000);
+pub(crate) const NOW: Timestamp = Timestamp(5_000_000);
 
-pub(super) fn node_id(number: u8) -> NodeUuid {
+pub(crate) fn node_id(number: u8) -> NodeUuid {
     NodeUuid(Uuid::from_u128(0x10_00 + u128::from(number)))
 }
 
@@ -47,7 +47,7 @@ pub(super) fn node_name(number: u8) -> NodeName {
     NodeName::new(&format!("node{number}")).expect("valid")
 }
 
-pub(super) fn node(number: u8) -> Node {
+pub(crate) fn node(number: u8) -> Node {
     Node {
         master_candidate: number == 1,
         ..Node::new(
@@ -87,7 +87,7 @@ fn movable(report: gantry_model::report::GuestReport) -> Box<MovableGuest> {
 }
 
 /// `web1` on node 2, stopped, with two disks.
-pub(super) fn instance() -> Instance {
+pub(crate) fn instance() -> Instance {
     let disk = |index: u32| Disk {
         growth: None,
         uuid: DiskUuid(Uuid::from_u128(0x60_00 + u128::from(index))),
@@ -172,8 +172,8 @@ fn cluster() -> Cluster {
 
 /// Three nodes of which node 1 is the master, and what they say of themselves.
 #[derive(Clone, Debug)]
-pub(super) struct Rig {
-    pub(super) state: ClusterState,
+pub(crate) struct Rig {
+    pub(crate) state: ClusterState,
     pub(super) nodes: Nodes,
     pub(super) info: NodeInfo,
     pub(super) storage_free: MiB,
@@ -205,7 +205,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let info = NodeInfo {
             memory_total: MiB(4096),
             memory_free: MiB(2048),
@@ -299,7 +299,7 @@ impl Rig {
         self.state.apply(self.state.revision.next(), &Entry { at: NOW, command })
     }
 
-    pub(super) fn config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
+    pub(crate) fn config(&mut self, deltas: &[ConfigDelta]) -> Result<(), Fault> {
         let command = Command::Config { reign: self.state.reign, deltas: deltas.to_vec() };
         match self.apply(command) {
             Applied::Refused(fault) => Err(fault),

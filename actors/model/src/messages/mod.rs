@@ -6,6 +6,7 @@ mod events;
 mod inspect;
 mod local;
 mod locks;
+mod merge;
 mod node;
 mod shell;
 mod trust;
@@ -30,6 +31,10 @@ pub use local::{
     StopLocally, WriteLocalConsole,
 };
 pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
+pub use merge::{
+    HandOver, Holdings, MERGE_TAG, Merge, MergeReport, MergeTags, MoveToCluster, QueryHoldings,
+    SameGroups,
+};
 pub use node::{
     ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,
     HastenStop, HoldMasterIp, InstallReign, LogHeld, MasterHasChanged, OpenDisplay, OpenedDisplay,

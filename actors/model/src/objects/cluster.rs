@@ -104,6 +104,14 @@ impl Cluster {
     }
 }
 
+/// The cluster that takes over the nodes and instances of another one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Successor {
+    pub uuid: ClusterUuid,
+    pub name: ClusterName,
+}
+
 /// Longest life of a join token: a week. It is as good as a key to the cluster; one that lies
 /// around longer is an accident.
 pub const TOKEN_VALID_MAX: Millis = Millis(7 * 24 * 3600 * 1000);

@@ -17,7 +17,7 @@ mod snapshot;
 
 pub use crate::disks::{DiskLocation, DiskTemplate};
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
-pub use cluster::{Cluster, JoinTokenRecord, TOKEN_VALID_MAX};
+pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
 pub use defaults::Defaults;
 pub use disk::{
     DISKS_MAX, DetachedDisk, Disk, DiskMode, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX,

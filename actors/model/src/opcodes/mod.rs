@@ -67,7 +67,10 @@ pub use request::{
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
-pub use test::{AllocatorDirection, AllocatorMode, DELAY_MAX, TestAllocator, TestDelay};
+pub use test::{
+    AllocatorDirection, AllocatorMode, DELAY_MAX, TestAllocator, TestDelay, TestJqueue,
+    TestOsParams,
+};
 pub use verify::{
     ClusterRepairDiskSizes, ClusterVerify, ClusterVerifyConfig, ClusterVerifyDisks,
     ClusterVerifyGroup, GroupVerifyDisks,
@@ -399,6 +402,10 @@ opcodes! {
     TestDelay = "OP_TEST_DELAY", "test/delay";
     /// Shows what an allocator is asked, or what it answers.
     TestAllocator = "OP_TEST_ALLOCATOR", "test/allocator";
+    /// Writes given lines to its job's log.
+    TestJqueue = "OP_TEST_JQUEUE", "test/jqueue";
+    /// Shows that secret parameters arrive.
+    TestOsParams = "OP_TEST_OS_PARAMS", "test/os_params";
 
     @next {
         /// An opcode of the version after this one, for tests of clusters with both.

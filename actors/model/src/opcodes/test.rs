@@ -6,7 +6,7 @@ use super::declare::opcode;
 use super::{DiskRequest, EvacuationMode, NicRequest};
 use crate::names::{GroupName, InstanceName, NodeName};
 use crate::objects::DiskTemplate;
-use crate::params::HypervisorKind;
+use crate::params::{HypervisorKind, SecretParams};
 use crate::units::{Millis, Seconds};
 
 /// Longest delay: a day. Longer is a mistake in the unit; it would hold locks for weeks.
@@ -41,6 +41,24 @@ impl Default for TestDelay {
             no_locks: true,
             interruptible: false,
         }
+    }
+}
+
+opcode! {
+    /// Locks the master's node, writes lines to its job's log, and answers `true` (O68).
+    TestJqueue {
+        /// At most 100.
+        log_messages: Vec<String>,
+        /// Fail after the last line.
+        fail: bool,
+    }
+    only { notify_waitlock: false, notify_exec: false, }
+}
+
+opcode! {
+    /// Names the secret parameters that it was given; fails without any (O69).
+    TestOsParams {
+        osparams_secret: SecretParams as Secret,
     }
 }
 

@@ -13,6 +13,7 @@ mod inspect;
 mod instance;
 mod local;
 mod master_ip;
+mod moving;
 mod node;
 mod reports;
 mod run_once;

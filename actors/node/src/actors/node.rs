@@ -9,8 +9,9 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::Fact;
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{
-    ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, PutFile,
-    QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunOnce, RunShell, StallRow, StandDown,
+    ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, MoveToCluster,
+    PutFile, QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunOnce, RunShell, StallRow,
+    StandDown,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -184,6 +185,7 @@ impl Actor for NodeActor {
             .on::<QueryLinks>()
             .on::<RunShell>()
             .on::<RunOnce>()
+            .on::<MoveToCluster>()
             .on::<StandDown>()
             .on::<PutFile>()
     }

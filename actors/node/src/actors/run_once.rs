@@ -9,14 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{ProcessIdentity, durable};
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::Fault;
 use gantry_model::messages::{RunOnce, RunProgress, RunState};
 use gantry_model::node_calls::Ran;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::NodeActor;
 use super::shell::shell;
-use crate::env::{NodeEnv, pool_fault};
+use crate::env::NodeEnv;
+
+const ATTEMPTED: &str = "run the command";
 
 const RUNS: &str = "runs";
 /// The boot in which the run began.
@@ -51,7 +53,7 @@ async fn run_once(env: &NodeEnv, asked: RunOnce) -> Result<RunProgress, Fault> {
     let _turn = env.run_turn.lock().await;
     let dir = env.state_dir.join(RUNS).join(asked.run.to_string());
     if let Some(wanted) = asked.shell
-        && on_disk(env, &dir, begin).await?
+        && env.on_path(ATTEMPTED, &dir, begin).await?
     {
         tracing::info!(command = wanted.command, "starting a command for an administrator");
         let seconds = wanted.timeout.0.div_ceil(1000).max(1).to_string();
@@ -63,23 +65,12 @@ async fn run_once(env: &NodeEnv, asked: RunOnce) -> Result<RunProgress, Fault> {
                 let record = move |dir: &Path| {
                     durable::write(&dir.join(PROCESS), &serde_json::to_vec(&process)?)
                 };
-                on_disk(env, &dir, record).await?;
+                env.on_path(ATTEMPTED, &dir, record).await?;
             }
             Err(error) => tracing::info!(%error, "the command is not running"),
         }
     }
-    on_disk(env, &dir, progress).await
-}
-
-async fn on_disk<T: Send + 'static>(
-    env: &NodeEnv,
-    dir: &Path,
-    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-) -> Result<T, Fault> {
-    let (attempted, dir) = ("run the command", dir.to_owned());
-    let done = env.on_disk(attempted, move || work(&dir)).await;
-    let done = done.map_err(|error| pool_fault(&error, attempted))?;
-    done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
+    env.on_path(ATTEMPTED, &dir, progress).await
 }
 
 fn this_boot() -> io::Result<String> {

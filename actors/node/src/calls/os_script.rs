@@ -214,7 +214,7 @@ async fn run(
     (paths, pipe): (&[PathBuf], Option<Pipe>),
 ) -> Result<(), Fault> {
     let (log, mut n_shown) = (log_of(call, env), 0);
-    on_log(env, &log, make_room).await?;
+    env.on_path(USE_LOG, &log, make_room).await?;
     let variables = variables(call, definition, (paths, pipe.as_ref()));
     let command = command(call, definition, &log).only_env(variables);
     let code = match call.script {
@@ -229,12 +229,12 @@ async fn run(
     if failure.is_some() {
         await_end(env, &log).await;
     }
-    on_log(env, &log, cut_to_limit).await?;
+    env.on_path(USE_LOG, &log, cut_to_limit).await?;
     let (script, os) = (call.script.as_str(), &call.os);
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
-            on_log(env, &log, gantry_host::durable::remove).await?;
+            env.on_path(USE_LOG, &log, gantry_host::durable::remove).await?;
         }
         return Ok(());
     };
@@ -250,7 +250,9 @@ async fn output(call: &InstanceRunOsScript, env: &NodeEnv, from: u64) -> (u64, V
     if hidden(call).names().next().is_some() {
         return (from, Vec::new());
     }
-    on_log(env, &log_of(call, env), move |log| tail(log, from)).await.unwrap_or((from, Vec::new()))
+    env.on_path(USE_LOG, &log_of(call, env), move |log| tail(log, from))
+        .await
+        .unwrap_or((from, Vec::new()))
 }
 
 /// Passes on the lines that follow the first `n_shown` bytes of its log.
@@ -274,16 +276,7 @@ fn how_it_failed(error: &CommandError) -> String {
     }
 }
 
-async fn on_log<T: Send + 'static>(
-    env: &NodeEnv,
-    log: &Path,
-    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-) -> Result<T, Fault> {
-    let (attempted, log) = ("use the log of an OS script", log.to_owned());
-    let done = env.on_disk(attempted, move || work(&log)).await;
-    let done = done.map_err(|error| pool_fault(&error, attempted))?;
-    done.map_err(|error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error))
-}
+const USE_LOG: &str = "use the log of an OS script";
 
 /// Reports progress while the script prints or writes to a disk. Returns why it must be killed.
 async fn watch(
@@ -303,7 +296,7 @@ async fn watch(
         let look = move |log: &Path| {
             Ok((log.metadata()?.len(), disks.iter().map(|it| writes(it)).collect::<Vec<_>>()))
         };
-        let now = on_log(env, log, look).await.ok();
+        let now = env.on_path(USE_LOG, log, look).await.ok();
         if now.as_ref().is_some_and(|(bytes, _)| *bytes > LOG_BYTES_MAX) {
             let why = format!("was killed, because it printed more than {LOG_BYTES_MAX} bytes");
             return (FaultCode::EnvironmentError, why);

@@ -18,7 +18,7 @@ pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examin
         return;
     }
     match list(env, checkup, found).await {
-        Ok(volumes) => compare(checkup, &volumes, found),
+        Ok(volumes) => compare(env.name.as_str(), checkup, &volumes, found),
         Err(error) => {
             let text = format!("the volumes cannot be listed: {}", ErrorChain(&error));
             found.problems.push(Problem::new(Code::NodeLvm, text, "try `lvs` there".to_owned()));
@@ -48,7 +48,7 @@ async fn list(
     groups.volumes().await
 }
 
-fn compare(checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {
+fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {
     let (mut there, mut broken) = (BTreeMap::new(), BTreeSet::new());
     for volume in volumes {
         there.insert((volume.group.as_str(), volume.name.as_str()), volume.size);
@@ -71,7 +71,10 @@ fn compare(checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination)
         }
     }
     for group in broken {
-        let fix = "if the device does not return, run `gnt-node repair-storage`".to_owned();
+        let fix = format!(
+            "if the device does not return, run `gnt-node repair-storage {node} lvm-vg {group}`, \
+             which lists the volumes that are lost"
+        );
         let text = format!("volume group {group} has volumes on a missing device");
         found.problems.push(Problem::new(Code::NodeLvm, text, fix));
     }
@@ -109,7 +112,12 @@ mod tests {
             partial: false,
         };
         let (volumes, mut found) = (Vec::from_iter(volumes.iter().map(report)), Default::default());
-        compare(&Checkup { pools, disks: vec![disk], ..Checkup::default() }, &volumes, &mut found);
+        compare(
+            "node1",
+            &Checkup { pools, disks: vec![disk], ..Checkup::default() },
+            &volumes,
+            &mut found,
+        );
         found
     }
 

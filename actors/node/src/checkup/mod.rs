@@ -119,12 +119,18 @@ async fn pools(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
             }
             (DiskTemplate::File, _) => (
                 Code::NodeFileStoragePathUnusable,
-                format!("make it a writable directory; see `ls -ld {pool}` there"),
+                format!("move away whatever else has that name, and run `install -d {pool}` there"),
             ),
             (DiskTemplate::SharedFile, _) => {
                 (Code::NodeSharedFileStoragePathUnusable, format!("run `mount {pool}` there"))
             }
-            _ => (Code::NodeLvm, format!("check `vgs {pool}` there; `lvmstrap` creates a group")),
+            _ => (
+                Code::NodeLvm,
+                format!(
+                    "if `pvs` shows its devices there, repair them; on a new node, run `lvmstrap \
+                     create --alldisks -g {pool}` there"
+                ),
+            ),
         };
         let text = format!("{pool} cannot hold disks: {}", ErrorChain(&error));
         let problem = Problem::new(code, text, fix);

@@ -17,6 +17,7 @@ mod maintain;
 mod master_failover;
 mod master_ip;
 mod master_ping;
+mod merge;
 mod modify;
 mod queue;
 mod redist_conf;
@@ -65,6 +66,7 @@ pub(crate) enum ClusterCommand {
     Copyfile(copyfile::Args),
     Maintain(maintain::Args),
     Upgrade(upgrade::Args),
+    Merge(merge::Args),
     Burnin(Box<burnin::Args>),
     Epo(epo::Args),
     IssueCertificate(issue_certificate::Args),
@@ -106,6 +108,7 @@ impl ClusterCommand {
             Self::Copyfile(args) => copyfile::run(ctx, args).await,
             Self::Maintain(args) => maintain::run(ctx, args).await,
             Self::Upgrade(args) => upgrade::run(ctx, args).await,
+            Self::Merge(args) => merge::run(ctx, args).await,
             Self::Burnin(args) => burnin::run(ctx, *args).await,
             Self::Epo(args) => epo::run(ctx, args).await,
             Self::Watcher(args) => watcher::run(ctx, args).await,

@@ -85,7 +85,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     // Versions differ until the end, and a restart needs no spare memory.
     let ignored = [args.ignore_errors, vec![Code::NodeVersion, Code::NodeN1]].concat();
     let work = Work {
-        steps: vec![Step { command, reboots: false }],
+        steps: vec![Step { command, title: "Restarting the daemon", reboots: false }],
         program,
         guests: Guests::Stay,
         n_parallel: 1,

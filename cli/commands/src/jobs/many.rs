@@ -30,8 +30,22 @@ pub(crate) async fn run_many(
     options: SubmitArgs,
     several: bool,
 ) -> Result<(), CommandError> {
+    let jobs = requests.into_iter().map(|(name, op)| (name, vec![op])).collect();
+    run_named(ctx, jobs, options, several).await
+}
+
+/// The same for jobs of several opcodes.
+///
+/// # Errors
+/// The same.
+pub(crate) async fn run_named(
+    ctx: &mut Context<'_>,
+    requests: Vec<(String, Vec<OpRequest>)>,
+    options: SubmitArgs,
+    several: bool,
+) -> Result<(), CommandError> {
     let (names, jobs): (Vec<String>, Vec<NewJob>) =
-        requests.into_iter().map(|(name, op)| (name, NewJob { ops: vec![op] })).unzip();
+        requests.into_iter().map(|(name, ops)| (name, NewJob { ops })).unzip();
     if options.plan {
         return show_plans(ctx, jobs).await;
     }

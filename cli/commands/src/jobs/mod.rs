@@ -7,7 +7,7 @@ pub(crate) mod progress;
 mod status_line;
 
 pub(crate) use many::{
-    Submitted, end_many, follow_submitted, run_many, run_quietly, run_with_follow_ups,
+    Submitted, end_many, follow_submitted, run_many, run_named, run_quietly, run_with_follow_ups,
 };
 pub(crate) use one::{run_job, run_modify, run_one, run_query};
 pub(crate) use plan::change_line;

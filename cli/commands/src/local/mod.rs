@@ -1,6 +1,7 @@
 //! `gantry local`: one machine, past the master.
 
 mod console;
+mod daemon_util;
 mod guests;
 mod list;
 mod start;
@@ -19,6 +20,7 @@ pub(crate) enum LocalCommand {
     Start(start::Args),
     Console(console::Args),
     Watcher(watcher::Args),
+    DaemonUtil(daemon_util::Args),
     UsersSetup(users_setup::Args),
 }
 
@@ -35,6 +37,7 @@ impl LocalCommand {
             Self::Start(args) => start::run(ctx, args).await,
             Self::Console(args) => console::run(ctx, args).await,
             Self::Watcher(args) => watcher::run(ctx, args).await,
+            Self::DaemonUtil(args) => daemon_util::run(ctx, args).await,
             Self::UsersSetup(args) => users_setup::run(ctx, args).await,
         }
     }

@@ -1,5 +1,7 @@
 //! `gantry local watcher`, `ganeti-watcher` (C239, V60 to V69, X211)
 
+use std::path::PathBuf;
+
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{
@@ -23,8 +25,9 @@ const WATCHER: &str = "gnt:watcher";
 ///
 /// The master restarts instances, reconnects replicas and archives jobs without this command. It
 /// adds the scripts in the hook directory `watcher`; on the master it also activates disks that are
-/// inactive, and archives jobs of the given age. It prints nothing unless something is wrong, and
-/// does nothing while the watcher is paused or on a machine that is in no cluster.
+/// inactive, archives jobs of the given age, and writes a status file. It prints nothing unless
+/// something is wrong, and does nothing while the watcher is paused or on a machine that is in no
+/// cluster.
 ///
 /// Example: gantry local watcher --job-age 2h
 #[derive(Clone, Debug, clap::Args)]
@@ -45,6 +48,10 @@ pub(crate) struct Args {
     /// Skip instances that jobs are using when it looks for inactive disks
     #[arg(long)]
     no_strict: bool,
+    /// File for the name and status of each instance [default: instance-status in the state
+    /// directory]
+    #[arg(long, value_name = "FILE")]
+    status_file: Option<PathBuf>,
     /// Ignored: it has no child processes
     #[arg(long, alias = "no-wait-children")]
     wait_children: bool,
@@ -74,12 +81,21 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Ok(());
     }
     client.auto_archive(Some(args.job_age)).await?;
+    write_status(ctx, args.status_file.clone()).await?;
     let groups = groups(ctx, &info, &args).await?;
     let mut ops = if is_paused { starts(ctx, &groups).await? } else { Vec::new() };
     if !args.no_verify_disks {
         ops.extend(activations(ctx, groups, !args.no_strict).await?);
     }
     submit_and_wait(ctx, ops).await.map(drop)
+}
+
+/// One line for each instance, as in Ganeti (S179).
+async fn write_status(ctx: &mut Context<'_>, file: Option<PathBuf>) -> Result<(), CommandError> {
+    let table = ctx.client().await?.query(Resource::Instance, &["name", "status"], &[]).await?;
+    let lines = records(&table).map(|row| format!("{} {}\n", row.text("name"), row.text("status")));
+    let file = file.unwrap_or_else(|| ctx.state_dir().join("instance-status"));
+    crate::state::save(&file, lines.collect::<String>().as_bytes())
 }
 
 async fn groups(

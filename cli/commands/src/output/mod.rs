@@ -10,3 +10,15 @@ pub mod python;
 mod roman;
 pub mod table;
 pub mod time;
+
+/// Most objects that a sentence names.
+const NAMED_MAX: usize = 10;
+
+/// Names for a sentence: the first few, and how many more there are.
+pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.into_iter().collect();
+    match names.split_at(names.len().min(NAMED_MAX)) {
+        (named, []) => named.join(", "),
+        (named, more) => format!("{} and {} more", named.join(", "), more.len()),
+    }
+}

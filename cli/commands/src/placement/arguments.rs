@@ -136,15 +136,9 @@ impl MoveArgs {
         preparation.exclusion_tags = self.exclusion_tags.clone();
     }
 
-    /// `may_copy`: whether the cluster can copy disks to other nodes.
-    pub(super) fn options(
-        &self,
-        enough: &EnoughArgs,
-        restricted: bool,
-        may_copy: bool,
-    ) -> BalanceOptions {
+    pub(super) fn options(&self, enough: &EnoughArgs, restricted: bool) -> BalanceOptions {
         BalanceOptions {
-            disk_moves: may_copy && !self.no_disk_moves,
+            disk_moves: !self.no_disk_moves,
             instance_moves: !self.no_instance_moves,
             restricted_migration: restricted,
             ignore_soft_errors: self.ignore_soft_errors,

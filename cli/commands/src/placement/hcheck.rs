@@ -121,7 +121,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let mut document =
         json!({"is_healthy": !needs_rebalance, "groups": objects(&cluster, &before)});
     if simulate || for_scripts {
-        let options = args.moves.options(&args.enough, false, !args.source.is_own());
+        let options = args.moves.options(&args.enough, false);
         let layout = if simulate { rebalanced(&cluster, layout, &options) } else { layout };
         let after = report.count(&cluster, &layout);
         document["groups_after_rebalancing"] = objects(&cluster, &after);

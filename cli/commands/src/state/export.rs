@@ -123,7 +123,7 @@ async fn state(ctx: &mut Context<'_>) -> Result<Vec<u8>, CommandError> {
     Ok(document)
 }
 
-pub(super) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
+pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CommandError> {
     write(path, bytes).map_err(|error| {
         let text = format!("Cannot write {}: {error}", path.display());
         CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))

@@ -6,6 +6,8 @@ mod recover;
 mod sanitize;
 mod shell;
 
+pub(crate) use export::save;
+
 use crate::context::Context;
 use crate::error::CommandError;
 

@@ -9,14 +9,12 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::output::listed;
 use crate::output::table::{Column, format_table};
 use crate::placement::complete_info;
 use crate::reached::NodesArgs;
 use crate::records::records;
 use crate::tools::{Forecast, Obstacle, Scenario, Stopped};
-
-/// Most instances that a sentence names.
-const NAMED_MAX: usize = 10;
 
 /// Show what would happen if nodes failed now
 ///
@@ -51,15 +49,17 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ctx.warn(&format!("Note: {name} does not answer, so it counts as failed too"))?;
         }
     }
-    let table = client.query(Resource::Instance, &["name", "disk_health"], &[]).await?;
+    let table = client.query(Resource::Instance, &["name", "disk_health", "status"], &[]).await?;
     let lacks_data = ["secondary-failed", "disconnected", "standalone", "syncing"];
     let degraded = records(&table).filter(|row| lacks_data.contains(&&*row.text("disk_health")));
     let degraded = degraded.filter_map(|row| InstanceName::new(&row.text("name")).ok()).collect();
+    let user_down = records(&table).filter(|row| row.text("status") == "USER_down");
+    let user_down = user_down.filter_map(|row| InstanceName::new(&row.text("name")).ok()).collect();
     let (state, machine) = (client.export_state().await?, ctx.machine.clone());
     if ctx.io.stderr_is_terminal {
         ctx.show_status("Simulating ...")?;
     }
-    let scenario = Scenario { state, failing: failing.clone(), free_memory, degraded };
+    let scenario = Scenario { state, failing: failing.clone(), free_memory, degraded, user_down };
     let forecast = machine.forecast(scenario).await?;
     if ctx.json() {
         ctx.set_document(json!({ "failing": failing, "forecast": forecast }));
@@ -68,14 +68,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let verb = if failing.len() == 1 { "fails" } else { "fail" };
     ctx.say(&format!("If {} {verb} now:", listed(failing.iter().map(NodeName::as_str))))?;
     report(&forecast).iter().try_for_each(|line| ctx.say(line))
-}
-
-fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    let names: Vec<&str> = names.into_iter().collect();
-    match names.split_at(names.len().min(NAMED_MAX)) {
-        (named, []) => named.join(", "),
-        (named, more) => format!("{} and {} more", named.join(", "), more.len()),
-    }
 }
 
 fn seconds(time: Millis) -> String {

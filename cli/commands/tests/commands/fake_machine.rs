@@ -61,6 +61,10 @@ impl Tools for FakeMachine {
         Ok(json!({ "cluster": { "name": "cluster.example" } }))
     }
 
+    fn cluster_of_certificate(&self, _directory: &Path) -> Result<ClusterUuid, MachineError> {
+        Ok(ClusterUuid(Uuid::from_u128(0xea57)))
+    }
+
     fn forecast(&self, scenario: Scenario) -> BoxFuture<'_, Result<Forecast, MachineError>> {
         let (stopped, unprotected) = (Vec::new(), Vec::new());
         let forecast = Forecast { master: None, election: None, stopped, unprotected };
@@ -69,6 +73,14 @@ impl Tools for FakeMachine {
 
     fn run_watcher_hooks(&self, _state_dir: PathBuf) -> BoxFuture<'_, Vec<String>> {
         std::future::ready(Vec::new()).boxed()
+    }
+
+    fn run_program(
+        &self,
+        words: Vec<String>,
+        _time: std::time::Duration,
+    ) -> BoxFuture<'_, Result<String, MachineError>> {
+        self.note(words.join(" "), String::new())
     }
 
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {

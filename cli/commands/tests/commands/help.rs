@@ -105,6 +105,8 @@ fn every_opcode_has_a_command() {
             "test/allocator" => "debug/iallocator".to_owned(),
             "cluster/verify_config" | "cluster/verify_group" => "cluster/verify".to_owned(),
             "group/verify_disks" => "cluster/verify-disks".to_owned(),
+            "test/jqueue" => "debug/test-jobqueue".to_owned(),
+            "test/os_params" => "debug/test-osparams".to_owned(),
             "test/delay" => "debug/delay".to_owned(),
             stem => stem.replace('_', "-"),
         };

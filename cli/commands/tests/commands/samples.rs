@@ -19,8 +19,12 @@ pub(crate) const FAILS: [&str; 2] =
     ["gnt-cluster issue-certificate", "gnt-cluster revoke-certificate"];
 
 /// These fail too, with these words, but only after they have checked their options: there is no
-/// second cluster, no package, no export, no shared storage and no second node for replicas.
-const FAILS_LATE: [(&str, &str); 5] = [
+/// second cluster, no package, no export, no shared storage, no second node for replicas, no
+/// jobs with logs, and no input.
+const FAILS_LATE: [(&str, &str); 8] = [
+    ("gnt-cluster merge", "no daemon answers at east.example"),
+    ("gnt-debug test-jobqueue", "log lines arrive"),
+    ("gnt-debug fmtjson", "not JSON"),
     ("gnt-cluster maintain", "cannot migrate"),
     ("gnt-cluster burnin", "needs 2 node(s)"),
     ("gnt-backup move", "no daemon answers at east.example"),

@@ -41,7 +41,13 @@ pub(crate) async fn forecast(scenario: Scenario) -> Result<Forecast, DaemonError
 }
 
 async fn play(scenario: &Scenario) -> Result<Forecast, DaemonError> {
-    let kept = read_state(&scenario.state)?;
+    let mut kept = read_state(&scenario.state)?;
+    for name in &scenario.user_down {
+        let id = kept.state.instance_names.get(name).copied();
+        if let Some(instance) = id.and_then(|id| kept.state.instances.get_mut(&id)) {
+            std::sync::Arc::make_mut(instance).admin_state = AdminState::Down;
+        }
+    }
     let (real, mut twin) = (&kept.state, Twin::of(&kept, scenario).await?);
     let failing = |node| real.nodes.get(&node).filter(|it| scenario.failing.contains(&it.name));
     let up = real.instance_names.values().filter_map(|id| real.instances.get(id));

@@ -15,7 +15,7 @@ use gantry_storage::fake::FakeStore;
 
 use super::power::Power;
 
-/// What a node is called in the worlds of guests and disks.
+/// The node's name in the fake hypervisor and storage.
 #[must_use]
 pub fn world_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };

@@ -28,6 +28,7 @@ mod maintenance;
 mod many_questions;
 mod master_ip;
 mod membership;
+mod merge;
 mod migration;
 mod model;
 mod moves;

@@ -10,7 +10,7 @@ use crate::rig::{Cluster, Finished, Program, eventually, has_qemu, path};
 
 const SMALL: &str = "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
 
-fn script(file: &Path, text: &str) {
+pub(crate) fn script(file: &Path, text: &str) {
     std::fs::create_dir_all(file.parent().expect("it has one")).expect("made");
     std::fs::write(file, format!("#!/bin/sh\n{text}\n")).expect("written");
     std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o755)).expect("allowed");
@@ -172,4 +172,65 @@ fn a_virtual_cluster_is_stopped_and_started_by_its_scripts() {
             .then_some(())
     });
     run("stop-all");
+}
+
+// covers: C36 O68
+#[test]
+fn the_queue_passes_its_own_test() {
+    let said = Cluster::of_one().line("debug test-jobqueue");
+    assert_eq!(said.lines().filter(|line| line.starts_with("ok ")).count(), 8, "{said}");
+}
+
+// covers: C37 O69
+#[test]
+fn the_test_of_secret_parameters_shows_only_their_names() {
+    let cluster = Cluster::of_one();
+    let said = cluster.line("debug test-osparams --os-parameters-secret password=hunter2");
+    assert!(said.contains("Secret OS parameters: password"), "{said}");
+    let (job, _) = cluster.jobs().pop().expect("its job");
+    assert!(!cluster.job(job).to_string().contains("hunter2"));
+}
+
+// covers: C39
+#[test]
+fn wconfd_lists_the_locks_of_a_job() {
+    let cluster = Cluster::of_one();
+    let job = cluster.json(&["debug", "delay", "--submit", "600"])["job"].to_string();
+    eventually("it has its lock", || {
+        cluster.line(&format!("debug wconfd listlocks {job}")).contains("exclusive").then_some(())
+    });
+    assert_eq!(cluster.line("debug wconfd listlocks 999"), "Answer: []\n");
+}
+
+// covers: S179
+#[test]
+fn the_watcher_writes_the_status_of_each_instance() {
+    let cluster = Cluster::of_one();
+    add(&cluster, "-t fake -s 4M --no-start web1.t");
+    cluster.line("local watcher");
+    let written = std::fs::read_to_string(cluster.node(1).state_dir.join("instance-status"));
+    assert_eq!(written.expect("it is there"), "web1.t ADMIN_down\n");
+}
+
+#[test]
+fn hbal_copies_disks_to_an_empty_node() {
+    let cluster = Cluster::of(3).sharing_fakes();
+    let template = "fake-mirrored";
+    cluster.line(&format!(
+        "cluster modify --enabled-disk-templates {template} --ipolicy-disk-templates {template}"
+    ));
+    for name in ["a", "b", "c"] {
+        add(&cluster, &format!("-t {template} -s 4M -n node1.t:node2.t {name}"));
+    }
+    cluster.line("placement hbal -L -X");
+    let nodes = cluster.line("instance list --no-headers -o pnode");
+    assert!(nodes.contains("node3.t"), "{nodes}");
+}
+
+#[test]
+fn burnin_leaves_out_a_node_in_maintenance() {
+    let cluster = Cluster::of_one();
+    cluster.line("node add-tags node1.t gantry:maintain:out");
+    let refused = cluster.gantry(&["cluster", "burnin", "-t", "fake", "-o", "noop", "new"]);
+    assert!(refused.failure(1).contains("needs 1 node(s) that take instances"), "{refused}");
 }

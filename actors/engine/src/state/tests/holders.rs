@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::ids::{KeyGeneration, NodeUuid};
+use gantry_model::ids::{GroupUuid, KeyGeneration, NodeUuid};
 use gantry_model::messages::LogHeld;
-use gantry_model::objects::{Node, NodeChange, NodeRole};
+use gantry_model::names::GroupName;
+use gantry_model::objects::{Node, NodeChange, NodeGroup, NodeRole};
 use proptest::prelude::*;
 
 use super::sample::{Log, node, node_id};
@@ -85,6 +86,24 @@ fn a_candidate_holds_the_log_first_and_votes_then() {
     assert_eq!(next(&log, &members(&[1], &[2]), &said(&[2])), None, "two votes are no gain");
     let three = members(&[1], &[2, 3]);
     assert_eq!(next(&log, &three, &said(&[2, 3])), Some(HolderStep::Vote(ids(&[1, 2, 3]))));
+}
+
+#[test]
+fn the_votes_spread_over_the_groups_and_then_stay() {
+    let mut log = candidates(9);
+    for (number, nodes) in [(2, [6, 7]), (3, [8, 9])] {
+        let uuid = GroupUuid(uuid::Uuid::from_u128(number));
+        let name = GroupName::new(&format!("site{number}")).expect("valid");
+        let group = NodeGroup::new(uuid, name, Default::default());
+        log.config(vec![ConfigDelta::GroupAdd(Box::new(group))]);
+        log.config(
+            nodes.map(|it| ConfigDelta::NodeAssign { node: node_id(it), group: uuid }).into(),
+        );
+    }
+    let spread = settle(&log, &HolderRequests::default(), members(&[1, 2, 3, 4, 5], &[6, 7, 8, 9]));
+    assert_eq!(spread.voters, ids(&[1, 2, 6, 7, 8]));
+    let other = members(&[1, 5, 7, 8, 9], &[2, 3, 4, 6]);
+    assert_eq!(settle(&log, &HolderRequests::default(), other.clone()), other);
 }
 
 #[test]

@@ -215,7 +215,7 @@ pub(super) fn check_not_taken(state: &ClusterState, new: &Node) -> Result<(), Fa
 }
 
 /// The addresses of a node that has come.
-fn check_addresses(state: &ClusterState, new: &Node) -> Result<(), Fault> {
+pub(crate) fn check_addresses(state: &ClusterState, new: &Node) -> Result<(), Fault> {
     check_not_taken(state, new)?;
     check_secondary(state, new)
 }

@@ -20,7 +20,7 @@ use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
 use gantry_model::objects::Node;
 
-pub(crate) use add::{check_readd, check_terms};
+pub(crate) use add::{check_addresses, check_readd, check_terms};
 pub(crate) use promoted::Promoted;
 
 /// A node by its name.

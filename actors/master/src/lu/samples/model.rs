@@ -156,6 +156,8 @@ pub(super) fn all() -> Vec<Sample> {
             json!({ "direction": "out", "mode": "relocate", "name": "web1" }),
             with_movable(),
         ),
+        sample("TEST_JQUEUE", json!({ "log_messages": ["a", "b"] }), Rig::new()),
+        sample("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } }), Rig::new()),
         named("record another node", modify(json!({ "pnode": "node3" })), stopped),
     ]
 }

@@ -2,5 +2,7 @@
 
 mod allocator;
 mod delay;
+mod jqueue;
 #[cfg(feature = "next-version")]
 mod next;
+mod os_params;

@@ -92,7 +92,8 @@ fn machine(
     let own = env!("CARGO_PKG_VERSION");
     if examination.version != own {
         let text = format!("it runs Gantry {}, and the master {own}", examination.version);
-        let fix = "install the newer one on both, and run `systemctl restart gantry`".to_owned();
+        let fix = "run `gnt-cluster upgrade --help`, which shows how to install one on all nodes"
+            .to_owned();
         found.warning(Code::NodeVersion, name, text, fix);
     }
     let renew = || "run `gnt-cluster renew-crypto --new-node-certificates`".to_owned();
@@ -160,7 +161,8 @@ fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
                 Some(own) if own.problem.is_none() && !is_alike(own, model) => "differs",
                 Some(_) => continue,
             };
-            let fix = format!("copy {} from {}; see `gnt-os diagnose`", model.path, other.name);
+            let (path, other) = (&model.path, &other.name);
+            let fix = format!("run `rsync -a --delete --mkpath {other}:{path}/ {path}/` there");
             found.error(Code::NodeOs, node, format!("OS {name} {what}"), fix);
         }
     }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskTemplate, NicMode};
+use gantry_model::objects::{DiskTemplate, NicMode, Node};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
 use gantry_model::params::{GivenParams, HvOverrides};
 use gantry_model::query::Resource;
@@ -17,7 +16,7 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::failure_lines;
 use crate::instance::os_parameters;
-use crate::jobs::{end_many, run_quietly};
+use crate::jobs::{run_named, run_quietly};
 use crate::options::{OpOptions, SubmitArgs};
 use crate::parse::params::hypervisor_overrides;
 use crate::placement::http_get;
@@ -86,11 +85,12 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
     let named: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Node, &named);
-    let fields = ["name", "offline", "drained", "vm_capable"];
+    let fields = ["name", "offline", "drained", "vm_capable", "tags"];
     let table = client.query(Resource::Node, &fields, &named).await?;
     let takes = |row: &Record<'_>| {
         let is = |flag| row.flag(flag) == Some(true);
-        !is("offline") && !is("drained") && row.flag("vm_capable") != Some(false)
+        let is_out = row.items("tags").iter().any(|tag| tag == Node::IN_MAINTENANCE);
+        !is("offline") && !is("drained") && !is_out && row.flag("vm_capable") != Some(false)
     };
     let nodes: Vec<String> = records(&table).filter(takes).map(|row| row.text("name")).collect();
     let n_needed = if args.disk_template.is_mirrored() { 2 } else { 1 };
@@ -194,11 +194,9 @@ async fn run_jobs(
         return run_quietly(ctx, requests).await.map(drop);
     }
     let own = |op: OpRequest| ctx.request(op, &OpOptions::default());
-    let new = requests.into_iter().map(|ops| NewJob { ops: ops.into_iter().map(own).collect() });
-    let new = new.collect();
-    let answers = ctx.client().await?.submit(new).await?;
-    let named = jobs.iter().map(|(name, _)| name.clone()).zip(answers).collect();
-    end_many(ctx, named, SubmitArgs::default(), false).await
+    let requests = requests.into_iter().map(|ops| ops.into_iter().map(own).collect());
+    let named = jobs.iter().map(|(name, _)| name.clone()).zip(requests).collect();
+    run_named(ctx, named, SubmitArgs::default(), false).await
 }
 
 async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {

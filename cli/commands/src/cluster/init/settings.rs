@@ -72,8 +72,12 @@ pub(super) struct SettingsArgs {
         value_parser = directory_argument, help = "Directory for the mount points of \
         Gluster volumes")]
     gluster_storage_dir: String,
-    #[arg(long, value_name = "yes|no", hide_possible_values = true,
-        help = later!("Stop guests that should not run on a node"))]
+    #[arg(
+        long,
+        value_name = "yes|no",
+        hide_possible_values = true,
+        help = "Stop guests that should not run on a node"
+    )]
     maintain_node_health: Option<Choice>,
     /// User ids for kvm guests whose security_model is `pool`; only ids with an account on the node
     /// are used
@@ -88,7 +92,7 @@ pub(super) struct SettingsArgs {
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     user_shutdown: Option<Choice>,
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument,
-        help = later!("Default node parameters"))]
+        help = "Default node parameters")]
     node_parameters: Option<KeyValuesArgument>,
     #[arg(short = 'D', long, value_name = "TEMPLATE:KEY=VALUE,...",
         value_parser = parse_named_key_values,
@@ -160,8 +164,12 @@ pub(in crate::cluster) struct SettingChangeArgs {
     /// Stored, and otherwise ignored: Gantry never changes /etc/hosts
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     modify_etc_hosts: Option<Choice>,
-    #[arg(long, value_name = "yes|no", hide_possible_values = true,
-        help = later!("Stop guests that should not run on a node"))]
+    #[arg(
+        long,
+        value_name = "yes|no",
+        hide_possible_values = true,
+        help = "Stop guests that should not run on a node"
+    )]
     maintain_node_health: Option<Choice>,
     /// Directory for new disks of template `file`; each node must list it in file-storage-paths
     #[arg(long, value_name = "DIR", value_parser = directory_argument)]

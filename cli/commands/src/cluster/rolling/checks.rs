@@ -9,7 +9,7 @@ use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::verify::Code;
 use tokio::time::{Instant, sleep};
 
-use super::members::{Member, names};
+use super::members::{Member, members, names};
 use super::rounds::n_spare_voters;
 use crate::context::Context;
 use crate::error::CommandError;
@@ -104,16 +104,17 @@ pub(super) async fn await_majority(
     }
 }
 
-/// Makes another candidate the master if one of `nodes` is. `all` has the nodes that are done.
+/// Makes another candidate the master if one of `nodes` is.
 pub(super) async fn hand_over(
     ctx: &mut Context<'_>,
     info: &ClusterInfo,
     nodes: &[Member],
-    all: &[Member],
 ) -> Result<(), CommandError> {
     if nodes.iter().all(|node| node.uuid != info.master.uuid) {
         return Ok(());
     }
+    // As they are now: the other nodes of this round have been marked since it was planned.
+    let all = members(ctx).await?;
     let is_in = |names: &[String], node: &Member| names.iter().any(|it| it == node.name.as_str());
     let is_able = |node: &&Member| {
         node.is_candidate

@@ -176,13 +176,13 @@ fn check_continues(all: &[Member], digest: &str, are_selected: bool) -> Result<(
     }
 }
 
-/// The rounds for the nodes that are left, as things are now.
-async fn plan(
+/// Decides about rounds, by the rules as they are now.
+async fn plan<T>(
     ctx: &mut Context<'_>,
     all: &[Member],
     work: &Work,
-    is_first: Option<bool>,
-) -> Result<Vec<Vec<String>>, CommandError> {
+    decide: impl FnOnce(&Rules<'_>, Vec<&str>) -> T,
+) -> Result<T, CommandError> {
     let info = ctx.client().await?.cluster().await?;
     let together = if work.n_parallel > 1 { Some(Together::load(ctx).await?) } else { None };
     let own = ctx.machine.node_name(&ctx.state_dir());
@@ -196,11 +196,7 @@ async fn plan(
             largest.map(str::to_owned).collect()
         },
     };
-    let left: Vec<&str> = left(all).map(|node| node.name.as_str()).collect();
-    Ok(match is_first {
-        Some(is_first) => vec![rules.next(&left, is_first)],
-        None => rules.all(left),
-    })
+    Ok(decide(&rules, left(all).map(|node| node.name.as_str()).collect()))
 }
 
 async fn show_plan(ctx: &mut Context<'_>, all: &[Member], work: &Work) -> Result<(), CommandError> {
@@ -210,7 +206,7 @@ async fn show_plan(ctx: &mut Context<'_>, all: &[Member], work: &Work) -> Result
         Guests::Migrate => check_all_migrate(&guests(ctx).await?, &nodes).map(|()| None)?,
         Guests::MigrateOrStop => bound(&guests(ctx).await?, &nodes),
     };
-    let rounds = plan(ctx, all, work, None).await?;
+    let rounds = plan(ctx, all, work, |rules, left| rules.all(left)).await?;
     ctx.set_document(json!({ "rounds": rounds }));
     for step in work.steps.iter().filter(|_| work.guests != Guests::Stay) {
         ctx.say(&format!("Command: {}", step.command))?;
@@ -246,7 +242,7 @@ async fn one_round(
 ) -> Result<Vec<Member>, CommandError> {
     let mut round: Vec<Member> = left(all).filter(|node| node.marks.is_out).cloned().collect();
     if round.is_empty() {
-        let next = plan(ctx, all, work, Some(is_first)).await?.concat();
+        let next = plan(ctx, all, work, |rules, left| rules.next(&left, is_first)).await?;
         round.extend(
             all.iter().filter(|node| next.iter().any(|it| it == node.name.as_str())).cloned(),
         );
@@ -257,7 +253,7 @@ async fn one_round(
         let due: Vec<Member> =
             round.iter().filter(|it| it.marks.at.step <= number).cloned().collect();
         if !due.is_empty() {
-            one_step(ctx, &due, all, (work, number)).await?;
+            one_step(ctx, &due, work, number).await?;
         }
     }
     if work.guests != Guests::Stay {
@@ -273,8 +269,8 @@ async fn one_round(
 async fn one_step(
     ctx: &mut Context<'_>,
     nodes: &[Member],
-    all: &[Member],
-    (work, number): (&Work, usize),
+    work: &Work,
+    number: usize,
 ) -> Result<(), CommandError> {
     let step = &work.steps[number];
     let reach = |marks: &mut Marks| {
@@ -285,7 +281,7 @@ async fn one_step(
     if !waiting.is_empty() {
         prepare(ctx, &waiting, work).await?;
         let info = await_majority(ctx, &waiting, work.patience()).await?;
-        hand_over(ctx, &info, &waiting, all).await?;
+        hand_over(ctx, &info, &waiting).await?;
     }
     let stage = if step.reboots { Stage::Rebooting } else { Stage::Running };
     let begin = |marks: &mut Marks| {
@@ -295,11 +291,7 @@ async fn one_step(
     };
     let mut nodes = mark(ctx, nodes, begin).await?;
     nodes.retain(|node| node.marks.at.step == number);
-    ctx.say(match (work.guests, step.command.as_str()) {
-        (Guests::Stay, _) => "  Restarting the daemon",
-        (_, "reboot") => "  Rebooting",
-        _ => "  Running the command",
-    })?;
+    ctx.say(&format!("  {}", step.title))?;
     let setbacks = run_step(ctx, &nodes, step, work.timeout).await?;
     if setbacks.is_empty() {
         return Ok(());

@@ -20,9 +20,6 @@ const MOVED: &str = "gantry:maintain:moved:";
 /// The same for one that was stopped there.
 const STOPPED: &str = "gantry:maintain:stopped:";
 
-/// Most instances that a message names.
-const NAMED_MAX: usize = 10;
-
 pub(super) struct Guest {
     name: InstanceName,
     primary: String,
@@ -115,9 +112,7 @@ impl Guest {
 
 fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
     let names: Vec<&str> = guests.map(|guest| guest.name.as_str()).collect();
-    let (named, more) = names.split_at(names.len().min(NAMED_MAX));
-    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
+    (!names.is_empty()).then(|| crate::output::listed(names))
 }
 
 /// The names of those that run on these nodes and cannot migrate.

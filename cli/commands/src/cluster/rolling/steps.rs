@@ -28,6 +28,8 @@ const SIGNALLED: u8 = 129;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) command: String,
+    /// What the operator is told when it begins.
+    pub(crate) title: &'static str,
     /// It is only over when the machine has booted again.
     pub(crate) reboots: bool,
 }
@@ -43,7 +45,8 @@ impl Step {
             words.strip_prefix(&["sudo"]).unwrap_or(&words),
             ["reboot" | "shutdown", ..] | ["systemctl", "reboot" | "kexec", ..] | ["init", "6"]
         );
-        Self { command, reboots }
+        let title = if command == "reboot" { "Rebooting" } else { "Running the command" };
+        Self { command, title, reboots }
     }
 
     fn judge(&self, progress: &RunProgress) -> Standing {
@@ -136,7 +139,7 @@ pub(super) async fn check_is_idle(
         return Ok(());
     }
     let asked = RunOnce { run: node.marks.run(), shell: None };
-    let step = Step { command: String::new(), reboots: stage == Stage::Rebooting };
+    let step = Step { reboots: stage == Stage::Rebooting, ..Step::new(String::new()) };
     let why = match ctx.client().await?.run_once(node.uuid, &asked).await {
         Ok(progress) => match step.judge(&progress) {
             Standing::Waiting(why) if progress.state != RunState::NotStarted => why.to_owned(),

@@ -46,8 +46,12 @@ pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
 
 /// From the tags of the instance, its group and the cluster. The nearest that says anything counts.
 pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
+    // During a merge, nodes are offline although nothing is wrong with them.
+    let suspends = |tag: &String| {
+        has_expired(tag, now_s) == Some(false) || tag.starts_with(gantry_model::messages::MERGE_TAG)
+    };
     let of_level = |tags: &[String]| {
-        if tags.iter().any(|tag| has_expired(tag, now_s) == Some(false)) {
+        if tags.iter().any(suspends) {
             return Some(Policy::Suspended);
         }
         let kinds = tags.iter().filter_map(|tag| Kind::from_word(tag.strip_prefix(PREFIX)?));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::opcodes::{InstanceMigrate, InstanceReplaceDisks, OpCode, ReplaceMode};
 use gantry_placement::balance::{BalanceOptions, Step};
 use gantry_placement::cluster::{Cluster, Move};
 use gantry_placement::index::InstanceIdx;
@@ -16,7 +16,7 @@ use super::report::Lines;
 use super::{Args, Chosen, Start};
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_many;
+use crate::jobs::run_named;
 use crate::options::{OpOptions, SubmitArgs};
 use crate::placement::commands::Job;
 use crate::placement::outcome::{error, say};
@@ -34,23 +34,39 @@ pub(super) fn check(args: &Args) -> Result<(), CommandError> {
     }
 }
 
-/// The opcode of a move that copies no disk. A guest that runs is migrated and never restarted, as
-/// it was announced.
-fn opcode(cluster: &Cluster, step: &Step) -> Result<InstanceMigrate, CommandError> {
+/// The opcodes of a move. A guest that runs is migrated and never restarted, as it was announced.
+fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
     let instance = cluster.description.instance(step.instance);
-    let target_node = match step.how {
-        Move::Failover => None,
-        Move::FailoverToAny(node) => {
-            Some(NodeName::new(&cluster.description.node(node).name).map_err(error)?)
-        }
-        how => {
-            let name = &instance.name;
-            return Err(error(format_args!("{name}: disks cannot be copied yet: {how:?}")));
-        }
-    };
     let name = InstanceName::new(&instance.name).map_err(error)?;
+    let node = |node| NodeName::new(&cluster.description.node(node).name).map_err(error);
     let allow_failover = !instance.status.is_running();
-    Ok(InstanceMigrate { target_node, allow_failover, ..InstanceMigrate::new(name) })
+    let migrate = |target_node| {
+        OpCode::from(InstanceMigrate {
+            target_node,
+            allow_failover,
+            ..InstanceMigrate::new(name.clone())
+        })
+    };
+    let replace = |to| {
+        Ok::<_, CommandError>(OpCode::from(InstanceReplaceDisks {
+            instance_name: name.clone(),
+            mode: ReplaceMode::NewSecondary,
+            disks: Vec::new(),
+            remote_node: Some(node(to)?),
+            iallocator: None,
+            early_release: false,
+            ignore_ipolicy: false,
+        }))
+    };
+    Ok(match step.how {
+        Move::Failover => vec![migrate(None)],
+        Move::FailoverToAny(to) => vec![migrate(Some(node(to)?))],
+        Move::FailoverAndReplace(to) => vec![migrate(None), replace(to)?],
+        Move::ReplaceSecondary(to) => vec![replace(to)?],
+        Move::ReplaceAndFailover(to) => vec![replace(to)?, migrate(None)],
+        Move::ReplacePrimary(to) => vec![migrate(None), replace(to)?, migrate(None)],
+        Move::ReplaceBoth(one, other) => vec![replace(one)?, migrate(None), replace(other)?],
+    })
 }
 
 /// Finds moves, and prints them once the cluster would accept them.
@@ -81,8 +97,8 @@ pub(super) async fn find_moves(
     Err(error("the cluster has refused too many of the moves"))
 }
 
-/// Instances that the cluster would not move now, and why. Only the first move of each is looked
-/// at: the others begin where that has led.
+/// Instances that the cluster would not move now, and why. Only the first opcode of each is
+/// looked at: the others begin where that has led.
 async fn refused(
     ctx: &mut Context<'_>,
     cluster: &Cluster,
@@ -91,8 +107,9 @@ async fn refused(
     let client = ctx.client().await?;
     let (mut seen, mut refused) = (BTreeSet::new(), Vec::new());
     for step in steps.iter().filter(|step| seen.insert(step.instance)) {
-        let op = ctx.request(opcode(cluster, step)?, &OpOptions::default());
-        let Err(why) = client.plan(NewJob { ops: vec![op] }).await else { continue };
+        let first = opcodes(cluster, step)?.into_iter().take(1);
+        let ops = first.map(|op| ctx.request(op, &OpOptions::default())).collect();
+        let Err(why) = client.plan(NewJob { ops }).await else { continue };
         match why.fault() {
             // The moves before it make room.
             Some(fault) if fault.code == FaultCode::InsufficientResources => {}
@@ -118,10 +135,11 @@ pub(super) async fn exec(
         say(ctx, &format!("Executing jobset {number} of {}, {} jobs", sets.len(), set.len()))?;
         let mut requests = Vec::with_capacity(set.len());
         for job in set {
-            let op = opcode(cluster, &job.step)?;
-            requests.push((op.instance_name.to_string(), ctx.request(op, options)));
+            let name = cluster.description.instance(job.step.instance).name.clone();
+            let ops = opcodes(cluster, &job.step)?.into_iter().map(|op| ctx.request(op, options));
+            requests.push((name, ops.collect()));
         }
-        run_many(ctx, requests, SubmitArgs::default(), true).await?;
+        run_named(ctx, requests, SubmitArgs::default(), true).await?;
     }
     Ok(())
 }
@@ -150,7 +168,9 @@ mod tests {
             .map(|instance| {
                 let (from, how) = (layout.place(instance), Move::FailoverToAny(target));
                 let step = Step { instance, how, from, to: from, score: 0.0 };
-                let op = opcode(&cluster, &step).expect("no disk is copied");
+                let ops = opcodes(&cluster, &step).expect("valid names");
+                let [OpCode::InstanceMigrate(op)] = ops.as_slice() else { panic!("{ops:?}") };
+                let op = op.clone();
                 assert_eq!(op.target_node.expect("any node would do").as_str(), "n2");
                 op.allow_failover
             })

@@ -140,8 +140,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         save(ctx, args.save.as_deref(), when, &as_read)?;
     }
     let chosen = choose_group(ctx, &cluster, args.group.as_deref())?;
-    let options =
-        args.moves.options(&args.enough, args.restricted_migration, !args.source.is_own());
+    let options = args.moves.options(&args.enough, args.restricted_migration);
     check_group(ctx, &cluster, &layout, &chosen, &options, verbosity)?;
     balance(ctx, &args, Arc::new(cluster), layout, &chosen, &options).await
 }
@@ -174,13 +173,8 @@ fn say_what_was_read(
     Ok(())
 }
 
-/// What a cluster of ours cannot do yet, where that matters.
 fn say_what_stays(ctx: &mut Context<'_>, cluster: &Cluster) -> Result<(), CommandError> {
-    let instances = || cluster.description.instances.iter();
-    if instances().any(|instance| instance.template.has_secondary()) {
-        say(ctx, "Disks stay on their nodes: this cluster cannot copy them to others yet.")?;
-    }
-    match instances().filter(|instance| instance.is_pinned).count() {
+    match cluster.description.instances.iter().filter(|instance| instance.is_pinned).count() {
         0 => Ok(()),
         n => {
             let why = "they cannot migrate while they run, or their nodes do not answer";

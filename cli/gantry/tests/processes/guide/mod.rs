@@ -3,8 +3,7 @@
 //! The commands keep the guide's form. Where it has a placeholder, they use what this machine can
 //! run: the OS `noop`, and `sharedfile` for disks that two nodes reach.
 //!
-//! Deliberately absent: examples that need LVM or DRBD, which `tests/lab` runs, and commands that
-//! `later.rs` still lists.
+//! Deliberately absent: examples that need LVM or DRBD, which `tests/lab` runs.
 
 mod cluster;
 mod instances;

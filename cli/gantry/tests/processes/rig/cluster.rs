@@ -46,6 +46,8 @@ pub(crate) struct Node {
 /// Nodes are counted from 1, as in their names.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
+    /// The names of its nodes begin with this.
+    pub(crate) stem: &'static str,
     /// How many of them are to hold the log.
     pub(crate) pool: usize,
     /// The last but one to go: ends what is left.
@@ -65,7 +67,7 @@ impl Cluster {
     }
 
     fn made_with(place: Place, pool: usize, machines: Option<Machines>) -> Self {
-        let mut cluster = Self { nodes: Vec::new(), place, pool, machines };
+        let mut cluster = Self { nodes: Vec::new(), stem: "node", place, pool, machines };
         cluster.add_place_for_node();
         cluster.init().success();
         cluster
@@ -103,6 +105,17 @@ impl Cluster {
         cluster
     }
 
+    /// A running cluster whose nodes have other names than usual; the first `pool` hold the log.
+    pub(crate) fn named(stem: &'static str, pool: usize, n_nodes: usize) -> Self {
+        let mut cluster =
+            Self { nodes: Vec::new(), stem, place: Place::new(), pool, machines: None };
+        cluster.add_place_for_node();
+        cluster.init().success();
+        cluster.start(1);
+        cluster.add_nodes(n_nodes);
+        cluster
+    }
+
     /// Puts the fake guests and disks of all nodes into one world, in which they can move. There
     /// must be none yet.
     pub(crate) fn sharing_fakes(self) -> Self {
@@ -130,7 +143,7 @@ impl Cluster {
         let number = self.nodes.len() + 1;
         let own = self.machines.as_ref().map(|machines| machines.address(number));
         self.nodes.push(Node {
-            name: format!("node{number}.t"),
+            name: format!("{}{number}.t", self.stem),
             state_dir: self.place.join(&format!("n{number}")),
             address: own.unwrap_or_else(|| self.place.address()),
             daemon: None,

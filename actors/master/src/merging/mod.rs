@@ -1,0 +1,116 @@
+//! Decides what a cluster adds when another one is merged into it (row C258). It is pure.
+//!
+//! Everything that could stop the merge later must be a conflict here, because the old cluster ends
+//! after the dry run. The command stops the guests and moves the nodes.
+
+mod objects;
+mod settings;
+
+use gantry_engine::state::ClusterState;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{Holdings, Merge, MergeReport};
+use gantry_model::objects::Cluster;
+use gantry_model::steps::Act;
+use gantry_model::units::Timestamp;
+use gantry_store::ENTRY_BYTES_MAX;
+
+use crate::lu::foresight;
+
+/// Room in the log entry for what is around the changes.
+const ENVELOPE_BYTES: usize = 64 * 1024;
+
+/// What another cluster would take over from this one.
+pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
+    fn all<'a, T: Clone + 'a>(objects: impl Iterator<Item = &'a std::sync::Arc<T>>) -> Vec<T> {
+        objects.map(|it| T::clone(it)).collect()
+    }
+    Ok(Holdings {
+        cluster: cluster_of(state)?.clone(),
+        successor: state.successor.clone(),
+        groups: all(state.groups.values()),
+        networks: all(state.networks.values()),
+        nodes: all(state.nodes.values()),
+        instances: all(state.instances.values()),
+        detached: all(state.detached.values()),
+        repositories: all(state.repositories.values()),
+        os_private: state.os_private.clone().into_iter().collect(),
+        n_filters: state.filters.len(),
+    })
+}
+
+fn cluster_of(state: &ClusterState) -> Result<&Cluster, Fault> {
+    let none = || Fault::new(FaultCode::WrongState, "there is no cluster");
+    state.cluster.as_deref().ok_or_else(none)
+}
+
+/// A merge that is being planned.
+struct Draft<'a> {
+    asked: &'a Merge,
+    /// With the changes so far.
+    state: ClusterState,
+    deltas: Vec<ConfigDelta>,
+    report: MergeReport,
+    at: Timestamp,
+}
+
+/// The changes are only valid if the report has no conflict.
+pub(crate) fn plan(
+    state: &ClusterState,
+    asked: &Merge,
+    at: Timestamp,
+) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
+    let (ours, theirs) = (cluster_of(state)?, &asked.holdings.cluster);
+    let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
+    match &asked.holdings.successor {
+        _ if ours.uuid == theirs.uuid => return refuse("that is this cluster".to_owned()),
+        Some(other) if other.uuid != ours.uuid => {
+            return refuse(format!("cluster {} was merged into {}", theirs.name, other.name));
+        }
+        None if !asked.dry_run => {
+            return refuse(format!("cluster {} is still in service", theirs.name));
+        }
+        _ if state.has_ended() => return refuse(format!("cluster {} has ended", ours.name)),
+        _ => {}
+    }
+    let report = MergeReport::default();
+    let mut draft = Draft { asked, state: state.clone(), deltas: Vec::new(), report, at };
+    draft.settings(ours);
+    draft.objects();
+    let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |it| it.len());
+    if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
+        draft.conflict(format!(
+            "its configuration is larger than {} MiB; move some instances first, with `gnt-backup \
+             move`",
+            ENTRY_BYTES_MAX >> 20
+        ));
+    }
+    Ok((draft.report, draft.deltas))
+}
+
+impl Draft<'_> {
+    fn conflict(&mut self, text: String) {
+        self.report.conflicts.push(text);
+    }
+
+    /// A default that the clusters do not share.
+    fn differs(&mut self, text: String) {
+        match self.asked.is_strict {
+            true => {
+                self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"))
+            }
+            false => self.report.warnings.push(format!("{text}; this cluster's value will apply")),
+        }
+    }
+
+    /// Adds a change, unless the log would refuse it; `advice` then says what helps.
+    fn add(&mut self, delta: ConfigDelta, advice: &str) {
+        match foresight::change(&mut self.state, &Act::change(delta.clone()), self.at) {
+            Ok(()) => self.deltas.push(delta),
+            Err(fault) => self.conflict(format!("{}; {advice}", fault.message)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

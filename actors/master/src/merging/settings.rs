@@ -1,0 +1,159 @@
+//! Compares the settings of two clusters, and takes over those that belong to no object.
+
+use std::collections::BTreeSet;
+
+use gantry_model::backups::RepositoryChange;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::objects::{Cluster, Defaults, DiskTemplate, Instance};
+use serde_json::{Value, json};
+
+use super::Draft;
+
+impl Draft<'_> {
+    pub(super) fn settings(&mut self, ours: &Cluster) {
+        let holdings = &self.asked.holdings;
+        let theirs = &holdings.cluster;
+        self.needs(ours);
+        for difference in differences("", &defaults(ours, theirs), &defaults(theirs, ours)) {
+            self.differs(difference);
+        }
+        let mut cluster = ours.clone();
+        let (own, other) = (&mut cluster.settings, &theirs.settings);
+        let is_new = |pattern: &&String| !ours.settings.reserved_lvs.contains(pattern);
+        own.reserved_lvs.extend(other.reserved_lvs.iter().filter(is_new).cloned());
+        own.prealloc_wipe_disks |= other.prealloc_wipe_disks;
+        if cluster != *ours {
+            let delta = ConfigDelta::ClusterSet { expected: ours.serial, cluster: cluster.into() };
+            self.add(delta, "try again");
+        }
+        for (os, parameters) in &holdings.os_private {
+            match self.state.os_private.get(os) {
+                Some(own) if own == parameters => {}
+                _ => self.differs(format!("the private parameters of OS {os} differ")),
+            }
+        }
+        self.repositories();
+        if holdings.n_filters > 0 {
+            self.report.warnings.push("its job filters are not taken over".to_owned());
+        }
+    }
+
+    /// What its instances and disks cannot do without.
+    fn needs(&mut self, ours: &Cluster) {
+        let holdings = &self.asked.holdings;
+        let (instances, theirs) = (holdings.instances.iter(), &holdings.cluster);
+        for kind in instances.clone().map(Instance::hypervisor).collect::<BTreeSet<_>>() {
+            if !ours.enabled_hypervisors.contains(&kind) {
+                self.conflict(format!(
+                    "it uses hypervisor {kind}; add that to `gnt-cluster modify \
+                     --enabled-hypervisors` here"
+                ));
+            }
+        }
+        let detached = holdings.detached.iter().map(|it| it.disk.template());
+        let used: BTreeSet<_> = instances.map(|it| it.disk_template).chain(detached).collect();
+        for template in used {
+            if template == DiskTemplate::SharedFile {
+                // A shared directory has the marker of one cluster, so ours is another one.
+                let text = "it has disks in its shared directory, which this cluster does not \
+                            use; move those instances first, with `gnt-backup move`";
+                self.conflict(text.to_owned());
+            } else if !ours.enabled_disk_templates.contains(&template) {
+                self.conflict(format!(
+                    "it uses disk template {template}; add that to `gnt-cluster modify \
+                     --enabled-disk-templates` here"
+                ));
+            } else {
+                let (own, other) = (pool(ours, template), pool(theirs, template));
+                for difference in differences("", &own, &other) {
+                    self.conflict(format!("{difference}, and its {template} disks need that"));
+                }
+            }
+        }
+    }
+
+    fn repositories(&mut self) {
+        for repository in &self.asked.holdings.repositories {
+            let name = &repository.name;
+            match self.state.repositories.get(name) {
+                Some(own) if own.place == repository.place => {
+                    let text = format!("repository {name} keeps this cluster's schedule");
+                    self.report
+                        .warnings
+                        .extend((own.schedule != repository.schedule).then_some(text));
+                }
+                Some(_) => self.conflict(format!(
+                    "both clusters have a repository {name}; add one again under another name"
+                )),
+                None => {
+                    let has_all = !repository.schedule.is_empty() && repository.tag.is_none();
+                    let text =
+                        format!("repository {name} will back up this cluster's instances too");
+                    self.report.warnings.extend(has_all.then_some(text));
+                    let set = RepositoryChange::Set(Box::new(repository.clone()));
+                    self.add(ConfigDelta::Repository(set), "remove a repository");
+                }
+            }
+        }
+    }
+}
+
+/// Where the nodes keep disks of a template.
+fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
+    match template {
+        DiskTemplate::File => json!({ "file_storage_dir": cluster.file_storage_dir }),
+        DiskTemplate::Gluster => {
+            json!({ "gluster_storage_dir": cluster.settings.gluster_storage_dir })
+        }
+        _ if template.is_on_lvm() => json!({ "vg_name": cluster.settings.vg_name }),
+        _ => Value::Null,
+    }
+}
+
+/// What instances and nodes inherit from `cluster`, for the hypervisors and templates of both.
+fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
+    let (settings, inherited) = (&cluster.settings, Defaults::of(cluster));
+    let (mut hvparams, mut diskparams) = (json!({}), json!({}));
+    for kind in
+        cluster.enabled_hypervisors.iter().filter(|it| other.enabled_hypervisors.contains(it))
+    {
+        hvparams[kind.as_str()] = json!(cluster.hvparams)[kind.as_str()].take();
+    }
+    let templates = cluster.enabled_disk_templates.iter();
+    for template in templates.filter(|it| other.enabled_disk_templates.contains(it)) {
+        diskparams[template.as_str()] = inherited.disk_parameters(template.as_str());
+    }
+    let mut policy = json!(cluster.policy);
+    // It follows the enabled templates, which may differ.
+    policy["disk_templates"].take();
+    json!({
+        "ipolicy": policy,
+        "hvparams": hvparams,
+        "diskparams": diskparams,
+        "beparams": cluster.beparams,
+        "nicparams": cluster.nicparams,
+        "ndparams": inherited.node_parameters(&Default::default()),
+        "os": settings.os,
+        "tags": cluster.tags,
+        "drbd_usermode_helper": settings.drbd_helper,
+        "default_iallocator": settings.default_iallocator,
+        "maintain_node_health": settings.maintain_node_health,
+        "auto_failover": settings.auto_failover,
+        "user_shutdown": settings.user_shutdown,
+        "uid_pool": settings.uid_pool,
+    })
+}
+
+/// One sentence for each value that differs; `path` names the two documents.
+pub(super) fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<String> {
+    let (Value::Object(own), Value::Object(other)) = (ours, theirs) else {
+        let differs = || format!("{path} is {ours} here and {theirs} there");
+        return Vec::from_iter((ours != theirs).then(differs));
+    };
+    let keys: BTreeSet<&String> = own.keys().chain(other.keys()).collect();
+    let below = |key: &String| {
+        let path = if path.is_empty() { key.clone() } else { format!("{path}/{key}") };
+        differences(&path, &ours[key], &theirs[key])
+    };
+    keys.into_iter().flat_map(below).collect()
+}

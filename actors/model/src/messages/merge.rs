@@ -1,0 +1,119 @@
+//! Merging one cluster into another (row C258).
+//!
+//! The old cluster hands everything over, the new one adds it, and then each node joins the new
+//! one. These are no jobs, because readers see jobs and the [`Holdings`] contain secrets.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::backups::Repository;
+use crate::errors::Fault;
+use crate::ids::{ClusterUuid, InstanceUuid, RunEpoch};
+use crate::objects::{Cluster, DetachedDisk, Instance, Network, Node, NodeGroup, Successor};
+use crate::params::PrivateParams;
+
+/// The beginning of all [`MergeTags`].
+pub const MERGE_TAG: &str = "gantry:merge:";
+
+/// The tags that record what is left to do of a merge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MergeTags {
+    /// On a node that has not joined yet, and on an instance that waits for the nodes.
+    pub pending: String,
+    /// Also on such a node, if it is a master candidate of the old cluster.
+    pub candidate: String,
+    /// Also on such an instance, if it was running.
+    pub was_up: String,
+}
+
+impl MergeTags {
+    /// Those for the objects of this old cluster.
+    #[must_use]
+    pub fn of(cluster: ClusterUuid) -> Self {
+        let pending = format!("{MERGE_TAG}{cluster}");
+        Self { candidate: format!("{pending}:candidate"), was_up: format!("{pending}:up"), pending }
+    }
+}
+
+/// Asks a cluster for everything that another one would take over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryHoldings {}
+
+/// The configuration of a cluster, with its private parameters and the keys of its backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdings {
+    pub cluster: Cluster,
+    /// Set after [`HandOver`]; the rest then never changes.
+    pub successor: Option<Successor>,
+    pub groups: Vec<NodeGroup>,
+    pub networks: Vec<Network>,
+    pub nodes: Vec<Node>,
+    pub instances: Vec<Instance>,
+    pub detached: Vec<DetachedDisk>,
+    pub repositories: Vec<Repository>,
+    /// Private defaults of OS parameters, by OS.
+    pub os_private: BTreeMap<String, PrivateParams>,
+    /// Job filters are not taken over.
+    pub n_filters: usize,
+}
+
+/// Ends a cluster in favour of another one: it runs no job and starts no guest from then on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOver {
+    pub successor: Successor,
+    /// All instances with their last epochs, as read before they were shut down. Every start raises
+    /// an epoch, so equal ones prove that no guest runs.
+    pub epochs: Vec<(InstanceUuid, RunEpoch)>,
+}
+
+/// What becomes of a node group whose name both clusters have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SameGroups {
+    /// Its nodes go into the new cluster's group.
+    Merge,
+    /// The old cluster's name is appended to its name.
+    Rename,
+}
+
+/// Adds the objects of another cluster, all or none. Its nodes are offline until they have joined,
+/// and its instances are stopped; both have [`MergeTags`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Merge {
+    /// Unless this is a dry run, they must have been handed over to this cluster.
+    pub holdings: Box<Holdings>,
+    /// `None` makes such a group a conflict.
+    pub groups: Option<SameGroups>,
+    /// Whether defaults that differ are conflicts; otherwise they are warnings.
+    pub is_strict: bool,
+    pub dry_run: bool,
+}
+
+/// The answer to [`Merge`], in sentences for the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergeReport {
+    /// If there is any, nothing was added.
+    pub conflicts: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Tells a node to join another cluster. It answers first; if the token fails, it stays in its own.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveToCluster {
+    /// A token with which the other cluster adds this node again.
+    pub token: String,
+}
+
+impl std::fmt::Debug for MoveToCluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MoveToCluster").finish_non_exhaustive()
+    }
+}
+
+super::messages! {
+    QueryHoldings = "cluster.query-holdings", Operate, Result<Box<Holdings>, Fault>;
+    HandOver = "cluster.hand-over", Operate, Result<(), Fault>;
+    Merge = "cluster.merge", Operate, Result<MergeReport, Fault>;
+    MoveToCluster = "node.move-to-cluster", Operate, Result<(), Fault>;
+}

@@ -1,0 +1,159 @@
+//! The second half of a merge: the nodes join this cluster, and the instances start.
+
+use std::time::Duration;
+
+use gantry_model::ids::NodeUuid;
+use gantry_model::messages::{MergeTags, TokenIssue};
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::NodeTerms;
+use gantry_model::opcodes::{InstanceStartup, OpRequest, TagsDel};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
+use gantry_model::units::Millis;
+use tokio::time::{Instant, sleep};
+
+use super::{Args, Restart};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::run_quietly;
+use crate::records::{Record, leaf, records};
+
+/// A node waits two minutes for the cluster's lock before it gives up joining.
+const JOINING: Duration = Duration::from_secs(140);
+const TOKEN_VALID: Millis = Millis(600_000);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A node of the old cluster that still has its tags.
+struct Newcomer {
+    name: NodeName,
+    uuid: NodeUuid,
+    tags: Vec<String>,
+    has_joined: bool,
+}
+
+/// Those of the merge's tags that an object has.
+fn tags_of(row: &Record<'_>, tags: &MergeTags) -> Vec<String> {
+    let all = row.items("tags").iter().map(leaf);
+    all.filter(|tag| tag.starts_with(&tags.pending)).collect()
+}
+
+pub(super) async fn is_unfinished(
+    ctx: &mut Context<'_>,
+    tags: &MergeTags,
+) -> Result<bool, CommandError> {
+    for resource in [Resource::Node, Resource::Instance] {
+        let table = ctx.client().await?.query(resource, &["tags"], &[]).await?;
+        if records(&table).any(|row| !tags_of(&row, tags).is_empty()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn newcomers(ctx: &mut Context<'_>, tags: &MergeTags) -> Result<Vec<Newcomer>, CommandError> {
+    let fields = ["name", "uuid", "tags", "offline", "bootid"];
+    let table = ctx.client().await?.query(Resource::Node, &fields, &[]).await?;
+    let newcomer = |row: Record<'_>| {
+        Some(Newcomer {
+            name: NodeName::new(&row.text("name")).ok()?,
+            uuid: row.text("uuid").parse().ok()?,
+            tags: Some(tags_of(&row, tags)).filter(|own| !own.is_empty())?,
+            has_joined: row.flag("offline") == Some(false) && row.value("bootid").is_some(),
+        })
+    };
+    Ok(records(&table).filter_map(newcomer).collect())
+}
+
+/// Returns their names. The old master candidates come last, because the others are reached through
+/// them. They themselves are asked directly, and so need no majority.
+pub(super) async fn move_nodes(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    tags: &MergeTags,
+) -> Result<Vec<NodeName>, CommandError> {
+    let mut all = newcomers(ctx, tags).await?;
+    all.sort_by_key(|node| node.tags.contains(&tags.candidate));
+    for node in &all {
+        let name = &node.name;
+        if !node.has_joined {
+            ctx.say(&format!("Moving node {name}"))?;
+            move_node(ctx, args, node, tags).await.map_err(|error| {
+                let hints = vec![
+                    format!("to move it by hand, run `gnt-node add --readd {name}`"),
+                    format!(
+                        "to give it up, run `gnt-node remove-tags {name} {}`",
+                        node.tags.join(" ")
+                    ),
+                ];
+                CommandError { hints, ..error }
+            })?;
+        }
+        let done = TagsDel { object: TagObject::Node(name.clone()), tags: node.tags.clone() };
+        run_quietly(ctx, vec![vec![done.into()]]).await?;
+    }
+    Ok(all.into_iter().map(|node| node.name).collect())
+}
+
+async fn move_node(
+    ctx: &mut Context<'_>,
+    args: &Args,
+    node: &Newcomer,
+    tags: &MergeTags,
+) -> Result<(), CommandError> {
+    let wanted = TokenIssue {
+        node_name: node.name.clone(),
+        valid: TOKEN_VALID,
+        terms: NodeTerms::default(),
+        readd: Some(Box::default()),
+        priority: 0,
+        reason: ctx.reason(),
+    };
+    let issued = ctx.client().await?.issue_token(&wanted).await?;
+    let direct = issued.address.as_deref().filter(|_| node.tags.contains(&tags.candidate));
+    let mut other = args.destination(direct);
+    let told = ctx.client_of(&mut other).await?.move_node(node.uuid, issued.token).await;
+    other.close().await;
+    told?;
+    let until = Instant::now() + JOINING;
+    while newcomers(ctx, tags).await?.iter().any(|it| it.uuid == node.uuid && !it.has_joined) {
+        if Instant::now() >= until {
+            let text = format!("node {} has not joined; its daemon's log says why", node.name);
+            return Err(CommandError::failure(text));
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Returns the names of those that it has started. One that does not start loses its tags too: it
+/// is an ordinary instance from now on.
+pub(super) async fn start(
+    ctx: &mut Context<'_>,
+    restart: Restart,
+    tags: &MergeTags,
+) -> Result<Vec<InstanceName>, CommandError> {
+    let fields = ["name", "tags", "admin_state"];
+    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let (mut jobs, mut started) = (Vec::new(), Vec::new());
+    for row in records(&table) {
+        let own = tags_of(&row, tags);
+        let Some(name) = InstanceName::new(&row.text("name")).ok().filter(|_| !own.is_empty())
+        else {
+            continue;
+        };
+        let starts = match restart {
+            Restart::All => row.text("admin_state") != "offline",
+            Restart::Up => own.contains(&tags.was_up),
+            Restart::None => false,
+        };
+        let done = TagsDel { object: TagObject::Instance(name.clone()), tags: own };
+        let start = starts.then(|| InstanceStartup::new(name.clone()).into());
+        jobs.push(Vec::<OpRequest>::from_iter([done.into()].into_iter().chain(start)));
+        started.extend(starts.then_some(name));
+    }
+    ctx.say(&format!("Starting {} instance(s)", started.len()))?;
+    let hint =
+        "the clusters are merged; `gnt-job list --error` shows which instances did not start";
+    run_quietly(ctx, jobs).await.map_err(|error| error.hint(hint))?;
+    Ok(started)
+}

@@ -1,0 +1,127 @@
+//! `gantry cluster merge`, `cluster-merge` (C258)
+//!
+//! No guest runs twice, wherever this command is interrupted: the old cluster ends, with all its
+//! guests stopped, before this one learns of them. From then on the progress is in tags.
+
+mod arrival;
+mod departure;
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use gantry_model::messages::{MergeTags, SameGroups};
+use gantry_model::units::Millis;
+use serde_json::json;
+
+use crate::context::{Context, Destination};
+use crate::error::CommandError;
+use crate::parse::arguments::address_argument;
+use crate::parse::duration::parse_duration;
+
+/// Take over the nodes and instances of another cluster
+///
+/// The guests of the other cluster are shut down, that cluster ends, its nodes join this one, and
+/// the guests start again. No disk is copied, and this cluster's guests keep running. All conflicts
+/// are listed before anything changes. After an interruption, run the same command again.
+///
+/// Example: gantry cluster merge --groups rename --other-endpoint east.example:1811 /root/for-east
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Directory with an administrator's certificate for the other cluster
+    ///
+    /// `gantry cluster issue-certificate --role admin` makes one there.
+    #[arg(value_name = "DIR")]
+    other: PathBuf,
+    /// Address of a master candidate of the other cluster, if that directory has none
+    #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
+    other_endpoint: Option<String>,
+    /// What to do with node groups of the same name; by default they are a conflict
+    #[arg(long, value_name = "STRATEGY")]
+    groups: Option<Groups>,
+    /// What to do if the clusters have different defaults
+    #[arg(long, value_name = "STRATEGY", default_value = "strict")]
+    parameter_conflicts: Conflicts,
+    /// Which of its instances to start afterwards
+    #[arg(long, value_name = "WHICH", default_value = "up")]
+    restart: Restart,
+    /// Refuse if one of its instances is running, instead of shutting it down
+    #[arg(long)]
+    skip_stop_instances: bool,
+    /// Time for each guest to shut down before it is killed
+    #[arg(long, value_name = "TIME", default_value = "120", value_parser = parse_duration)]
+    shutdown_timeout: Millis,
+    /// Time for which the other cluster restarts no guest, in case this command is interrupted
+    #[arg(short = 'p', long, value_name = "TIME", default_value = "30m",
+        value_parser = parse_duration)]
+    watcher_pause_period: Millis,
+    /// Only list the conflicts
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Groups {
+    /// Put the nodes of both into one group
+    Merge,
+    /// Append the other cluster's name to its group
+    Rename,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Conflicts {
+    /// Refuse
+    Strict,
+    /// Warn, and use this cluster's defaults
+    Warn,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Restart {
+    /// All that are not marked offline
+    All,
+    /// Those that were running
+    Up,
+    /// Leave all stopped
+    None,
+}
+
+impl Args {
+    fn same_groups(&self) -> Option<SameGroups> {
+        self.groups.map(|groups| match groups {
+            Groups::Merge => SameGroups::Merge,
+            Groups::Rename => SameGroups::Rename,
+        })
+    }
+
+    /// The other cluster, through this address or the usual one.
+    fn destination(&self, address: Option<&str>) -> Destination {
+        let address = address.map(str::to_owned).or_else(|| self.other_endpoint.clone());
+        Destination::new(self.other.clone(), address)
+    }
+}
+
+const CONTINUE: &str = "run the same command again to continue";
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    // From the certificate, because the other cluster may be gone already.
+    let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
+    if arrival::is_unfinished(ctx, &tags).await? {
+        ctx.say("Continuing an earlier merge")?;
+    } else {
+        let mut other = args.destination(None);
+        let taken = departure::take_over(ctx, &mut other, &args).await;
+        other.close().await;
+        taken?;
+    }
+    if args.dry_run {
+        return ctx.say("Nothing was changed.");
+    }
+    ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
+    let nodes = arrival::move_nodes(ctx, &args, &tags).await.map_err(|it| it.hint(CONTINUE))?;
+    let started = arrival::start(ctx, args.restart, &tags).await?;
+    ctx.set_document(json!({ "nodes": nodes, "started": started }));
+    ctx.say("The clusters are merged. Check the result with `gnt-cluster verify`.")
+}

@@ -1,0 +1,28 @@
+//! `gantry debug fmtjson`, `fmtjson` (C263)
+
+use serde_json::Value;
+use tokio::io::AsyncReadExt as _;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// More than the configuration of the largest cluster. Longer input is cut off, and so refused.
+const INPUT_BYTES_MAX: u64 = 256 << 20;
+
+/// Indent the JSON document on standard input, and sort its keys
+///
+/// Example: gantry debug fmtjson
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
+    let mut text = Vec::new();
+    let read = (&mut ctx.io.stdin).take(INPUT_BYTES_MAX).read_to_end(&mut text).await;
+    read.map_err(|error| CommandError::failure(format!("cannot read the input: {error}")))?;
+    let mut document: Value = serde_json::from_slice(&text)
+        .map_err(|error| CommandError::failure(format!("the input is not JSON: {error}")))?;
+    document.sort_all_objects();
+    ctx.say(&format!("{document:#}"))?;
+    ctx.set_document(document);
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! `gantry debug listrunner`, `ganeti-listrunner` (C264)
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use gantry_model::units::Millis;
+use gantry_wire::ErrorChain;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::machine::{Machine, MachineError};
+use crate::parse::duration::parse_duration;
+
+/// Run a command or a script on many machines, over ssh
+///
+/// It prepares machines that are not nodes yet; for nodes, use `gantry cluster command`. It uses
+/// your ssh keys and configuration, and never asks for a password. The exit code is 1 if it fails
+/// on any machine.
+///
+/// Example: gantry debug listrunner -l /var/log/setup -h node4.example,node5.example -c uptime
+#[derive(Clone, Debug, clap::Args)]
+#[command(disable_help_flag = true)]
+pub(crate) struct Args {
+    /// Directory for the output, one file HOST.log for each machine
+    #[arg(short, long, value_name = "DIR")]
+    logdir: PathBuf,
+    /// The machines
+    #[arg(
+        short,
+        long,
+        value_name = "HOST,...",
+        value_delimiter = ',',
+        required_unless_present = "hostfile"
+    )]
+    hosts: Vec<String>,
+    /// File with one machine on each line
+    #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "hosts")]
+    hostfile: Option<PathBuf>,
+    /// Shell command to run
+    #[arg(short, long, value_name = "COMMAND", required_unless_present = "executable")]
+    command: Option<String>,
+    /// Program to copy to a temporary directory and run there
+    #[arg(short = 'x', long, value_name = "FILE", conflicts_with = "command")]
+    executable: Option<PathBuf>,
+    /// Arguments for that program, as in a shell
+    #[arg(long, value_name = "ARGUMENTS", conflicts_with = "command", allow_hyphen_values = true)]
+    args: Option<String>,
+    /// Another file to copy there; can be repeated
+    #[arg(short, long, value_name = "FILE", conflicts_with = "command")]
+    auxfile: Vec<PathBuf>,
+    /// Number of machines at the same time
+    #[arg(short, long, value_name = "NUMBER", default_value = "15",
+        value_parser = clap::value_parser!(u8).range(1..))]
+    batch_size: u8,
+    /// User on the machines
+    #[arg(short, long, value_name = "NAME", default_value = "root")]
+    user: String,
+    /// Give up on a machine after this time
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    timeout: Millis,
+    /// Ignored: ssh always asks the agent
+    #[arg(short = 'A', long)]
+    agent: bool,
+    /// Print help
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (hosts, machine) = (hosts(&args)?, ctx.machine.clone());
+    let mut files = args.executable.iter().chain(&args.auxfile);
+    if let Some(path) = files.find(|it| !it.is_file()) {
+        return Err(CommandError::argument(format!("there is no file {}", path.display())));
+    } else if !args.logdir.is_dir() {
+        let text = format!("--logdir: there is no directory {}", args.logdir.display());
+        return Err(CommandError::argument(text));
+    }
+    let runs = Vec::from_iter(hosts.iter().map(|host| on_host(machine.as_ref(), host, &args)));
+    let mut ends = futures_util::stream::iter(runs).buffered(args.batch_size.into());
+    let mut failed = Vec::new();
+    for host in &hosts {
+        let Some(end) = ends.next().await else { break };
+        let log = args.logdir.join(format!("{host}.log"));
+        let word = if end.is_ok() { "ok" } else { "FAILED" };
+        failed.extend(end.is_err().then_some(host.as_str()));
+        let output = end.unwrap_or_else(|error| format!("{}\n", ErrorChain(&error)));
+        crate::state::save(&log, output.as_bytes())?;
+        ctx.say(&format!("{host}: {word}, see {}", log.display()))?;
+    }
+    ctx.set_document(json!({ "hosts": hosts, "failed": failed }));
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(CommandError::failure(format!("it failed on {}", failed.join(", ")))),
+    }
+}
+
+fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
+    let mut all = args.hosts.clone();
+    if let Some(file) = &args.hostfile {
+        let text = std::fs::read_to_string(file).map_err(|error| {
+            CommandError::argument(format!("cannot read {}: {error}", file.display()))
+        })?;
+        let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+        all.extend(lines.map(str::to_owned));
+    }
+    // The name becomes that of a file.
+    let is_host = |name: &str| {
+        name.starts_with(char::is_alphanumeric)
+            && name.len() <= 250
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it))
+    };
+    match all.iter().find(|name| !is_host(name)) {
+        Some(name) => Err(CommandError::argument(format!("--hosts: {name:?} is not a host name"))),
+        None => Ok(all),
+    }
+}
+
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
+    let (login, time) = (format!("{}@{host}", args.user), Duration::from(args.timeout));
+    // Files go through standard input, because a fresh machine may have no server for scp.
+    let ssh = |line: &str, input: &Path| {
+        let (input, line) = (input.to_string_lossy(), format!("exec 2>&1; {line}"));
+        let words =
+            ["sh", "-c", r#"exec ssh -o BatchMode=yes -- "$@" <"$0""#, &input, &login, &line];
+        machine.run_program(words.map(str::to_owned).to_vec(), time)
+    };
+    let nothing = Path::new("/dev/null");
+    let Some(executable) = &args.executable else {
+        return ssh(args.command.as_deref().unwrap_or_default(), nothing).await;
+    };
+    let dir = quoted(ssh("mktemp -d", nothing).await?.lines().last().unwrap_or_default());
+    let name = |path: &Path| quoted(&path.file_name().unwrap_or_default().to_string_lossy());
+    for file in [executable].into_iter().chain(&args.auxfile) {
+        ssh(&format!("cd {dir} && cat >./{}", name(file)), file).await?;
+    }
+    let (name, words) = (name(executable), args.args.as_deref().unwrap_or_default());
+    let run = format!("cd {dir} && chmod +x ./{name} && (./{name} {words})");
+    ssh(&format!("{run}; status=$?; rm -r {dir}; exit $status"), nothing).await
+}

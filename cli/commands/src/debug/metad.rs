@@ -1,0 +1,24 @@
+//! `gantry debug metad` (C40). The metadata service is part of each node's daemon.
+
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// Check that the daemon with this machine's metadata service answers
+///
+/// Example: gantry debug metad echo hello
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// What to ask
+    #[arg(value_name = "FUNCTION", value_parser = ["echo"])]
+    function: String,
+    /// The text to print when it has answered
+    text: String,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    ctx.client().await?.local_guests(false).await?;
+    ctx.set_document(json!({ "answer": args.text }));
+    ctx.say(&format!("Answer: {}", args.text))
+}

@@ -1,0 +1,125 @@
+//! `gantry debug test-jobqueue` (C36)
+
+use gantry_client::Client;
+use gantry_model::ids::JobId;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::NewJob;
+use gantry_model::opcodes::{Dependency, OpRequest, TestDelay, TestJqueue};
+use gantry_model::units::Millis;
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::jobs::{JobEnd, Place, follow};
+
+/// The job that another one waits for has so many short pauses. It is canceled between two of them,
+/// long before its end.
+const N_PAUSES: usize = 200;
+const PAUSE: Millis = Millis(300);
+
+/// Check that the job queue works
+///
+/// It runs a few jobs that change nothing, and checks their logs, results, failures, dependencies,
+/// priorities and cancellation. Some of them briefly lock the master's node.
+///
+/// Example: gantry debug test-jobqueue
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    let mut test = Test { ctx, client, passed: Vec::new() };
+    test.logs().await?;
+    test.failures().await?;
+    test.dependencies().await?;
+    test.cancellation().await?;
+    test.ctx.set_document(json!({ "passed": test.passed }));
+    test.ctx.say("The job queue has passed all tests.")
+}
+
+struct Test<'a, 'b> {
+    ctx: &'a mut Context<'b>,
+    client: Client,
+    passed: Vec<&'static str>,
+}
+
+fn says(lines: &[&str], fail: bool) -> OpRequest {
+    TestJqueue { log_messages: lines.iter().map(ToString::to_string).collect(), fail }.into()
+}
+
+fn after(job: JobId, status: JobStatus) -> OpRequest {
+    let mut op = says(&[], false);
+    op.common.depends = vec![Dependency { job, states: vec![status], back: None }];
+    op
+}
+
+fn lines(end: &JobEnd) -> Vec<&str> {
+    end.log.iter().filter_map(|line| line.text.strip_prefix("TESTMSG=")).collect()
+}
+
+impl Test<'_, '_> {
+    async fn submit(&mut self, ops: Vec<OpRequest>) -> Result<JobId, CommandError> {
+        let own = |mut op: OpRequest| {
+            op.common.reason = self.ctx.reason();
+            op
+        };
+        let job = NewJob { ops: ops.into_iter().map(own).collect() };
+        let answer = self.client.submit(vec![job]).await?.pop();
+        Ok(answer.ok_or_else(|| CommandError::failure("the job got no number"))??)
+    }
+
+    async fn end(&mut self, job: JobId) -> Result<JobEnd, CommandError> {
+        follow(self.ctx, &self.client, (job, Place::ALONE), true).await
+    }
+
+    async fn run(&mut self, ops: Vec<OpRequest>) -> Result<JobEnd, CommandError> {
+        let job = self.submit(ops).await?;
+        self.end(job).await
+    }
+
+    fn check(&mut self, what: &'static str, job: JobId, holds: bool) -> Result<(), CommandError> {
+        if !holds {
+            return Err(CommandError::failure(format!("this test has failed: {what}"))
+                .hint(format!("for details, run `gantry job info {job}`")));
+        }
+        self.passed.push(what);
+        self.ctx.say(&format!("ok  {what}"))
+    }
+
+    async fn logs(&mut self) -> Result<(), CommandError> {
+        let end = self.run(vec![says(&["a", "b"], false), says(&["c"], false)]).await?;
+        self.check("log lines arrive once and in order", end.job, lines(&end) == ["a", "b", "c"])?;
+        self.check("each opcode has its result", end.job, end.results == [true, true])
+    }
+
+    async fn failures(&mut self) -> Result<(), CommandError> {
+        let end = self.run(vec![says(&["a"], true), says(&["b"], false)]).await?;
+        let holds = end.status == JobStatus::Error && lines(&end) == ["a"];
+        self.check("a failed opcode ends its job", end.job, holds)
+    }
+
+    async fn dependencies(&mut self) -> Result<(), CommandError> {
+        let failing = self.submit(vec![says(&[], true)]).await?;
+        let end = self.run(vec![after(failing, JobStatus::Error)]).await?;
+        let holds = end.status == JobStatus::Success;
+        self.check("a job runs after the one that it depends on", end.job, holds)?;
+        let end = self.run(vec![after(failing, JobStatus::Success)]).await?;
+        self.check("it fails if that one ends differently", end.job, end.status == JobStatus::Error)
+    }
+
+    async fn cancellation(&mut self) -> Result<(), CommandError> {
+        let delay = TestDelay { duration: PAUSE.into(), ..TestDelay::default() };
+        let blocking = self.submit(vec![delay.into(); N_PAUSES]).await?;
+        let waiting = self.submit(vec![after(blocking, JobStatus::Success)]).await?;
+        self.client.change_job_priority(waiting, 10).await?;
+        let records = self.client.jobs(vec![waiting]).await?;
+        let holds = records.iter().flat_map(|job| &job.ops).any(|op| op.priority == Some(10));
+        self.check("a waiting job gets another priority", waiting, holds)?;
+        self.client.cancel_job(waiting, false).await?;
+        let holds = self.end(waiting).await?.status == JobStatus::Canceled;
+        self.check("a waiting job is canceled", waiting, holds)?;
+        self.client.cancel_job(blocking, false).await?;
+        let holds = self.end(blocking).await?.status != JobStatus::Success;
+        self.check("a running job stops before its next opcode", blocking, holds)
+    }
+}

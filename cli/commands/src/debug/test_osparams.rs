@@ -1,0 +1,31 @@
+//! `gantry debug test-osparams` (C37)
+
+use gantry_model::opcodes::TestOsParams;
+use gantry_model::params::PrivateParams;
+
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::instance::os_parameters;
+use crate::jobs::run_one;
+use crate::options::JobArgs;
+use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
+
+/// Run a job with secret OS parameters, to check that they are not shown
+///
+/// The job logs their names. Their values must appear neither in `gantry job info` nor in any log.
+///
+/// Example: gantry debug test-osparams --os-parameters-secret password=swordfish
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The parameters
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
+    os_parameters_secret: KeyValuesArgument,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let given = PrivateParams::from_iter(os_parameters(Some(&args.os_parameters_secret))?);
+    let request = ctx.request(TestOsParams { osparams_secret: given.into() }, &args.job.op());
+    run_one(ctx, request, args.job.submit).await.map(drop)
+}

@@ -1,0 +1,75 @@
+//! A cluster across three sites, each a node group, with slow links (docs/nodes.md).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gantry_link::sim::SimConfig;
+use gantry_model::opcodes::OpRequest;
+use gantry_runtime::simulate;
+use gantry_tests::{MachineNumber, SimCluster, ops};
+use serde_json::{Value, json};
+
+/// The first one has so many of the early nodes that it would have a majority by itself.
+const SITES: [&[usize]; 3] = [&[1, 2, 3, 4], &[5, 6], &[7]];
+
+fn machines(site: usize) -> impl Iterator<Item = MachineNumber> {
+    SITES[site].iter().copied().map(MachineNumber)
+}
+
+fn op(document: &Value) -> OpRequest {
+    OpRequest::from_ganeti(document).expect("an opcode")
+}
+
+async fn three_sites(seed: u64) -> SimCluster {
+    let [latency_min, latency_max] = [10, 40].map(Duration::from_millis);
+    let network = SimConfig { latency_min, latency_max, loss_per_mille: 5, ..SimConfig::default() };
+    let mut cluster = SimCluster::build(seed, 7, network, 7).await;
+    cluster.until_holders(5, 2).await;
+    for site in [1, 2] {
+        let (name, client) = (format!("site{site}"), cluster.client());
+        let nodes = Vec::from_iter(machines(site).map(ops::node_name));
+        client.done(op(&json!({ "OP_ID": "OP_GROUP_ADD", "group_name": name }))).await;
+        let assign = "OP_GROUP_ASSIGN_NODES";
+        client.done(op(&json!({ "OP_ID": assign, "group_name": name, "nodes": nodes }))).await;
+    }
+    let far = BTreeSet::from_iter(machines(1).chain(machines(2)).map(|it| cluster.node(it)));
+    let vote = |cluster: &SimCluster| {
+        let sets = cluster.store().members().voters;
+        sets.iter().all(|voters| voters.is_superset(&far))
+    };
+    cluster.wait_until("the votes have spread", vote).await;
+    cluster
+}
+
+#[test]
+fn any_site_can_be_cut_off_while_its_guests_keep_running() {
+    for lost in 0..SITES.len() {
+        simulate(Box::pin(async move {
+            let cluster = three_sites(2700 + lost as u64).await;
+            let others = || (0..SITES.len()).filter(|site| *site != lost).flat_map(machines);
+            let links = || machines(lost).flat_map(|one| others().map(move |other| (one, other)));
+            let (there, here) =
+                (machines(lost).next().expect("one"), others().next().expect("one"));
+            cluster.client().done(ops::create("far", there)).await;
+            links().for_each(|(one, other)| cluster.partition(one, other));
+            let leads = |cluster: &SimCluster| {
+                others().any(|it| cluster.store_of(it).is_some_and(|store| store.holds_lease()))
+            };
+            cluster.wait_until("another site has the master", leads).await;
+            cluster.client_at(here).done(ops::create("near", here)).await;
+            links().for_each(|(one, other)| cluster.heal(one, other));
+            // Until then the old master may still believe that it leads.
+            let has_both = |cluster: &SimCluster| {
+                let mut stores = machines(lost).filter_map(|it| cluster.store_of(it));
+                stores.all(|store| store.snapshot().instances.len() == 2)
+            };
+            cluster.wait_until("the site has caught up", has_both).await;
+            cluster.assert_all_well().await;
+            let state = cluster.state();
+            assert!(
+                state.instances.values().all(|it| it.run_epoch.0 == 1),
+                "each has started once"
+            );
+        }));
+    }
+}
