@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backups::RepositoryChange;
 use crate::ids::{
-    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, RunEpoch, Serial,
+    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, Revision, RunEpoch,
+    Serial,
 };
 use crate::job_filters::JobFilter;
 use crate::messages::NewJob;
@@ -31,9 +32,14 @@ use crate::units::{MiB, Millis};
 pub enum ConfigDelta {
     /// The cluster ends; nothing is accepted after it.
     ClusterDestroy,
-    /// The cluster is merged into another one; nothing is accepted after it. Refused while a job is
-    /// unfinished, and unless each instance is among these, with its last epoch.
-    ClusterHandOver { successor: Successor, epochs: Vec<(InstanceUuid, RunEpoch)> },
+    /// The cluster is merged into another one; nothing is accepted after it. Refused unless the
+    /// last entry is `expected`, no job is unfinished, the cluster is not taking over another one
+    /// itself, and each instance is among `epochs` with its last one.
+    ClusterHandOver {
+        successor: Successor,
+        expected: Revision,
+        epochs: Vec<(InstanceUuid, RunEpoch)>,
+    },
     /// A node is added. Refused if its name or id exists.
     NodeAdd(Box<Node>),
     /// A node is removed. Refused while an instance has something on it.

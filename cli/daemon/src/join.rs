@@ -130,8 +130,8 @@ fn clear_out(
     Ok(())
 }
 
-/// Joins the cluster that this node's own was merged into. After a failure it starts as the node
-/// that it was, so the merge can reach it again.
+/// Joins the cluster that this node's own was merged into. If that cluster does not admit it, it
+/// starts as the node that it was, so the merge can reach it again.
 pub(crate) async fn move_over(state_dir: &StateDir, token: &JoinToken, address: String) {
     match join(state_dir, token, (address, true)).await {
         Ok(file) => tracing::info!(cluster = %file.cluster_name, "joined another cluster"),

@@ -41,7 +41,10 @@ impl Tools for LocalMachine {
         let found = found.map_err(refused("find the other cluster"))?.flatten();
         found.map(|it| ClusterUuid(it.name().cluster.0)).ok_or_else(|| MachineError {
             kind: MachineErrorKind::WrongInput,
-            message: format!("{} has no administrator's certificate", directory.display()),
+            message: format!(
+                "{} is not a directory with an administrator's certificate",
+                directory.display()
+            ),
             source: None,
             hints: vec![
                 "run `gantry cluster issue-certificate --role admin` in the other cluster".into(),

@@ -1,6 +1,5 @@
 //! Applying changes of the configuration.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::deltas::{ClusterChange, ConfigDelta, Hardware, InstanceChange};
@@ -9,7 +8,7 @@ use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::job_filters::{FILTERS_MAX, JobFilter};
 use gantry_model::objects::{
     AdminState, Cluster, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration,
-    Successor, WatcherPause,
+    WatcherPause,
 };
 use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
@@ -36,7 +35,9 @@ impl ClusterState {
     fn change_one(&mut self, delta: &ConfigDelta, at: Timestamp) -> Result<(), Fault> {
         match delta {
             ConfigDelta::ClusterDestroy => self.destroy(),
-            ConfigDelta::ClusterHandOver { successor, epochs } => self.hand_over(successor, epochs),
+            ConfigDelta::ClusterHandOver { successor, expected, epochs } => {
+                self.hand_over(successor, *expected, epochs)
+            }
             ConfigDelta::NodeAdd(node) => self.add_node(node),
             ConfigDelta::NodeRemove { node } => self.remove_node(*node),
             ConfigDelta::NodeChange { node, expected, change } => {
@@ -75,10 +76,7 @@ impl ClusterState {
                 .ok_or_else(|| not_known("Filter", &filter.to_string())),
             ConfigDelta::Image(change) => self.change_images(change),
             ConfigDelta::Repository(change) => self.change_repositories(change),
-            ConfigDelta::OsPrivate { os, parameters } => {
-                self.set_os_private(os, parameters);
-                Ok(())
-            }
+            ConfigDelta::OsPrivate { os, parameters } => self.set_os_private(os, parameters),
             ConfigDelta::JobsSubmit(jobs) => self.submit_follow_ups(jobs, at),
             ConfigDelta::ClusterSet { expected, cluster } => {
                 self.change_cluster(Some(*expected), at, |present| replace(present, cluster))
@@ -103,10 +101,11 @@ impl ClusterState {
         }
     }
 
-    fn set_os_private(&mut self, os: &str, parameters: &PrivateParams) {
+    fn set_os_private(&mut self, os: &str, parameters: &PrivateParams) -> Result<(), Fault> {
         self.os_private.remove(os);
         let kept = parameters.names().next().map(|_| (os.to_owned(), parameters.clone()));
         self.os_private.extend(kept);
+        Ok(())
     }
 
     fn destroy(&mut self) -> Result<(), Fault> {
@@ -115,25 +114,6 @@ impl ClusterState {
         }
         self.check_nothing_detached(None)?;
         self.destroyed = true;
-        Ok(())
-    }
-
-    fn hand_over(
-        &mut self,
-        successor: &Successor,
-        epochs: &[(InstanceUuid, RunEpoch)],
-    ) -> Result<(), Fault> {
-        let stopped: BTreeMap<_, _> = epochs.iter().copied().collect();
-        let may_run = |it: &&Arc<Instance>| stopped.get(&it.uuid) != Some(&it.last_epoch());
-        if let Some(instance) = self.instances.values().find(may_run) {
-            let text = format!("instance {} was created or started meanwhile", instance.name);
-            return refuse(FaultCode::WrongState, text);
-        }
-        if let Some(job) = self.unfinished.get_min() {
-            let text = format!("job {job} has not finished");
-            return refuse(FaultCode::TempInsufficientResources, text);
-        }
-        self.successor = Some(successor.clone());
         Ok(())
     }
 

@@ -35,6 +35,8 @@ pub struct Membership {
     pub learners: BTreeSet<NodeUuid>,
     /// Two sets of voters count, because a change was begun and not ended: `voters` has both.
     pub is_joint: bool,
+    /// Those to which the leader has no connection.
+    pub silent: BTreeSet<NodeUuid>,
 }
 
 impl Membership {
@@ -166,8 +168,8 @@ impl ClusterState {
 
     /// As many as [`n_voters`] says. The leader stays. The node groups take turns, because a group
     /// is often a rack or a site; within that order, who votes already comes first, so that votes
-    /// do not wander. A witness comes last, and only one: it is there to make the number of
-    /// candidates odd. Who is to lead next votes, for that moment also as one too many.
+    /// do not wander. Only one witness counts, as the last of its group. Who is to lead next votes,
+    /// for that moment also as one too many.
     fn wanted_voters(
         &self,
         (leader, next): (NodeUuid, Option<NodeUuid>),
@@ -190,6 +192,7 @@ impl ClusterState {
             others.filter(|node| **node != leader).partition(|node| self.is_witness(node));
         let mut ranked = vec![leader];
         ranked.extend(candidates);
+        ranked.extend(witnesses.first());
         let (mut n_ranked, mut turns) = (BTreeMap::new(), BTreeMap::new());
         for node in &ranked {
             let of_group = n_ranked.entry(self.group_of(*node)).or_insert(0);
@@ -197,8 +200,14 @@ impl ClusterState {
             turns.insert(*node, *of_group);
         }
         ranked.sort_by_key(|node| turns[node]);
-        ranked.extend(witnesses.first());
-        ranked.truncate(n_voters(ranked.len()));
+        let (n_voters, is_silent) =
+            (n_voters(ranked.len()), |node: &_| membership.silent.contains(node));
+        let n_silent = ranked[..n_voters].iter().filter(|node| is_silent(node)).count();
+        // A majority that answers counts for more than a fair one.
+        if 2 * n_silent > n_voters {
+            ranked.sort_by_key(is_silent);
+        }
+        ranked.truncate(n_voters);
         let heir = next.filter(|next| votes(next) || may_vote(next));
         ranked.into_iter().chain(heir).collect()
     }

@@ -22,6 +22,7 @@ mod holders;
 mod images;
 mod journal;
 pub mod level;
+mod merging;
 mod networks;
 mod past;
 mod pool;

@@ -28,11 +28,11 @@ impl Handler<HandOver> for ClusterActor {
         reply: Reply<Result<(), Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let HandOver { successor, epochs } = message;
+        let HandOver { successor, expected, epochs } = message;
         if self.context.state().successor.as_ref().is_some_and(|it| it.uuid == successor.uuid) {
             return reply.send(Ok(()));
         }
-        let deltas = vec![ConfigDelta::ClusterHandOver { successor, epochs }];
+        let deltas = vec![ConfigDelta::ClusterHandOver { successor, expected, epochs }];
         ctx.spawn_then(commit(self.context.clone(), deltas), |_, done, _| reply.send(done));
     }
 }

@@ -60,6 +60,7 @@ pub(crate) fn membership(form: &MembershipForm) -> Membership {
         voters: form.voters.iter().flatten().copied().collect(),
         learners: form.learners.clone(),
         is_joint: form.voters.len() > 1,
+        silent: BTreeSet::new(),
     }
 }
 
@@ -177,13 +178,18 @@ impl Keeper {
             }
         }
         self.dismiss(&state);
-        let members = membership(&self.context.store.members());
+        let mut members = membership(&self.context.store.members());
         self.ask(&state, &members).await;
         self.look_for_keys(&state).await;
         let (leader, requests) = (self.context.config.node, self.context.requests.all());
         let own_key = self.own_key.filter(|(_, has)| *has).map(|(generation, _)| generation);
         let said = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?)));
         let said = said.chain([(leader, LogHeld { holds: true, key: own_key })]);
+        let link = self.context.system.link();
+        let is_heard =
+            |node: NodeUuid| link.as_ref().is_some_and(|it| it.is_connected(node.into()));
+        let holders = members.voters.union(&members.learners).copied();
+        members.silent = holders.filter(|node| *node != leader && !is_heard(*node)).collect();
         let step = state.next_holder_step(leader, &requests, &members, &said.collect());
         let Some(step) = step else { return false };
         if let HolderStep::HandOver(_) = &step {

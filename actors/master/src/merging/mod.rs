@@ -9,9 +9,10 @@ mod settings;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::{Holdings, Merge, MergeReport};
+use gantry_model::messages::{Holdings, Merge, MergeReport, MergeTags};
 use gantry_model::objects::Cluster;
 use gantry_model::steps::Act;
+use gantry_model::tags::Tagged;
 use gantry_model::units::Timestamp;
 use gantry_store::ENTRY_BYTES_MAX;
 
@@ -27,6 +28,9 @@ pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
     }
     Ok(Holdings {
         cluster: cluster_of(state)?.clone(),
+        revision: state.revision,
+        level: state.level,
+        is_merging: state.is_merging(),
         successor: state.successor.clone(),
         groups: all(state.groups.values()),
         networks: all(state.networks.values()),
@@ -63,7 +67,12 @@ pub(crate) fn plan(
     let (ours, theirs) = (cluster_of(state)?, &asked.holdings.cluster);
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
     match &asked.holdings.successor {
-        _ if ours.uuid == theirs.uuid => return refuse("that is this cluster".to_owned()),
+        _ if ours.uuid == theirs.uuid => {
+            return refuse(format!(
+                "the certificate is for this cluster, {}; make one in the other",
+                ours.name
+            ));
+        }
         Some(other) if other.uuid != ours.uuid => {
             return refuse(format!("cluster {} was merged into {}", theirs.name, other.name));
         }
@@ -75,8 +84,13 @@ pub(crate) fn plan(
     }
     let report = MergeReport::default();
     let mut draft = Draft { asked, state: state.clone(), deltas: Vec::new(), report, at };
+    draft.readiness(ours);
     draft.settings(ours);
     draft.objects();
+    let MergeTags { pending, added, .. } = MergeTags::of(theirs.uuid);
+    let tags =
+        ConfigDelta::Tags { object: Tagged::Cluster, add: vec![added], remove: vec![pending] };
+    draft.add(tags, "remove some of the cluster's");
     let bytes = gantry_wire::encode(&draft.deltas).map_or(usize::MAX, |it| it.len());
     if bytes > ENTRY_BYTES_MAX - ENVELOPE_BYTES {
         draft.conflict(format!(
@@ -93,13 +107,28 @@ impl Draft<'_> {
         self.report.conflicts.push(text);
     }
 
+    fn readiness(&mut self, ours: &Cluster) {
+        let (holdings, level) = (&self.asked.holdings, self.state.level);
+        let obstacles = [
+            (holdings.level != level, "it has another state level; upgrade both to one version"),
+            (holdings.is_merging, "it is taking over another cluster; finish that merge first"),
+            (ours.settings.queue_drained, "the queue is drained; run `gnt-cluster queue undrain`"),
+        ];
+        for (_, text) in obstacles.into_iter().filter(|(holds, _)| *holds) {
+            self.conflict(text.to_owned());
+        }
+    }
+
     /// A default that the clusters do not share.
     fn differs(&mut self, text: String) {
         match self.asked.is_strict {
             true => {
                 self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"))
             }
-            false => self.report.warnings.push(format!("{text}; this cluster's value will apply")),
+            false => self
+                .report
+                .warnings
+                .push(format!("{text}; its instances and nodes will inherit this cluster's")),
         }
     }
 

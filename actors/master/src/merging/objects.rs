@@ -8,9 +8,11 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::disks::{PORT_FIRST, PORT_LAST, PORT_SPARE_LAST};
 use gantry_model::ids::{GroupUuid, NetworkUuid};
 use gantry_model::images::ImageChange;
-use gantry_model::messages::{MERGE_TAG, MergeTags, SameGroups};
+use gantry_model::messages::{MergeTags, SameGroups};
 use gantry_model::names::GroupName;
-use gantry_model::objects::{AdminState, Disk, Instance, Network, Node, NodeGroup, NodeRole};
+use gantry_model::objects::{
+    AdminState, Defaults, Disk, Instance, Network, Node, NodeGroup, NodeRole,
+};
 use gantry_model::tags::sorted_tags;
 use serde_json::json;
 
@@ -61,6 +63,15 @@ impl Draft<'_> {
         let mut network = ours.map_or(theirs, AsRef::as_ref).clone();
         theirs.reserved.ranges().iter().for_each(|range| network.reserved.insert(*range));
         let uuid = network.uuid;
+        let covers = |one: &Network, other: &Network| {
+            one.main_subnet()
+                .zip(other.main_subnet())
+                .is_some_and(|(a, b)| a.range().covers(b.range()))
+        };
+        for own in self.state.networks.values().filter(|own| own.name != theirs.name) {
+            let text = || format!("its network {} overlaps network {}", theirs.name, own.name);
+            self.report.warnings.extend((covers(own, theirs) || covers(theirs, own)).then(text));
+        }
         let advice = "it has other addresses, so rename one with `gnt-network rename`";
         self.add(ConfigDelta::NetworkSet { expected, network: Box::new(network) }, advice);
         uuid
@@ -90,10 +101,20 @@ impl Draft<'_> {
 
     fn join_groups(&mut self, ours: &NodeGroup, theirs: NodeGroup) {
         let (name, group) = (&ours.name, ours.uuid);
+        let Some(cluster) = self.state.cluster.clone() else { return };
+        // What the nodes inherit counts, not which level sets it.
         let [own, other] = [ours, &theirs].map(|it| {
-            let mut settings = json!(it.settings);
-            settings["tags"] = json!(it.tags);
-            settings
+            let inherited = Defaults { cluster: &cluster, group: Some(it) };
+            let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
+            let disks =
+                BTreeMap::from_iter(templates.map(|it| (it, inherited.disk_parameters(it))));
+            json!({
+                "alloc_policy": it.settings.alloc_policy,
+                "ndparams": inherited.node_parameters(&BTreeMap::new()),
+                "diskparams": disks,
+                "ipolicy": inherited.policy(),
+                "tags": it.tags,
+            })
         });
         for difference in differences(&format!("group {name}"), &own, &other) {
             self.differs(difference);
@@ -101,10 +122,12 @@ impl Draft<'_> {
         for (network, params) in theirs.networks {
             match ours.networks.get(&network) {
                 Some(own) if *own == params => {}
-                Some(_) => self.conflict(format!(
-                    "the groups {name} are connected to network {} in different ways; give \
-                     --groups rename",
-                    self.state.name_of(network.0).unwrap_or_else(|| network.to_string())
+                Some(own) => self.conflict(format!(
+                    "group {name} connects network {} to {} here and to {} there, or with another \
+                     mode or VLAN; give --groups rename",
+                    self.state.name_of(network.0).unwrap_or_else(|| network.to_string()),
+                    own.link,
+                    params.link
                 )),
                 None if !self.state.networks.contains_key(&network) => {}
                 None => {
@@ -118,10 +141,13 @@ impl Draft<'_> {
 
     fn node(&mut self, theirs: &Node, group: GroupUuid, tags: &MergeTags) {
         let name = &theirs.name;
-        if theirs.offline || theirs.is_closed() {
-            self.conflict(format!(
-                "node {name} is offline, drained or in maintenance; bring it back or remove it"
-            ));
+        let states = [
+            (theirs.offline, "offline"),
+            (theirs.drained, "drained"),
+            (theirs.is_in_maintenance(), "in maintenance"),
+        ];
+        if let Some((_, state)) = states.into_iter().find(|(holds, _)| *holds) {
+            self.conflict(format!("node {name} is {state}; put it back into service or remove it"));
         }
         let is_candidate = theirs.role() == NodeRole::Candidate;
         let node = Node {
@@ -148,8 +174,6 @@ impl Draft<'_> {
             format!("both clusters have an instance {name}; run `gnt-instance rename` in one")
         } else if instance.open_migration.is_some() {
             format!("a migration did not finish; run `gnt-instance migrate --cleanup {name}` there")
-        } else if instance.tags.iter().any(|tag| tag.starts_with(MERGE_TAG)) {
-            format!("instance {name} is part of an unfinished merge there; finish that first")
         } else {
             return true;
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::backups::RepositoryChange;
+use gantry_model::backups::{Repository, RepositoryChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::objects::{Cluster, Defaults, DiskTemplate, Instance};
 use serde_json::{Value, json};
@@ -21,6 +21,17 @@ impl Draft<'_> {
         let (own, other) = (&mut cluster.settings, &theirs.settings);
         let is_new = |pattern: &&String| !ours.settings.reserved_lvs.contains(pattern);
         own.reserved_lvs.extend(other.reserved_lvs.iter().filter(is_new).cloned());
+        match (&own.communication_network, &other.communication_network) {
+            (None, network) => own.communication_network.clone_from(network),
+            (Some(one), Some(other)) if one != other => {
+                self.differs(format!("the communication network is {one} here and {other} there"));
+            }
+            _ => {}
+        }
+        // Its instances may need them, and this cluster has no value of its own.
+        for (os, parameters) in &other.os.parameters {
+            own.os.parameters.entry(os.clone()).or_insert_with(|| parameters.clone());
+        }
         own.prealloc_wipe_disks |= other.prealloc_wipe_disks;
         if cluster != *ours {
             let delta = ConfigDelta::ClusterSet { expected: ours.serial, cluster: cluster.into() };
@@ -29,10 +40,19 @@ impl Draft<'_> {
         for (os, parameters) in &holdings.os_private {
             match self.state.os_private.get(os) {
                 Some(own) if own == parameters => {}
-                _ => self.differs(format!("the private parameters of OS {os} differ")),
+                Some(_) => self.differs(format!("the private parameters of OS {os} differ")),
+                None => {
+                    self.report.warnings.push(format!("OS {os} will get its private parameters"));
+                    let (os, parameters) = (os.clone(), parameters.clone());
+                    self.add(ConfigDelta::OsPrivate { os, parameters }, "try again");
+                }
             }
         }
         self.repositories();
+        let is_lost = |tag: &&String| !ours.tags.contains(tag) && !tag.starts_with("gantry:");
+        for tag in theirs.tags.iter().filter(is_lost) {
+            self.report.warnings.push(format!("its cluster tag {tag} is not taken over"));
+        }
         if holdings.n_filters > 0 {
             self.report.warnings.push("its job filters are not taken over".to_owned());
         }
@@ -76,14 +96,14 @@ impl Draft<'_> {
         for repository in &self.asked.holdings.repositories {
             let name = &repository.name;
             match self.state.repositories.get(name) {
-                Some(own) if own.place == repository.place => {
-                    let text = format!("repository {name} keeps this cluster's schedule");
-                    self.report
-                        .warnings
-                        .extend((own.schedule != repository.schedule).then_some(text));
+                Some(own) if content(own) == content(repository) => {
+                    let text = format!("repository {name} keeps this cluster's schedule and tag");
+                    let is_same = own.schedule == repository.schedule && own.tag == repository.tag;
+                    self.report.warnings.extend((!is_same).then_some(text));
                 }
                 Some(_) => self.conflict(format!(
-                    "both clusters have a repository {name}; add one again under another name"
+                    "both clusters have a repository {name}, with different places, keys or \
+                     retention; add one again under another name"
                 )),
                 None => {
                     let has_all = !repository.schedule.is_empty() && repository.tag.is_none();
@@ -96,6 +116,11 @@ impl Draft<'_> {
             }
         }
     }
+}
+
+/// What decides which backups a repository can read, and keeps.
+fn content(repository: &Repository) -> impl PartialEq {
+    (&repository.place, &repository.secrets, &repository.keep)
 }
 
 /// Where the nodes keep disks of a template.
@@ -134,7 +159,6 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
         "nicparams": cluster.nicparams,
         "ndparams": inherited.node_parameters(&Default::default()),
         "os": settings.os,
-        "tags": cluster.tags,
         "drbd_usermode_helper": settings.drbd_helper,
         "default_iallocator": settings.default_iallocator,
         "maintain_node_health": settings.maintain_node_health,

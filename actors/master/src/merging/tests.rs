@@ -1,9 +1,11 @@
 //! What a merge adds and refuses. The other cluster has the nodes 4 and 5, and the instance `db1`.
 
+use gantry_model::backups::{Repository, RepositoryChange};
+use gantry_model::deltas::InstanceChange;
 use gantry_model::disks::{DiskLocation, DrbdLink};
 use gantry_model::ids::{ClusterUuid, GroupUuid, InstanceUuid, RunEpoch};
-use gantry_model::messages::{MergeTags, SameGroups};
-use gantry_model::names::{ClusterName, InstanceName};
+use gantry_model::messages::SameGroups;
+use gantry_model::names::{ClusterName, InstanceName, RepositoryName};
 use gantry_model::objects::{AdminState, DiskTemplate, Instance, Node, Successor};
 use gantry_model::params::{HvOverrides, HypervisorKind};
 use uuid::Uuid;
@@ -65,7 +67,9 @@ fn nodes_arrive_offline_and_instances_stopped() {
 #[test]
 fn groups_of_one_name_can_become_one() {
     let rig = Rig::new();
-    let asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
+    let mut asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
+    // That is the default.
+    asked.holdings.groups[0].settings.ndparams.insert("exclusive_storage".into(), "False".into());
     let state = merged(rig, &asked);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
 }
@@ -89,7 +93,9 @@ fn only_ports_that_collide_change() {
 #[test]
 fn each_obstacle_is_one_conflict() {
     type Change = fn(&mut Merge);
-    let cases: [(Change, &str); 9] = [
+    let cases: [(Change, &str); 11] = [
+        (|it| it.holdings.level += 1, "another state level"),
+        (|it| it.holdings.is_merging = true, "finish that merge first"),
         (|it| it.groups = None, "--groups merge"),
         (
             |it| it.holdings.instances[0].name = instance().name,
@@ -125,18 +131,50 @@ fn a_cluster_that_is_in_service_is_not_added() {
 }
 
 #[test]
-fn a_start_prevents_the_hand_over_and_nothing_follows_it() {
-    let mut rig = with_web1(instance());
-    let (web1, successor) = (instance(), successor(&rig));
-    let hand_over = |epoch| {
-        [ConfigDelta::ClusterHandOver {
-            successor: successor.clone(),
-            epochs: vec![(web1.uuid, epoch)],
-        }]
+fn a_repository_with_another_key_is_a_conflict() {
+    let repository = |key: &str| {
+        let secrets = [("key".to_owned(), key.to_owned())].into_iter().collect();
+        Repository::new(RepositoryName::new("nfs").expect("valid"), "/backup".into(), secrets)
     };
-    let refusal = rig.config(&hand_over(RunEpoch(web1.run_epoch.0 - 1))).expect_err("it may run");
-    assert_eq!(refusal.message, "instance web1 was created or started meanwhile");
-    rig.config(&hand_over(web1.run_epoch)).expect("it is stopped");
-    let refusal = rig.config(&[ConfigDelta::InstanceRemove { instance: web1.uuid }]);
-    assert!(refusal.expect_err("it has ended").message.contains("has been merged"));
+    let mut rig = Rig::new();
+    let set = RepositoryChange::Set(Box::new(repository("ours")));
+    rig.config(&[ConfigDelta::Repository(set)]).expect("new");
+    let mut asked = merge(&rig);
+    asked.holdings.repositories = vec![repository("theirs")];
+    assert_eq!(plan(&rig.state, &asked, NOW).expect("planned").0.conflicts.len(), 1);
+}
+
+/// Why the cluster with `web1` refuses to end after this has happened.
+fn refusal_after(change: ConfigDelta, is_checked_again: bool) -> Option<String> {
+    let mut rig = with_web1(instance());
+    let before = rig.state.revision;
+    rig.config(&[change]).expect("accepted");
+    let expected = if is_checked_again { rig.state.revision } else { before };
+    let (successor, epochs) = (successor(&rig), vec![(instance().uuid, instance().run_epoch)]);
+    let ended = rig.config(&[ConfigDelta::ClusterHandOver { successor, expected, epochs }]);
+    assert_eq!(rig.config(&[tag("later")]).is_err(), ended.is_ok(), "nothing follows its end");
+    ended.err().map(|fault| fault.message)
+}
+
+fn tag(tag: &str) -> ConfigDelta {
+    ConfigDelta::Tags { object: Tagged::Cluster, add: vec![tag.to_owned()], remove: Vec::new() }
+}
+
+#[test]
+fn a_cluster_ends_only_as_it_was_checked_and_with_its_guests_stopped() {
+    let change = InstanceChange::Start { epoch: RunEpoch(9), remember: false };
+    let start = ConfigDelta::InstanceChange { instance: instance().uuid, expected: None, change };
+    let refusals = [
+        refusal_after(start, true),
+        refusal_after(tag("gantry:merge:other"), true),
+        refusal_after(tag("any"), false),
+        refusal_after(tag("any"), true),
+    ];
+    let expected = [
+        Some("instance web1 was created or started meanwhile"),
+        Some("it is taking over another cluster itself"),
+        Some("other jobs are running there"),
+        None,
+    ];
+    assert_eq!(refusals.each_ref().map(Option::as_deref), expected);
 }

@@ -9,30 +9,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::backups::Repository;
 use crate::errors::Fault;
-use crate::ids::{ClusterUuid, InstanceUuid, RunEpoch};
+use crate::ids::{ClusterUuid, InstanceUuid, Revision, RunEpoch};
 use crate::objects::{Cluster, DetachedDisk, Instance, Network, Node, NodeGroup, Successor};
 use crate::params::PrivateParams;
 
-/// The beginning of all [`MergeTags`].
-pub const MERGE_TAG: &str = "gantry:merge:";
+const PENDING: &str = "gantry:merge:";
+
+/// Whether it is one of the [`MergeTags`] that an unfinished merge has.
+pub fn is_merge_tag(tag: impl AsRef<str>) -> bool {
+    tag.as_ref().starts_with(PENDING)
+}
 
 /// The tags that record what is left to do of a merge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeTags {
-    /// On a node that has not joined yet, and on an instance that waits for the nodes.
+    /// On the new cluster until it has added the objects; then on each node that has not joined
+    /// yet, and on each instance that waits for the nodes.
     pub pending: String,
     /// Also on such a node, if it is a master candidate of the old cluster.
     pub candidate: String,
     /// Also on such an instance, if it was running.
     pub was_up: String,
+    /// On the new cluster from when it has added the objects, for good.
+    pub added: String,
 }
 
 impl MergeTags {
     /// Those for the objects of this old cluster.
     #[must_use]
     pub fn of(cluster: ClusterUuid) -> Self {
-        let pending = format!("{MERGE_TAG}{cluster}");
-        Self { candidate: format!("{pending}:candidate"), was_up: format!("{pending}:up"), pending }
+        let pending = format!("{PENDING}{cluster}");
+        let (candidate, was_up) = (format!("{pending}:candidate"), format!("{pending}:up"));
+        Self { pending, candidate, was_up, added: format!("gantry:merged:{cluster}") }
     }
 }
 
@@ -44,6 +52,12 @@ pub struct QueryHoldings {}
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
     pub cluster: Cluster,
+    /// Its last log entry.
+    pub revision: Revision,
+    /// Its state level.
+    pub level: u32,
+    /// Whether it is taking over another cluster itself.
+    pub is_merging: bool,
     /// Set after [`HandOver`]; the rest then never changes.
     pub successor: Option<Successor>,
     pub groups: Vec<NodeGroup>,
@@ -62,6 +76,8 @@ pub struct Holdings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOver {
     pub successor: Successor,
+    /// The revision of the [`Holdings`] that the successor has checked.
+    pub expected: Revision,
     /// All instances with their last epochs, as read before they were shut down. Every start raises
     /// an epoch, so equal ones prove that no guest runs.
     pub epochs: Vec<(InstanceUuid, RunEpoch)>,

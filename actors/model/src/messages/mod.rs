@@ -32,8 +32,8 @@ pub use local::{
 };
 pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use merge::{
-    HandOver, Holdings, MERGE_TAG, Merge, MergeReport, MergeTags, MoveToCluster, QueryHoldings,
-    SameGroups,
+    HandOver, Holdings, Merge, MergeReport, MergeTags, MoveToCluster, QueryHoldings, SameGroups,
+    is_merge_tag,
 };
 pub use node::{
     ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,

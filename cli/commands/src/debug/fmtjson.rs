@@ -11,6 +11,8 @@ const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// Indent the JSON document on standard input, and sort its keys
 ///
+/// Numbers of more than 64 bits are rounded.
+///
 /// Example: gantry debug fmtjson
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {}

@@ -86,7 +86,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         let word = if end.is_ok() { "ok" } else { "FAILED" };
         failed.extend(end.is_err().then_some(host.as_str()));
         let output = end.unwrap_or_else(|error| format!("{}\n", ErrorChain(&error)));
-        crate::state::save(&log, output.as_bytes())?;
+        // The other machines are still at work.
+        if crate::state::save(&log, output.as_bytes()).is_err() {
+            ctx.warn(&format!("Cannot write {}, so here is its text:\n{output}", log.display()))?;
+        }
         ctx.say(&format!("{host}: {word}, see {}", log.display()))?;
     }
     ctx.set_document(json!({ "hosts": hosts, "failed": failed }));
@@ -113,6 +116,7 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
     };
     match all.iter().find(|name| !is_host(name)) {
         Some(name) => Err(CommandError::argument(format!("--hosts: {name:?} is not a host name"))),
+        None if all.is_empty() => Err(CommandError::argument("--hostfile names no machine")),
         None => Ok(all),
     }
 }
@@ -127,7 +131,7 @@ async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<Strin
     let ssh = |line: &str, input: &Path| {
         let (input, line) = (input.to_string_lossy(), format!("exec 2>&1; {line}"));
         let words =
-            ["sh", "-c", r#"exec ssh -o BatchMode=yes -- "$@" <"$0""#, &input, &login, &line];
+            ["/bin/sh", "-c", r#"exec ssh -o BatchMode=yes -- "$@" <"$0""#, &input, &login, &line];
         machine.run_program(words.map(str::to_owned).to_vec(), time)
     };
     let nothing = Path::new("/dev/null");

@@ -28,11 +28,13 @@ pub(crate) struct Args {}
 
 pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
-    let mut test = Test { ctx, client, passed: Vec::new() };
+    let mut test = Test { ctx, client, passed: Vec::new(), jobs: Vec::new() };
     test.logs().await?;
     test.failures().await?;
     test.dependencies().await?;
     test.cancellation().await?;
+    // Several have failed on purpose, and would worry whoever lists the jobs.
+    test.client.archive(test.jobs).await?;
     test.ctx.set_document(json!({ "passed": test.passed }));
     test.ctx.say("The job queue has passed all tests.")
 }
@@ -41,6 +43,7 @@ struct Test<'a, 'b> {
     ctx: &'a mut Context<'b>,
     client: Client,
     passed: Vec<&'static str>,
+    jobs: Vec<JobId>,
 }
 
 fn says(lines: &[&str], fail: bool) -> OpRequest {
@@ -65,7 +68,9 @@ impl Test<'_, '_> {
         };
         let job = NewJob { ops: ops.into_iter().map(own).collect() };
         let answer = self.client.submit(vec![job]).await?.pop();
-        Ok(answer.ok_or_else(|| CommandError::failure("the job got no number"))??)
+        let job = answer.ok_or_else(|| CommandError::failure("the job got no number"))??;
+        self.jobs.push(job);
+        Ok(job)
     }
 
     async fn end(&mut self, job: JobId) -> Result<JobEnd, CommandError> {

@@ -74,6 +74,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         Action::IsDaemonName | Action::RotateLogs => return Ok(()),
     };
-    let words = ["systemctl", verb, UNIT].map(str::to_owned).to_vec();
+    let words = ["/bin/systemctl", verb, UNIT].map(str::to_owned).to_vec();
     Ok(ctx.machine.clone().run_program(words, SYSTEMCTL).await.map(drop)?)
 }

@@ -48,8 +48,8 @@ pub(crate) struct Args {
     /// Skip instances that jobs are using when it looks for inactive disks
     #[arg(long)]
     no_strict: bool,
-    /// File for the name and status of each instance [default: instance-status in the state
-    /// directory]
+    /// File in which the master lists all instances with their status, for root only; the default
+    /// is instance-status in the state directory
     #[arg(long, value_name = "FILE")]
     status_file: Option<PathBuf>,
     /// Ignored: it has no child processes

@@ -37,8 +37,9 @@ impl Two {
 
     fn assert_merged(&self) {
         assert_eq!(self.new.line("node list --no-headers -o offline").trim(), "N\nN\nN\nN\nN");
-        assert!(self.new.gantry(&["cluster", "search-tags", "merge"]).stdout.is_empty());
+        assert!(self.new.gantry(&["cluster", "search-tags", "merge:"]).stdout.is_empty());
         self.new.line("cluster verify --live --no-nplus1-mem");
+        assert!(self.merge("--restart up").success().contains("already been merged"));
     }
 }
 
@@ -60,8 +61,9 @@ fn a_guest_boots_from_its_disk_in_the_new_cluster() {
     eventually("the guest has booted", || (two.new.n_boots() == 1).then_some(()));
     two.merge("--groups rename").success();
     eventually("it has booted again", || (two.new.n_boots() == 2).then_some(()));
-    two.new.wait_status("real.t", "running");
-    two.new.wait_status("idle.t", "ADMIN_down");
+    let expected = [("idle.t", "ADMIN_down"), ("own.t", "running"), ("real.t", "running")];
+    let expected = expected.map(|(name, status)| (name.to_owned(), status.to_owned()));
+    eventually("what ran is running", || (two.new.instances() == expected).then_some(()));
     two.old.one_qemu(4);
     two.assert_merged();
 }
@@ -88,6 +90,7 @@ fn a_merge_continues_after_a_node_was_down() {
     let pid = two.old.daemon_pid(3);
     crate::tools::script(&hook, &format!("[ $GANETI_NODE_NAME != east1.t ] || kill -9 {pid}"));
     assert!(two.merge("--groups merge").failure(1).contains("--readd east3.t"));
+    assert!(two.new.gantry(&["cluster", "verify"]).stdout.contains("merge` again"));
     two.old.wait_end(3);
     two.old.launch_again(3);
     let refused = two.old.gantry_on(3, &["local", "list"]);
@@ -95,4 +98,18 @@ fn a_merge_continues_after_a_node_was_down() {
     two.merge("--groups merge").success();
     two.new.wait_status("web1.t", "running");
     two.assert_merged();
+}
+
+#[test]
+fn a_conflict_that_arises_during_the_shutdown_leaves_the_old_cluster_in_service() {
+    let two = Two::new();
+    add(&two.old, "-n east1.t web1.t");
+    let (hook, new) =
+        (two.old.node(1).state_dir.join("hooks/instance-stop-pre.d/add"), two.new.node(1));
+    let program = env!("CARGO_BIN_EXE_gantry");
+    let add = "instance add -H fake --no-nics -o noop -t diskless -n node1.t web1.t";
+    crate::tools::script(&hook, &format!("{program} {add} --state-dir {}", path(&new.state_dir)));
+    assert!(two.merge("--groups merge").failure(1).contains("stays in service"));
+    two.old.wait_status("web1.t", "running");
+    assert_eq!(two.new.line("cluster list-tags"), "");
 }

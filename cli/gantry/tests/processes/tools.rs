@@ -234,3 +234,10 @@ fn burnin_leaves_out_a_node_in_maintenance() {
     let refused = cluster.gantry(&["cluster", "burnin", "-t", "fake", "-o", "noop", "new"]);
     assert!(refused.failure(1).contains("needs 1 node(s) that take instances"), "{refused}");
 }
+
+#[test]
+fn daemon_util_asks_systemd() {
+    let checked = Cluster::made().run(&["local", "daemon-util", "check", "ganeti-noded"]);
+    // The unit is not running, or this machine has no systemd at all.
+    assert!(checked.is_success() || checked.failure(1).contains("/bin/systemctl"), "{checked}");
+}

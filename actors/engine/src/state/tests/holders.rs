@@ -32,7 +32,7 @@ fn ids(numbers: &[u8]) -> BTreeSet<NodeUuid> {
 }
 
 fn members(voters: &[u8], learners: &[u8]) -> Membership {
-    Membership { voters: ids(voters), learners: ids(learners), is_joint: false }
+    Membership { voters: ids(voters), learners: ids(learners), ..Membership::default() }
 }
 
 fn leaving(numbers: &[u8]) -> HolderRequests {
@@ -67,7 +67,7 @@ fn settle(log: &Log, requests: &HolderRequests, mut members: Membership) -> Memb
                 assert!(voters.is_subset(&all), "who does not hold the log cannot vote");
                 assert!(voters.len() % 2 == 1 && voters.contains(&node_id(LEADER)));
                 let learners = all.difference(&voters).copied().collect();
-                members = Membership { voters, learners, is_joint: false };
+                members = Membership { voters, learners, is_joint: false, ..members };
             }
             HolderStep::Remove(node) => assert!(members.learners.remove(&node)),
             HolderStep::HandOver(node) => panic!("nobody wants {node} to lead"),
@@ -88,18 +88,43 @@ fn a_candidate_holds_the_log_first_and_votes_then() {
     assert_eq!(next(&log, &three, &said(&[2, 3])), Some(HolderStep::Vote(ids(&[1, 2, 3]))));
 }
 
+/// These nodes get a group of their own.
+fn site(log: &mut Log, nodes: &[u8]) {
+    let uuid = GroupUuid(uuid::Uuid::from_u128(nodes[0].into()));
+    let name = GroupName::new(&format!("site{}", nodes[0])).expect("valid");
+    log.config(vec![ConfigDelta::GroupAdd(Box::new(NodeGroup::new(
+        uuid,
+        name,
+        Default::default(),
+    )))]);
+    let assign = |it: &u8| ConfigDelta::NodeAssign { node: node_id(*it), group: uuid };
+    log.config(nodes.iter().map(assign).collect());
+}
+
+#[test]
+fn spreading_the_votes_never_costs_the_majority() {
+    let mut log = candidates(5);
+    site(&mut log, &[4]);
+    site(&mut log, &[5]);
+    let two_are_dead = Membership { silent: ids(&[4, 5]), ..members(&[1, 2, 3, 4, 5], &[]) };
+    assert_eq!(settle(&log, &leaving(&[3]), two_are_dead).voters, ids(&[1, 2, 4]));
+}
+
+#[test]
+fn a_witness_votes_for_a_third_site() {
+    let mut log = candidates(7);
+    witnesses(&mut log, &[7]);
+    site(&mut log, &[4, 5, 6]);
+    site(&mut log, &[7]);
+    let before = members(&[1, 2, 3, 4, 5], &[6, 7]);
+    assert_eq!(settle(&log, &HolderRequests::default(), before).voters, ids(&[1, 2, 4, 5, 7]));
+}
+
 #[test]
 fn the_votes_spread_over_the_groups_and_then_stay() {
     let mut log = candidates(9);
-    for (number, nodes) in [(2, [6, 7]), (3, [8, 9])] {
-        let uuid = GroupUuid(uuid::Uuid::from_u128(number));
-        let name = GroupName::new(&format!("site{number}")).expect("valid");
-        let group = NodeGroup::new(uuid, name, Default::default());
-        log.config(vec![ConfigDelta::GroupAdd(Box::new(group))]);
-        log.config(
-            nodes.map(|it| ConfigDelta::NodeAssign { node: node_id(it), group: uuid }).into(),
-        );
-    }
+    site(&mut log, &[6, 7]);
+    site(&mut log, &[8, 9]);
     let spread = settle(&log, &HolderRequests::default(), members(&[1, 2, 3, 4, 5], &[6, 7, 8, 9]));
     assert_eq!(spread.voters, ids(&[1, 2, 6, 7, 8]));
     let other = members(&[1, 5, 7, 8, 9], &[2, 3, 4, 6]);

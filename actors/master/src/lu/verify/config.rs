@@ -57,6 +57,10 @@ pub(crate) fn config(
             found.error(Code::ClusterCfg, "", text, fix);
         }
     }
+    if state.is_merging() {
+        let text = "a merge with another cluster has not finished".to_owned();
+        found.error(Code::ClusterCfg, "", text, "run `gnt-cluster merge` again, as before".into());
+    }
     let signing = state.trust.signing.as_ref();
     if let Some(until) = signing.and_then(|authority| valid_until(&authority.certificate)) {
         let fix = "run `gnt-cluster renew-crypto --new-cluster-certificate`".to_owned();

@@ -2,6 +2,7 @@
 
 use gantry_engine::query::{Condition, condition};
 use gantry_model::disks::DiskTrouble;
+use gantry_model::messages::is_merge_tag;
 use gantry_model::objects::{
     AdminState, Defaults, DetachedDisk, Disk, DiskTemplate, Instance, Node,
 };
@@ -13,8 +14,11 @@ use crate::lu::instance::policy::violations;
 pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
     let Scope { state, cluster, evidence, group, .. } = scope;
     let policy = Defaults { cluster, group: Some(group) }.policy();
-    for instance in scope.instances.iter().filter(|it| !evidence.work.instances.contains(&it.name))
-    {
+    // The nodes of one that is being merged are offline, and nothing but the merge may mend that.
+    let is_settled = |it: &Instance| {
+        !evidence.work.instances.contains(&it.name) && !it.tags.iter().any(is_merge_tag)
+    };
+    for instance in scope.instances.iter().filter(|it| is_settled(it)) {
         let name = instance.name.as_str();
         let condition = condition(state, &evidence.picture, instance);
         guest(scope, instance, &condition, found);

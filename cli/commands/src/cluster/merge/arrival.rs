@@ -37,17 +37,18 @@ fn tags_of(row: &Record<'_>, tags: &MergeTags) -> Vec<String> {
     all.filter(|tag| tag.starts_with(&tags.pending)).collect()
 }
 
-pub(super) async fn is_unfinished(
+/// The names of the nodes and instances that still have their tags.
+pub(super) async fn left(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
-) -> Result<bool, CommandError> {
+) -> Result<Vec<String>, CommandError> {
+    let mut names = Vec::new();
     for resource in [Resource::Node, Resource::Instance] {
-        let table = ctx.client().await?.query(resource, &["tags"], &[]).await?;
-        if records(&table).any(|row| !tags_of(&row, tags).is_empty()) {
-            return Ok(true);
-        }
+        let table = ctx.client().await?.query(resource, &["name", "tags"], &[]).await?;
+        let tagged = records(&table).filter(|row| !tags_of(row, tags).is_empty());
+        names.extend(tagged.map(|row| row.text("name")));
     }
-    Ok(false)
+    Ok(names)
 }
 
 async fn newcomers(ctx: &mut Context<'_>, tags: &MergeTags) -> Result<Vec<Newcomer>, CommandError> {

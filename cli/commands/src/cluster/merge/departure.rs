@@ -1,19 +1,25 @@
 //! The first half of a merge: the other cluster ends, and this one adds its objects.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gantry_client::Client;
 use gantry_model::errors::FaultCode;
-use gantry_model::messages::{HandOver, Holdings, Merge};
+use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
 use gantry_model::objects::{AdminState, Instance, Successor};
-use gantry_model::opcodes::{InstanceDeactivateDisks, InstanceShutdown};
+use gantry_model::opcodes::{InstanceDeactivateDisks, InstanceShutdown, TagsDel, TagsSet};
+use gantry_model::query::Resource;
+use gantry_model::tags::TagObject;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{Args, CONTINUE, Conflicts};
+use super::{Args, CONTINUE, Conflicts, of_other};
 use crate::confirm::ask;
 use crate::context::{Context, Destination};
 use crate::error::CommandError;
 use crate::jobs::run_quietly;
+use crate::output::listed;
+use crate::records::records;
 
 /// How long other people's jobs may delay the end of the old cluster, whose guests are down.
 const OTHER_JOBS: Duration = Duration::from_secs(120);
@@ -23,21 +29,23 @@ pub(super) async fn take_over(
     ctx: &mut Context<'_>,
     other: &mut Destination,
     args: &Args,
+    tags: &MergeTags,
 ) -> Result<(), CommandError> {
-    let ours = ctx.client().await?.cluster().await?.cluster;
-    let theirs = ctx.client_of(other).await?;
-    let holdings = theirs.holdings().await?;
-    offer(ctx, holdings.clone(), args, true).await?;
+    let theirs = ctx.client_of(other).await.map_err(of_other)?;
+    let holdings = theirs.holdings().await.map_err(|error| of_other(error.into()))?;
+    let warnings = offer(ctx, holdings.clone(), args, true).await?;
+    warnings.iter().try_for_each(|warning| ctx.warn(&format!("Warning: {warning}")))?;
     check_nodes_answer(ctx, &holdings, args).await?;
-    let (name, n_up) = (&holdings.cluster.name, running(&holdings).count());
-    if let Some(instance) = running(&holdings).next().filter(|_| args.skip_stop_instances) {
-        let text = format!("instance {} of cluster {name} is not stopped", instance.name);
-        return Err(CommandError::failure(text).hint("stop it, or leave out --skip-stop-instances"));
+    let (name, up) = (&holdings.cluster.name, Vec::from_iter(running(&holdings)));
+    if args.skip_stop_instances && !up.is_empty() {
+        let text = format!("these instances of cluster {name} are not stopped: {}", listed(up));
+        return Err(
+            CommandError::failure(text).hint("stop them, or leave out --skip-stop-instances")
+        );
     }
     let (n_nodes, n_instances) = (holdings.nodes.len(), holdings.instances.len());
     ctx.say(&format!(
-        "Cluster {name} can be merged into {}: {n_nodes} node(s) and {n_instances} instance(s).",
-        ours.name
+        "Cluster {name} can be merged: {n_nodes} node(s), {n_instances} instance(s)."
     ))?;
     if args.dry_run {
         return Ok(());
@@ -45,46 +53,41 @@ pub(super) async fn take_over(
     if holdings.successor.is_none() {
         if !args.force {
             let question = format!(
-                "This shuts down its {n_up} running instance(s), and ends it for good.\nContinue?"
+                "This shuts down its {} running instance(s), and ends it for good.\nContinue?",
+                up.len()
             );
             ask(ctx, &question, "Merge the clusters").await?;
         }
         ctx.hint_if_interrupted = Some(CONTINUE.to_owned());
-        let successor = Successor { uuid: ours.uuid, name: ours.name.clone() };
-        ctx.swap_cluster(other);
-        let ended = end(ctx, &holdings, successor, args).await;
-        ctx.swap_cluster(other);
-        let hints = vec![format!("this is the answer of cluster {name}"), CONTINUE.to_owned()];
-        ended.map_err(|error| CommandError { hints, ..error })?;
+        end(ctx, other, &holdings, (args, tags)).await?;
     }
     ctx.say("Adding its configuration")?;
     let offered = offer(ctx, theirs.holdings().await?, args, false).await;
-    offered.map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
+    offered.map(drop).map_err(|error| error.hint(format!("cluster {name} has ended; {CONTINUE}")))
 }
 
-fn running(holdings: &Holdings) -> impl Iterator<Item = &Instance> {
-    holdings.instances.iter().filter(|instance| instance.admin_state == AdminState::Up)
+fn running(holdings: &Holdings) -> impl Iterator<Item = &str> {
+    let up = holdings.instances.iter().filter(|instance| instance.admin_state == AdminState::Up);
+    up.map(|instance| instance.name.as_str())
 }
 
+/// Returns the warnings.
 async fn offer(
     ctx: &mut Context<'_>,
     holdings: Box<Holdings>,
     args: &Args,
     dry_run: bool,
-) -> Result<(), CommandError> {
+) -> Result<Vec<String>, CommandError> {
     let (name, is_strict) =
         (holdings.cluster.name.clone(), args.parameter_conflicts == Conflicts::Strict);
     let merge = Merge { holdings, groups: args.same_groups(), is_strict, dry_run };
     let report = ctx.client().await?.merge(&merge).await?;
     ctx.set_document(json!(report));
-    for warning in report.warnings.iter().filter(|_| dry_run) {
-        ctx.warn(&format!("Warning: {warning}"))?;
-    }
     for conflict in &report.conflicts {
         ctx.warn(&format!("Conflict: {conflict}"))?;
     }
     match report.conflicts.len() {
-        0 => Ok(()),
+        0 => Ok(report.warnings),
         n => Err(CommandError::failure(format!("{n} conflict(s) prevent merging cluster {name}"))),
     }
 }
@@ -107,52 +110,79 @@ async fn check_nodes_answer(
     Ok(())
 }
 
-/// Runs against the other cluster. If it fails, that cluster's watcher restarts the guests.
+/// Ends the other cluster. If that fails, its watcher restarts the guests.
 async fn end(
     ctx: &mut Context<'_>,
+    other: &mut Destination,
     holdings: &Holdings,
-    successor: Successor,
-    args: &Args,
+    (args, tags): (&Args, &MergeTags),
 ) -> Result<(), CommandError> {
-    let client = ctx.client().await?;
-    let pause = holdings.cluster.settings.watcher_pause;
+    // With this tag, this cluster cannot itself be merged into another one.
+    let (object, pending) = (TagObject::Cluster, vec![tags.pending.clone()]);
+    let mark = TagsSet { object: object.clone(), tags: pending.clone() };
+    run_quietly(ctx, vec![vec![mark.into()]]).await?;
+    let (theirs, pause) = (ctx.client_of(other).await?, holdings.cluster.settings.watcher_pause);
     let was_paused = pause.and_then(|it| it.in_force_until((ctx.io.now)())).is_some();
     if !was_paused {
-        client.pause_watcher(Some(args.watcher_pause_period)).await?;
+        theirs.pause_watcher(Some(args.watcher_pause_period)).await?;
     }
-    let ended = stop_and_hand_over(ctx, holdings, successor, args).await;
-    if ended.is_err() && (was_paused || client.pause_watcher(None).await.is_err()) {
+    ctx.say("Shutting down its instances")?;
+    ctx.swap_cluster(other);
+    let stopped = stop(ctx, holdings, args).await;
+    ctx.swap_cluster(other);
+    let ended = match stopped {
+        Ok(()) => hand_over(ctx, &theirs, holdings, args).await,
+        Err(error) => Err(CommandError { hints: Vec::new(), ..error }),
+    };
+    let Err(error) = ended else { return Ok(()) };
+    if !theirs.holdings().await.is_ok_and(|now| now.successor.is_none()) {
+        return Err(error.hint(CONTINUE));
+    }
+    if was_paused || theirs.pause_watcher(None).await.is_err() {
         ctx.warn("Its guests stay down until you run `gnt-cluster watcher continue` there.")?;
     }
-    ended
+    run_quietly(ctx, vec![vec![TagsDel { object, tags: pending }.into()]]).await?;
+    Err(error.hint(format!("cluster {} stays in service", holdings.cluster.name)))
 }
 
-async fn stop_and_hand_over(
-    ctx: &mut Context<'_>,
-    holdings: &Holdings,
-    successor: Successor,
-    args: &Args,
-) -> Result<(), CommandError> {
-    ctx.say("Shutting down its instances")?;
+/// Runs against the other cluster. The instances that were running stay marked as up.
+async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result<(), CommandError> {
+    let table = ctx.client().await?.query(Resource::Instance, &["name", "status"], &[]).await?;
+    let by_user = records(&table).filter(|row| row.text("status") == "USER_down");
+    let by_user: BTreeSet<String> = by_user.map(|row| row.text("name")).collect();
     // Also those that are marked as stopped: they may run nevertheless, or have active disks.
     let stop = |instance: &Instance| {
         let shutdown = InstanceShutdown {
             instance_name: instance.name.clone(),
             timeout: args.shutdown_timeout.into(),
-            no_remember: true,
+            no_remember: !by_user.contains(instance.name.as_str()),
             force: true,
             ignore_offline_nodes: false,
         };
         let disks = InstanceDeactivateDisks { instance_name: instance.name.clone(), force: true };
         vec![shutdown.into(), disks.into()]
     };
-    run_quietly(ctx, holdings.instances.iter().map(stop).collect()).await?;
-    ctx.say(&format!("Ending cluster {}", holdings.cluster.name))?;
-    let epochs = holdings.instances.iter().map(|it| (it.uuid, it.last_epoch())).collect();
-    let (client, hand_over) = (ctx.client().await?, HandOver { successor, epochs });
+    run_quietly(ctx, holdings.instances.iter().map(stop).collect()).await.map(drop)
+}
+
+/// The other cluster ends exactly as this one has checked it, because it cannot be changed later.
+async fn hand_over(
+    ctx: &mut Context<'_>,
+    theirs: &Client,
+    before: &Holdings,
+    args: &Args,
+) -> Result<(), CommandError> {
+    ctx.say(&format!("Ending cluster {}", before.cluster.name))?;
+    let ours = ctx.client().await?.cluster().await?.cluster;
+    let successor = Successor { uuid: ours.uuid, name: ours.name.clone() };
+    let epochs = before.instances.iter().map(|it| (it.uuid, it.last_epoch())).collect();
+    let mut wanted = HandOver { successor, expected: before.revision, epochs };
     let until = Instant::now() + OTHER_JOBS;
     loop {
-        let answer = client.hand_over(&hand_over).await;
+        let now = theirs.holdings().await?;
+        wanted.expected = now.revision;
+        offer(ctx, now, args, true).await?;
+        let answer = theirs.hand_over(&wanted).await;
         let code = answer.as_ref().err().and_then(|error| Some(error.fault()?.code));
         if code != Some(FaultCode::TempInsufficientResources) || Instant::now() >= until {
             return Ok(answer?);

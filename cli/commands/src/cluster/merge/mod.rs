@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::context::{Context, Destination};
 use crate::error::CommandError;
+use crate::output::listed;
 use crate::parse::arguments::address_argument;
 use crate::parse::duration::parse_duration;
 
@@ -32,7 +33,7 @@ pub(crate) struct Args {
     /// `gantry cluster issue-certificate --role admin` makes one there.
     #[arg(value_name = "DIR")]
     other: PathBuf,
-    /// Address of a master candidate of the other cluster, if that directory has none
+    /// Address of a master candidate of the other cluster
     #[arg(long, value_name = "HOST:PORT", value_parser = address_argument)]
     other_endpoint: Option<String>,
     /// What to do with node groups of the same name; by default they are a conflict
@@ -105,14 +106,29 @@ impl Args {
 
 const CONTINUE: &str = "run the same command again to continue";
 
+/// The usual hints are about this cluster's daemon and jobs.
+fn of_other(error: CommandError) -> CommandError {
+    let hint = "this concerns the other cluster; --other-endpoint must name one of its master \
+                candidates";
+    CommandError { hints: vec![hint.to_owned()], ..error }
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     // From the certificate, because the other cluster may be gone already.
     let tags = MergeTags::of(ctx.machine.cluster_of_certificate(&args.other)?);
-    if arrival::is_unfinished(ctx, &tags).await? {
-        ctx.say("Continuing an earlier merge")?;
+    if ctx.client().await?.cluster().await?.cluster.tags.contains(&tags.added) {
+        let left = arrival::left(ctx, &tags).await?;
+        ctx.set_document(json!({ "left": left }));
+        if left.is_empty() {
+            return ctx.say("That cluster has already been merged into this one.");
+        }
+        ctx.say(&format!(
+            "An earlier merge has left: {}",
+            listed(left.iter().map(String::as_str))
+        ))?;
     } else {
         let mut other = args.destination(None);
-        let taken = departure::take_over(ctx, &mut other, &args).await;
+        let taken = departure::take_over(ctx, &mut other, &args, &tags).await;
         other.close().await;
         taken?;
     }

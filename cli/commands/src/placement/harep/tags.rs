@@ -48,7 +48,7 @@ pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
 pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
     // During a merge, nodes are offline although nothing is wrong with them.
     let suspends = |tag: &String| {
-        has_expired(tag, now_s) == Some(false) || tag.starts_with(gantry_model::messages::MERGE_TAG)
+        has_expired(tag, now_s) == Some(false) || gantry_model::messages::is_merge_tag(tag)
     };
     let of_level = |tags: &[String]| {
         if tags.iter().any(suspends) {
