@@ -81,7 +81,7 @@ struct WithoutMeaning {
 const NO_RAPI: &str = "the remote API has no certificate of its own yet";
 const NO_CONFD: &str = "there is no confd whose key could be replaced";
 const NO_MOVES: &str = "each move between clusters has a secret of its own";
-const NO_SPICE: &str = "SPICE has no certificate; its displays are reached through the daemons";
+const NO_SPICE: &str = "SPICE takes its certificates from the parameter spice_x509_path";
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";
 
 impl WithoutMeaning {
