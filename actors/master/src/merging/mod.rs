@@ -123,7 +123,7 @@ impl Draft<'_> {
     fn differs(&mut self, text: String) {
         match self.asked.is_strict {
             true => {
-                self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"))
+                self.conflict(format!("{text}; change one, or give --parameter-conflicts warn"));
             }
             false => self
                 .report
