@@ -34,6 +34,8 @@ fn command_stem(stem: &str) -> &str {
         "cluster/verify_config" | "cluster/verify_group" => "cluster/verify",
         "group/verify_disks" => "cluster/verify_disks",
         "test/delay" => "debug/delay",
+        "test/jqueue" => "debug/test_jobqueue",
+        "test/os_params" => "debug/test_osparams",
         "test/allocator" => "debug/iallocator",
         "tags/set" => "tags/add",
         "tags/del" => "tags/remove",
