@@ -48,8 +48,8 @@ use crate::lu;
 /// the queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// How long a node may take to answer whether it is there, and to give facts. Longer than a daemon
-/// needs to restart (about a second), shorter than an operator's patience.
+/// How long a node may take to answer whether it is there. Longer than a daemon needs to restart
+/// (about a second), shorter than an operator's patience.
 const NODE_ANSWER: Duration = Duration::from_secs(10);
 
 /// Pause between attempts to reach a node that does not answer yet.

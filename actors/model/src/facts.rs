@@ -122,6 +122,40 @@ pub enum FactQuery {
     },
 }
 
+impl FactQuery {
+    /// What the node is asked to do, to follow "could not".
+    #[must_use]
+    pub fn task(&self) -> &'static str {
+        match self {
+            Self::Node => "measure its memory and storage",
+            Self::BootId => "read the id of its boot",
+            Self::Host { .. } => "resolve a host name",
+            Self::Guest { .. } | Self::Movable(_) | Self::Guests | Self::Remarks { .. } => {
+                "query its hypervisor"
+            }
+            Self::CanRun(_) => "check the disks and parameters of a guest",
+            Self::Mirror(_) => "inspect a disk replica",
+            Self::DiskRoom(_)
+            | Self::StorageRoom { .. }
+            | Self::StorageUnits(_)
+            | Self::Volumes
+            | Self::Providers => "query its storage",
+            Self::Checkup(_) => "examine itself",
+            Self::OsDefinitions => "read its OS definitions",
+            Self::Exports | Self::Export { .. } => "read its exports",
+            Self::Catalog { .. } | Self::Victims { .. } | Self::Backup { .. } => {
+                "read a backup repository"
+            }
+            Self::Offered { .. } => "query another cluster",
+            Self::Image { .. } => "inspect an image",
+            Self::NewAuthority => "create an authority",
+            Self::DelaySocket => "create a socket",
+            Self::Hooks { .. } => "list its hooks",
+            Self::HasAllocator { .. } | Self::Allocator { .. } => "run an iallocator",
+        }
+    }
+}
+
 /// The answer to a [`FactQuery`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -17,6 +17,7 @@ use gantry_model::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::{ImageFile, Room};
 use gantry_wire::ErrorChain;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::calls::{
@@ -28,9 +29,42 @@ use crate::env::{NodeEnv, pool_fault};
 /// The guests of the node at one moment. Every job asks for them, so their reports are shared.
 pub(crate) type Guests = Arc<[Arc<GuestReport>]>;
 
+/// A fact that takes longer is logged. Most take milliseconds; lower logs every slow run of LVM.
+const SLOW: Duration = Duration::from_secs(5);
+
+/// The node gives up this long before the asker, so that the asker learns what was too slow.
+const WAY_BACK: Duration = Duration::from_millis(500);
+
+/// Answers all questions, in their order, or says which one was not answered before `deadline`.
+pub(crate) async fn gather(
+    env: Arc<NodeEnv>,
+    queries: Vec<FactQuery>,
+    here: Guests,
+    deadline: Instant,
+) -> Result<Vec<Fact>, Fault> {
+    let began = Instant::now();
+    let time = deadline.saturating_duration_since(began);
+    let until = deadline - WAY_BACK.min(time / 10);
+    let answer = |query: FactQuery| {
+        let (task, answering) = (query.task(), answer(Arc::clone(&env), query, Arc::clone(&here)));
+        async move {
+            let answered = tokio::time::timeout_at(until, answering).await;
+            let seconds = began.elapsed().as_secs();
+            if began.elapsed() >= SLOW {
+                tracing::warn!(task, seconds, is_done = answered.is_ok(), "a check was slow");
+            }
+            answered.map_err(|_| {
+                let text = format!("it could not {task} within {seconds} s");
+                Fault::new(FaultCode::EnvironmentError, text)
+            })
+        }
+    };
+    futures_util::future::join_all(queries.into_iter().map(answer)).await.into_iter().collect()
+}
+
 /// Answers one question. What cannot be found out is answered as *no*, with the reason: a unit must
 /// not decide on a guess. `here` are the guests as last seen.
-pub(crate) async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
+async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
     let answer = match &query {
         FactQuery::Node => node_info(&env, here, WHOLE_ANSWER).await.map(Fact::Node),
         FactQuery::Guest { instance, hypervisor } => match env.hypervisors.get(*hypervisor) {

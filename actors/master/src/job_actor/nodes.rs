@@ -33,6 +33,10 @@ const GONE_ANSWER_OF_MANY: Duration = Duration::from_millis(200);
 /// So many.
 const MANY: usize = 3;
 
+/// How long a connected node may take for facts. LVM needs tens of seconds on a node whose disks
+/// are saturated. Higher makes jobs keep their locks that long for a node whose storage hangs.
+const FACTS_TIME: Duration = Duration::from_secs(30);
+
 /// How often it is looked whether a node that is at work is marked offline by force. Lower looks
 /// through all jobs more often for each call, higher makes whoever does that wait.
 const FORCED_LOOK: Duration = Duration::from_secs(10);
@@ -116,19 +120,25 @@ pub(crate) async fn gather_facts(
             let within = |time| asked.ask(GatherFacts { queries: queries.clone() }, time);
             let ask = || async {
                 // Each job that waits for a dead node would otherwise keep its locks for that long.
-                let patience = if is_gone(context, node) { gone } else { patience(&queries) };
+                let patience = match (is_gone(context, node), is_silent(context, node)) {
+                    (true, _) => gone,
+                    (false, true) => NODE_ANSWER + work(&queries),
+                    (false, false) => FACTS_TIME.max(NODE_ANSWER + work(&queries)),
+                };
                 tokio::select! {
                     biased;
                     answer = within(patience) => answer,
                     () = goes_down(context, node) => within(gone).await,
                 }
             };
+            let began = tokio::time::Instant::now();
             let mut answer = ask().await;
             if answer.as_ref().is_err_and(is_stopping) {
-                answer = past_restart(|| within(patience(&queries))).await;
+                answer = past_restart(|| within(NODE_ANSWER + work(&queries))).await;
             }
             // A node that has just started may end its first connections for a newer certificate.
-            let may_repeat = !queries.contains(&FactQuery::DelaySocket);
+            let may_repeat =
+                !queries.contains(&FactQuery::DelaySocket) && began.elapsed() < FACTS_TIME;
             if matches!(answer, Err(AskError::Unknown(_))) && may_repeat {
                 answer = ask().await;
             }
@@ -188,8 +198,8 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
     node != context.config.node && !connected(context, node.into())
 }
 
-/// How long the answers may take.
-fn patience(queries: &[FactQuery]) -> Duration {
+/// How long the slowest of the answers may take, if it is of a kind that takes long.
+fn work(queries: &[FactQuery]) -> Duration {
     let work = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
         FactQuery::Checkup(_) => gantry_model::facts::CHECKUP_TIME,
@@ -199,7 +209,7 @@ fn patience(queries: &[FactQuery]) -> Duration {
         | FactQuery::Offered { .. } => REPOSITORY_TIME,
         _ => Duration::ZERO,
     };
-    NODE_ANSWER + queries.iter().map(work).max().unwrap_or_default()
+    queries.iter().map(work).max().unwrap_or_default()
 }
 
 /// Makes an authority; until a step stores it, nothing has happened.

@@ -319,20 +319,9 @@ impl Handler<GatherFacts> for NodeActor {
         reply: Reply<Result<Vec<Fact>, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let guests = self.guests();
-        let answers = message
-            .queries
-            .into_iter()
-            .map(|query| facts::answer(Arc::clone(&self.env), query, Arc::clone(&guests)));
-        let gather = futures_util::future::join_all(answers);
-        // Nobody would hear a later answer.
-        let until = ctx.delivery().deadline;
-        let gather = async move { tokio::time::timeout_at(until, gather).await };
-        ctx.spawn_then(gather, move |_, facts, _| {
-            if let Ok(facts) = facts {
-                reply.send(Ok(facts));
-            }
-        });
+        let (env, until) = (Arc::clone(&self.env), ctx.delivery().deadline);
+        let gather = facts::gather(env, message.queries, self.guests(), until);
+        ctx.spawn_then(gather, move |_, facts, _| reply.send(facts));
     }
 }
 
