@@ -20,6 +20,7 @@ use crate::arrivals::{Coming, GuestMemory, receive};
 use crate::calls::{
     DiskPart, DumpFile, ImageCopy, receive_disk, send_part, serve_dump, serve_image,
 };
+use crate::checkup::neighbors::Probe;
 use crate::config::NodeConfig;
 use crate::env::NodeEnv;
 use crate::feed::FeedEvent;
@@ -148,6 +149,7 @@ impl NodeSide {
         self.serve_abroad()?;
         self.receive_disks()?;
         self.receive_pages()?;
+        self.system.bulk().accept::<Probe>(|_, _| Ok(()), |_, (), _stream| {})?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));

@@ -87,6 +87,24 @@ fn a_dead_node_is_reported_and_then_the_job_that_took_it_offline() {
     });
 }
 
+// covers: V25
+#[test]
+fn two_nodes_that_only_the_master_reaches_are_reported_until_they_reach_each_other() {
+    simulate(async {
+        let cluster = with_web1().await;
+        cluster.partition(SECOND, THIRD);
+        tokio::time::sleep(Duration::from_secs(400)).await;
+        let missed = |all: Vec<Finding>| {
+            let missed = all.into_iter().filter(|it| it.problem.code == Code::NodeNet);
+            Vec::from_iter(missed.map(|it| it.object))
+        };
+        let both = [SECOND, THIRD].map(|it| cluster.name(it).to_string());
+        assert_eq!(missed(findings(&cluster).await), both);
+        cluster.heal(SECOND, THIRD);
+        assert_eq!(missed(findings(&cluster).await), [""; 0]);
+    });
+}
+
 // covers: V21 X134
 #[test]
 fn a_failing_script_of_the_operator_is_an_error() {

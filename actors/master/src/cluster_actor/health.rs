@@ -163,8 +163,10 @@ impl Look {
             let reaches = |node| state.nodes.get(&node).is_some_and(|it| evidence.reaches(it));
             let mut due = verify::checkups(&state, Depth::Routine, &reaches);
             due.retain(|node, checkup| {
-                let age = if suspects.contains(node) { suspect_age } else { EXAMINED_AGE_MAX };
                 let last = evidence.examined.get(node).filter(|it| Some(it.at) >= doubted);
+                let is_suspect =
+                    suspects.contains(node) || last.is_some_and(|it| it.has_missed_a_neighbor());
+                let age = if is_suspect { suspect_age } else { EXAMINED_AGE_MAX };
                 last.is_none_or(|last| last.at.has_passed(age, now) || !last.answers(checkup))
             });
             (due, Work::default().and(&state), state)

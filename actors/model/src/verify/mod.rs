@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use self::codes::{Code, Section};
 pub use self::wording::{Skippable, Wording};
 use crate::disks::DiskTemplate;
-use crate::ids::DiskUuid;
+use crate::ids::{DiskUuid, NodeUuid};
 use crate::names::{GroupName, NodeName};
 use crate::objects::Volume;
 use crate::os::OsDefinition;
@@ -38,6 +38,8 @@ pub struct Checkup {
     pub drbd_helper: Option<String>,
     /// Whether disks have LVM's devices to themselves.
     pub exclusive_storage: bool,
+    /// Nodes that it must be able to connect to, each with its `host:port`.
+    pub neighbors: Vec<(NodeUuid, String)>,
 }
 
 /// What a node has found in a [`Checkup`].
@@ -64,6 +66,8 @@ pub struct Examination {
     pub device_sizes: Option<(MiB, MiB)>,
     /// Its OS definitions, in the order of the search path.
     pub definitions: Vec<OsDefinition>,
+    /// The neighbors that it could not connect to.
+    pub unreached: Vec<NodeUuid>,
 }
 
 /// How a disk differs from its record.

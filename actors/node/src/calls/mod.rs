@@ -58,7 +58,7 @@ pub(crate) use queue::{
     Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, hold_calls, release_calls, take_call,
 };
 pub(crate) use storage::{providers, units as storage_units, volumes};
-pub(crate) use transfer::{DiskPart, Offers, send_part};
+pub(crate) use transfer::{DiskPart, Offers, connect, send_part};
 
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;

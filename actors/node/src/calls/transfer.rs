@@ -30,7 +30,7 @@ use crate::env::NodeEnv;
 /// higher stalls the stream for longer meanwhile.
 const BATCH_BYTES: usize = 1 << 20;
 
-pub(super) type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// Which bytes of which disk are wanted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,7 +146,7 @@ pub(super) async fn next_batch(
 }
 
 /// Opens a transfer to a node whose daemon listens at `host:port`.
-pub(super) async fn connect<Kind: BulkKind>(
+pub(crate) async fn connect<Kind: BulkKind>(
     env: &NodeEnv,
     (node, address): (NodeUuid, &str),
     header: &Kind::Header,

@@ -4,6 +4,7 @@
 
 mod lvm;
 pub(crate) mod machine;
+pub(crate) mod neighbors;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,9 @@ async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
 
 pub(crate) async fn examine(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    let mut found = Examination { version, ..storage(env, checkup).await };
+    let (found, unreached) =
+        tokio::join!(storage(env, checkup), neighbors::unreached(env, checkup));
+    let mut found = Examination { version, unreached, ..found };
     hypervisors(env, checkup, &mut found.problems).await;
     let (machine, state_dir) = (Arc::clone(&env.machine), env.state_dir.clone());
     let asked = checkup.clone();

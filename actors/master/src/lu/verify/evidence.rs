@@ -109,7 +109,29 @@ pub(crate) fn checkups(
         let of_group = state.group_of(*node).and_then(|group| bridges.get(&group));
         checkup.bridges.extend(of_group.into_iter().flatten().cloned());
     }
+    introduce(state, depth, &mut all);
     all
+}
+
+/// How many of the following nodes of its group each node connects to: between calls, and with
+/// `--live`. All pairs would be 10,000 handshakes for 100 nodes.
+const NEIGHBORS: (usize, usize) = (2, 32);
+
+/// Gives each node that runs guests its neighbors.
+fn introduce(state: &ClusterState, depth: Depth, all: &mut BTreeMap<NodeUuid, Checkup>) {
+    let n_neighbors = if matches!(depth, Depth::Live) { NEIGHBORS.1 } else { NEIGHBORS.0 };
+    let mut rings = BTreeMap::<GroupUuid, Vec<&Node>>::new();
+    let hosts = all.iter().filter(|(_, checkup)| !checkup.hypervisors.is_empty());
+    for node in hosts.filter_map(|(node, _)| state.nodes.get(node)) {
+        rings.entry(node.group).or_default().push(node);
+    }
+    for ring in rings.values() {
+        for (place, node) in ring.iter().enumerate() {
+            let next = ring.iter().cycle().skip(place + 1).take(n_neighbors.min(ring.len() - 1));
+            let next = next.map(|it| (it.uuid, it.address.clone()));
+            all.entry(node.uuid).or_default().neighbors.extend(next);
+        }
+    }
 }
 
 fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[String]) -> Checkup {
@@ -176,6 +198,11 @@ impl Examined {
     /// Whether it is the complete answer to this checkup.
     pub(crate) fn answers(&self, checkup: &Checkup) -> bool {
         self.asked == Some(digest(checkup))
+    }
+
+    /// Whether the node has missed a neighbor, which may only have been restarting.
+    pub(crate) fn has_missed_a_neighbor(&self) -> bool {
+        self.found.as_ref().is_ok_and(|found| !found.unreached.is_empty())
     }
 
     /// Drops what was found about a disk that a job was changing.

@@ -25,6 +25,7 @@ pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
         examination.problems.iter().for_each(|it| found.add(node.name.as_str(), it.clone()));
         machine(scope, node, (examined, examination), found);
         leftovers(scope, node, examination, found);
+        neighbors(scope, node, examination, found);
         hosts.extend((node.vm_capable && !node.witness).then_some((*node, examination)));
     }
     definitions(&hosts, found);
@@ -111,6 +112,17 @@ fn machine(
     }
 }
 
+fn neighbors(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
+    let missed = examination.unreached.iter().filter_map(|other| scope.state.nodes.get(other));
+    // One that the master does not reach either has a finding of its own.
+    for other in missed.filter(|other| scope.evidence.reaches(other)) {
+        let (name, address) = (&other.name, &other.address);
+        let fix = "allow UDP between them; `nft list ruleset` shows each firewall".to_owned();
+        let text = format!("it cannot connect to node {name} at {address}");
+        found.error(Code::NodeNet, node.name.as_str(), text, fix);
+    }
+}
+
 fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &mut Findings) {
     let name = node.name.as_str();
     for replica in &examination.unknown_replicas {
@@ -162,7 +174,10 @@ fn definitions(hosts: &[(&Node, &Examination)], found: &mut Findings) {
                 Some(_) => continue,
             };
             let (path, other) = (&model.path, &other.name);
-            let fix = format!("run `rsync -a --delete --mkpath {other}:{path}/ {path}/` there");
+            let fix = format!(
+                "if the copy on {other} is the right one, run `rsync -a --mkpath {other}:{path}/ \
+                 {path}/` there; `gnt-os diagnose` compares them"
+            );
             found.error(Code::NodeOs, node, format!("OS {name} {what}"), fix);
         }
     }

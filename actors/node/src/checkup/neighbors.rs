@@ -1,0 +1,40 @@
+//! Whether this node can connect to others, as it must to copy a disk or migrate a guest.
+
+use std::time::Duration;
+
+use gantry_link::BulkError;
+use gantry_model::ids::NodeUuid;
+use gantry_model::verify::Checkup;
+use gantry_runtime::BulkKind;
+use gantry_wire::Access;
+
+use crate::calls::connect;
+use crate::env::NodeEnv;
+
+/// Lower reports a node that is only busy; higher makes `verify` stop waiting for this node.
+const CONNECT_TIME: Duration = Duration::from_millis(2_500);
+
+/// A transfer without data. Any answer to it proves that both directions work.
+pub(crate) struct Probe;
+
+impl BulkKind for Probe {
+    const KIND: &'static str = "probe";
+    const ACCESS: Access = Access::Peer;
+    type Header = ();
+}
+
+pub(super) async fn unreached(env: &NodeEnv, checkup: &Checkup) -> Vec<NodeUuid> {
+    let probe = async |(node, address): &(NodeUuid, String)| {
+        let connecting = connect::<Probe>(env, (*node, address), &());
+        let is_reached = match tokio::time::timeout(CONNECT_TIME, connecting).await {
+            Ok(Err(failure)) => failure
+                .downcast_ref::<BulkError>()
+                .is_some_and(|error| !matches!(error, BulkError::Unreachable { .. })),
+            Ok(Ok(_)) => true,
+            Err(_) => false,
+        };
+        (!is_reached).then_some(*node)
+    };
+    let all = futures_util::future::join_all(checkup.neighbors.iter().map(probe)).await;
+    all.into_iter().flatten().collect()
+}
