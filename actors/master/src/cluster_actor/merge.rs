@@ -44,10 +44,17 @@ impl Handler<Merge> for ClusterActor {
         reply: Reply<Result<MergeReport, Fault>>,
         ctx: &mut Context<Self>,
     ) {
-        let context = self.context.clone();
+        let place = match self.questions.admit(ctx.delivery()) {
+            Ok(place) => place,
+            Err(fault) => return reply.send(Err(fault)),
+        };
+        let (context, until) = (self.context.clone(), ctx.delivery().deadline);
         let merging = async move {
-            let (report, deltas) = merging::plan(&context.state(), &message, context.now())?;
-            if !message.dry_run && report.conflicts.is_empty() {
+            let turn = place.plan().await;
+            let (state, now, is_dry) = (context.state(), context.now(), message.dry_run);
+            let plan = move || merging::plan(&state, &message, now);
+            let (report, deltas) = turn.compute(&context, ("plan a merge", until), plan).await??;
+            if !is_dry && report.conflicts.is_empty() {
                 commit(context, deltas).await?;
             }
             Ok(report)

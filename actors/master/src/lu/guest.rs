@@ -29,7 +29,7 @@ use super::{firmware, first_stage, last_stage, need, one_stage};
 use crate::lu::mirror::Replicas;
 
 /// The cluster; every unit but none before its first entry needs it.
-pub(super) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
+pub(crate) fn cluster(state: &ClusterState) -> Result<&Arc<Cluster>, Fault> {
     state.cluster.as_ref().ok_or_else(|| Fault::new(FaultCode::WrongState, "there is no cluster"))
 }
 

@@ -58,6 +58,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub(crate) use self::guest::cluster as cluster_of;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::{check_addresses, check_readd, check_terms};
 

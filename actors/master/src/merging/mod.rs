@@ -16,7 +16,7 @@ use gantry_model::tags::Tagged;
 use gantry_model::units::Timestamp;
 use gantry_store::ENTRY_BYTES_MAX;
 
-use crate::lu::foresight;
+use crate::lu::{cluster_of, foresight};
 
 /// Room in the log entry for what is around the changes.
 const ENVELOPE_BYTES: usize = 64 * 1024;
@@ -27,7 +27,7 @@ pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
         objects.map(|it| T::clone(it)).collect()
     }
     Ok(Holdings {
-        cluster: cluster_of(state)?.clone(),
+        cluster: Cluster::clone(cluster_of(state)?),
         revision: state.revision,
         level: state.level,
         is_merging: state.is_merging(),
@@ -41,11 +41,6 @@ pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
         os_private: state.os_private.clone().into_iter().collect(),
         n_filters: state.filters.len(),
     })
-}
-
-fn cluster_of(state: &ClusterState) -> Result<&Cluster, Fault> {
-    let none = || Fault::new(FaultCode::WrongState, "there is no cluster");
-    state.cluster.as_deref().ok_or_else(none)
 }
 
 /// A merge that is being planned.
