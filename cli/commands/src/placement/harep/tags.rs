@@ -46,10 +46,11 @@ pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
 
 /// From the tags of the instance, its group and the cluster. The nearest that says anything counts.
 pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
-    // During a merge, nodes are offline although nothing is wrong with them.
-    let suspends = |tag: &String| {
-        has_expired(tag, now_s) == Some(false) || gantry_model::messages::is_merge_tag(tag)
-    };
+    // During a merge, the nodes of the instances that it brings are offline but not broken.
+    if levels[0].iter().any(|tag| gantry_model::messages::is_merge_tag(tag)) {
+        return Policy::Suspended;
+    }
+    let suspends = |tag: &String| has_expired(tag, now_s) == Some(false);
     let of_level = |tags: &[String]| {
         if tags.iter().any(suspends) {
             return Some(Policy::Suspended);
@@ -153,6 +154,18 @@ mod tests {
             let all = levels.map(tags);
             assert_eq!(policy(all.each_ref().map(Vec::as_slice), 100), expected, "{levels:?}");
         }
+    }
+
+    #[test]
+    fn a_merge_suspends_only_the_instances_that_it_brings() {
+        let merge = [gantry_model::messages::MergeTags::of(gantry_model::ids::ClusterUuid(
+            uuid::Uuid::nil(),
+        ))
+        .pending];
+        let allowed = tags("failover");
+        let cluster = [&merge[..], &allowed].concat();
+        assert_eq!(policy([&[], &[], &cluster], 0), Policy::UpTo(Kind::Failover));
+        assert_eq!(policy([&merge, &[], &allowed], 0), Policy::Suspended);
     }
 
     // covers: S218 S220 V81 V82
