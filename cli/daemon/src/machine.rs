@@ -31,7 +31,7 @@ use crate::host_shutdown::{machine_goes_down, shut_guests_down};
 use crate::init::{InitOptions, init};
 use crate::join::join;
 use crate::local_access::LocalGroups;
-use crate::own_address::own_address;
+use crate::own_address::{given_address, own_address};
 use crate::recovery::{ImportOptions, has_cluster_key, import, known_revision, read_log, recover};
 use crate::running::{Ending, NodeOptions, RunningNode};
 use crate::service;
@@ -316,7 +316,7 @@ async fn join_cluster(args: JoinArgs) -> Result<Joined, DaemonError> {
         // The cluster may know a newer one.
         (None, Some(before)) => (before.address, true),
         (None, None) => (own_address(None, &host_name()?).await?, true),
-        (given, _) => (own_address(given, &host_name()?).await?, false),
+        (Some(given), _) => (given_address(given).await?, false),
     };
     let file = join(&state_dir, &token, address).await?;
     Ok(Joined {

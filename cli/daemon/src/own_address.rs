@@ -18,34 +18,46 @@ pub(crate) async fn own_address(
     given: Option<String>,
     name: &NodeName,
 ) -> Result<String, DaemonError> {
-    let is_given = given.is_some();
-    let address = given.unwrap_or_else(|| format!("{name}:{DEFAULT_PORT}"));
-    if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-        return Err(DaemonError::Input(format!(
-            "other nodes cannot reach this machine at {address}"
-        )));
+    if let Some(given) = given {
+        return given_address(given).await;
     }
-    let found = tokio::net::lookup_host(&address).await.map(Iterator::collect::<Vec<SocketAddr>>);
-    let found: Vec<IpAddr> = found.unwrap_or_default().iter().map(SocketAddr::ip).collect();
-    let is_number = address.parse::<SocketAddr>().is_ok();
-    if is_given && found.is_empty() {
-        return Err(DaemonError::Input(format!(
+    let address = format!("{name}:{DEFAULT_PORT}");
+    if resolved(&address).await.iter().any(|ip| !ip.is_loopback()) {
+        return Ok(address);
+    }
+    let outside = route_outside().map(|ip| SocketAddr::from((ip, DEFAULT_PORT)).to_string());
+    outside.ok_or_else(|| only_from_here(&address))
+}
+
+/// The address that the operator has given, if other machines can reach this one there.
+pub(crate) async fn given_address(address: String) -> Result<String, DaemonError> {
+    if let Ok(number) = address.parse::<SocketAddr>() {
+        let text = format!("other nodes cannot reach this machine at {address}");
+        return if number.ip().is_unspecified() {
+            Err(DaemonError::Input(text))
+        } else {
+            Ok(address)
+        };
+    }
+    match &resolved(&address).await[..] {
+        [] => Err(DaemonError::Input(format!(
             "the host name in {address} has no IP address; check it, or give an IP address"
-        )));
-    }
-    if is_given && (is_number || !found.iter().any(is_of_this_machine_only)) {
-        return Ok(address);
-    }
-    if !is_given && found.iter().any(|ip| !ip.is_loopback()) {
-        return Ok(address);
-    }
-    match route_outside() {
-        Some(ip) if !is_given => Ok(SocketAddr::from((ip, DEFAULT_PORT)).to_string()),
-        _ => Err(DaemonError::Input(format!(
-            "{address} is only reachable from this machine (see /etc/hosts); give another one \
-             with --address, such as 192.0.2.1:{DEFAULT_PORT}"
         ))),
+        found if found.iter().any(is_of_this_machine_only) => Err(only_from_here(&address)),
+        _ => Ok(address),
     }
+}
+
+async fn resolved(address: &str) -> Vec<IpAddr> {
+    let found = tokio::net::lookup_host(address).await;
+    found.into_iter().flatten().map(|it| it.ip()).collect()
+}
+
+fn only_from_here(address: &str) -> DaemonError {
+    DaemonError::Input(format!(
+        "{address} is only reachable from this machine (see /etc/hosts); give another one with \
+         --address, such as 192.0.2.1:{DEFAULT_PORT}"
+    ))
 }
 
 /// What Debian gives the name of a machine in /etc/hosts.
