@@ -12,8 +12,8 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::{JobEnd, Place, follow};
 
-/// The job that another one waits for has so many short pauses. It is canceled between two of them,
-/// long before its end.
+/// The number of short pauses in the job that another one waits for. It is canceled between two of
+/// them, long before its end.
 const N_PAUSES: usize = 200;
 const PAUSE: Millis = Millis(300);
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, _args: Args) -> Result<(), Comman
     test.failures().await?;
     test.dependencies().await?;
     test.cancellation().await?;
-    // Several have failed on purpose, and would worry whoever lists the jobs.
+    // Several have failed on purpose, and would alarm an operator who lists the jobs.
     test.client.archive(test.jobs).await?;
     test.ctx.set_document(json!({ "passed": test.passed }));
     test.ctx.say("The job queue has passed all tests.")
