@@ -157,6 +157,12 @@ pub trait Hypervisor: Send + Sync + 'static {
         0
     }
 
+    /// Where the usage of its guests is counted, unless that is the process in their reports.
+    /// Guests that cannot be measured now are left out.
+    fn meters(&self) -> BoxFuture<'_, Vec<(InstanceUuid, gantry_host::Meter)>> {
+        Box::pin(async { Vec::new() })
+    }
+
     /// Whether it could run this guest here: program there, parameters understood. Gives warnings.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Volume groups as a whole, for the administrator.
 
 use futures_util::future::BoxFuture;
-use gantry_model::storage_units::{StorageUnit, VolumeReport};
+use gantry_model::storage_units::{StorageUnit, VolumeDetails, VolumeReport};
 
 use crate::error::StorageError;
 
@@ -25,6 +25,15 @@ pub trait VolumeGroups: Send + Sync {
     /// # Errors
     /// When that cannot be found out.
     fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>>;
+
+    /// The segments of all volumes, with these fields of `lvs` as it prints them. Sizes are bytes.
+    ///
+    /// # Errors
+    /// When that cannot be found out.
+    fn details<'a>(
+        &'a self,
+        fields: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<VolumeDetails>, StorageError>>;
 
     /// Lets new data be put on a device, or not. Done again, it changes nothing.
     ///

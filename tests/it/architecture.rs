@@ -50,6 +50,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("gantry-client", &["gantry-model", "gantry-link", "gantry-wire"]),
+    ("gantry-gateway", &["gantry-model", "gantry-client", "gantry-wire"]),
     ("gantry-ovf", &["gantry-model", "gantry-host", "gantry-storage"]),
     (
         "gantry-commands",
@@ -69,6 +70,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("gantry-link", &["actix", "actix-rt"]),
     ("gantry-client", &["actix", "actix-rt"]),
     ("gantry-commands", &["actix", "actix-rt"]),
+    ("gantry-gateway", &["actix", "actix-rt"]),
     ("gantry-hv", &["actix", "actix-rt"]),
     ("gantry-storage", &["actix", "actix-rt"]),
     ("gantry-backup", &["tokio", "actix", "actix-rt"]),

@@ -37,6 +37,7 @@ fn command_stem(stem: &str) -> &str {
         "test/jqueue" => "debug/test_jobqueue",
         "test/os_params" => "debug/test_osparams",
         "test/allocator" => "debug/iallocator",
+        "cluster/query" => "cluster/info",
         "tags/set" => "tags/add",
         "tags/del" => "tags/remove",
         other => other,

@@ -59,7 +59,7 @@ fn sources() -> Vec<(String, String)> {
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(&dir).expect("a directory of ours") {
             let path = entry.expect("an entry").path();
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("node_modules") {
                 open.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let name = path.strip_prefix(&root).expect("below the root");

@@ -50,7 +50,10 @@ pub struct RealRunner;
 
 impl CommandRunner for RealRunner {
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
-        Box::pin(run(command))
+        // Only the program's name: arguments may be secret, and traces leave the machine.
+        let name = command.program().display();
+        let span = tracing::debug_span!(target: "gantry_trace", "program", %name);
+        Box::pin(tracing::Instrument::instrument(run(command), span))
     }
 
     fn spawn_daemon(

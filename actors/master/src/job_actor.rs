@@ -201,6 +201,18 @@ impl JobActor {
         let state = self.context.state();
         let status = state.jobs.get(&id).map(|job| job.status().as_str());
         tracing::info!(job = %id, trace = self.shown(), status, "job ended");
+        if let Some(job) = state.jobs.get(&id) {
+            // A job outlives actors and masters, so its span is made up at its end.
+            let _exported = tracing::debug_span!(
+                target: "gantry_trace",
+                "job",
+                trace = self.shown(),
+                job = id.0,
+                name = job.summary(),
+                status,
+                began_us = job.received.0
+            );
+        }
         if let Side::Master { cluster, .. } = &self.side
             && let Err(error) = cluster.act(move |cluster, ctx| cluster.job_ended(id, ctx))
         {

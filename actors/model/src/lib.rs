@@ -19,6 +19,7 @@ pub mod facts;
 pub mod hooks;
 pub mod ids;
 pub mod images;
+pub mod in_ganeti;
 pub mod job_filters;
 pub mod jobs;
 pub mod levels;

@@ -116,6 +116,9 @@ pub struct VolumeReport {
     pub partial: bool,
 }
 
+/// Fields of a segment of a logical volume, by their names in `lvs`.
+pub type VolumeDetails = std::collections::BTreeMap<String, String>;
+
 /// What is on a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskUse {

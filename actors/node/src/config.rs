@@ -102,6 +102,11 @@ pub trait Machine: Send + Sync + 'static {
     /// Memory that a process occupies; none if it has ended.
     fn occupied_bytes(&self, pid: u32) -> Option<u64>;
 
+    /// Whether a kernel counts what it uses; false if it is not a real one.
+    fn has_meters(&self) -> bool {
+        false
+    }
+
     /// The file that resets the machine at once when `b` is written to it.
     ///
     /// # Errors
@@ -128,6 +133,10 @@ impl Machine for ThisMachine {
 
     fn occupied_bytes(&self, pid: u32) -> Option<u64> {
         occupied_memory_bytes(pid)
+    }
+
+    fn has_meters(&self) -> bool {
+        true
     }
 
     fn reset_switch(&self) -> std::io::Result<std::fs::File> {

@@ -33,6 +33,7 @@ mod scripts;
 mod side;
 mod stops;
 mod tunnel;
+mod usage;
 
 pub use config::{
     FixedMachine, JOURNAL_FILE, Machine, MasterAddress, Membership, NodeConfig, ThisMachine,

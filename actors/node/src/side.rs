@@ -149,7 +149,7 @@ impl NodeSide {
         self.serve_abroad()?;
         self.receive_disks()?;
         self.receive_pages()?;
-        self.system.bulk().accept::<Probe>(|_, _| Ok(()), |_, (), _stream| {})?;
+        self.answer_probes()?;
         if let Some(link) = self.system.link() {
             // Set once: a node has one link as long as it runs.
             let _known = self.env.link.set(Arc::downgrade(&link));
@@ -255,6 +255,19 @@ impl NodeSide {
                 let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
             },
         )
+    }
+
+    fn answer_probes(&self) -> Result<(), BulkError> {
+        let env = Arc::downgrade(&self.env);
+        let hold = move |_: &_, (), mut stream: gantry_link::BulkStream| {
+            let Some(actor) = env.upgrade().and_then(|it| it.node_actor.get().cloned()) else {
+                return;
+            };
+            // Dropping the stream now would reset it before the neighbor has read our reply.
+            let closed = async move { drop((stream.reader.read().await, stream)) };
+            let _refused = actor.act(move |_, ctx| ctx.spawn_then(closed, |_, (), _| {}));
+        };
+        self.system.bulk().accept::<Probe>(|_, _| Ok(()), hold)
     }
 
     /// Reports to the leader at once, whoever it is now, and waits at most `patience` until it has

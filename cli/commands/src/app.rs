@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::debug::DebugCommand;
 use crate::error::CommandError;
 use crate::filter::FilterCommand;
+use crate::gateway::GatewayCommand;
 use crate::group::GroupCommand;
 use crate::image::ImageCommand;
 use crate::instance::InstanceCommand;
@@ -98,6 +99,9 @@ pub(crate) enum GantryCommand {
     /// Back up the cluster's state, and restore it after a disaster
     #[command(subcommand)]
     State(StateCommand),
+    /// Serve the remote API and the web interface, and manage their users
+    #[command(subcommand)]
+    Gateway(GatewayCommand),
     Monitor(monitor::Args),
     History(history::Args),
     Simulate(simulate::Args),
@@ -137,6 +141,7 @@ impl GantryCommand {
             Self::Placement(command) => command.run(ctx).await,
             Self::Local(command) => command.run(ctx).await,
             Self::State(command) => command.run(ctx).await,
+            Self::Gateway(command) => command.run(ctx).await,
             Self::Monitor(args) => monitor::run(ctx, args).await,
             Self::History(args) => history::run(ctx, args).await,
             Self::Simulate(args) => simulate::run(ctx, args).await,
@@ -153,7 +158,7 @@ impl GantryCommand {
 
     /// Whether it treats Ctrl-C itself, and logs by itself.
     pub(crate) fn is_daemon(&self) -> bool {
-        matches!(self, Self::Daemon(_) | Self::Demo(_))
+        matches!(self, Self::Daemon(_) | Self::Demo(_) | Self::Gateway(GatewayCommand::Run(_)))
     }
 
     /// Whether Ctrl-C is for the command itself, which then ends with what it has.
@@ -186,6 +191,7 @@ impl GantryCommand {
             Self::Placement(_) => PLACEMENT,
             Self::Local(_) => "local",
             Self::State(_) => "state",
+            Self::Gateway(_) => "gateway",
             Self::Monitor(_) => "monitor",
             Self::History(_) => "history",
             Self::Simulate(_) => "simulate",

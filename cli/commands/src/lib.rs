@@ -22,6 +22,7 @@ mod error_text;
 mod exit_code;
 mod filter;
 mod full_names;
+mod gateway;
 mod group;
 mod image;
 mod installation;

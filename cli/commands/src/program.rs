@@ -66,7 +66,7 @@ pub const LINKS: &[Program] = Program::ALL.split_at(1).1;
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -98,6 +98,7 @@ impl Program {
         Self::Tool("fmtjson", ["debug", "fmtjson"]),
         Self::Tool("ganeti-listrunner", ["debug", "listrunner"]),
         Self::Tool("ganeti-watcher", ["local", "watcher"]),
+        Self::Tool("mon-collector", ["gateway", "collect"]),
         Self::Tool("sanitize-config", ["state", "sanitize"]),
         Self::Tool("users-setup", ["local", "users-setup"]),
         Self::Tool("vcluster-setup", ["debug", "vcluster-setup"]),

@@ -1,9 +1,11 @@
 //! What the administrator's tools need done by the daemon's code, given by the binary.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
+use gantry_client::Client;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::units::{MiB, Millis};
@@ -11,10 +13,47 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::machine::MachineError;
+pub use crate::placement::propose_moves;
 
 /// The groups whose members may use the daemon's socket, unless the daemon is told others: to do
 /// everything, to look, and to look at consoles too.
 pub const GROUPS: [&str; 3] = ["gantry-admin", "gantry-rdonly", "gantry-console"];
+
+/// `gantry gateway run`. Its help has the meaning of each field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are the command's options")]
+pub struct GatewayArgs {
+    pub directory: PathBuf,
+    pub listen: Option<SocketAddr>,
+    pub uses_tls: bool,
+    pub allows_anonymous: bool,
+    pub oidc: Option<OidcArgs>,
+    pub mond: Option<SocketAddr>,
+    pub confd: Option<SocketAddr>,
+    pub luxi: Option<PathBuf>,
+    pub ssconf: Option<PathBuf>,
+    pub debug: u8,
+}
+
+/// The options of `gantry gateway run` for OpenID Connect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are the command's options")]
+pub struct OidcArgs {
+    pub issuer: String,
+    pub client_id: String,
+    pub public_url: String,
+    pub scopes: String,
+    pub user_claim: String,
+}
+
+/// A user of a gateway.
+#[derive(Clone, PartialEq, Eq)]
+pub struct GatewayUser {
+    /// `None` for a user of the OpenID Connect provider.
+    pub password: Option<String>,
+    /// Such as `read,operate:tag=web`.
+    pub rights: String,
+}
 
 /// `gantry simulate`: a cluster, and what happens to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +135,40 @@ pub trait Tools {
 
     /// Creates a group of this machine; false if it exists already.
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>>;
+
+    /// Creates an account for a service, in an existing group; false if it exists already.
+    fn create_user(
+        &self,
+        name: &'static str,
+        group: &'static str,
+    ) -> BoxFuture<'_, Result<bool, MachineError>>;
+
+    /// Runs the gateway until SIGTERM or Ctrl-C.
+    fn run_gateway(
+        &self,
+        client: Client,
+        args: GatewayArgs,
+    ) -> BoxFuture<'_, Result<(), MachineError>>;
+
+    /// Sets a user of a gateway, or with `None` removes it. Returns whether it existed.
+    ///
+    /// # Errors
+    /// When the name or the rights are invalid, or the file cannot be written.
+    fn change_gateway_user(
+        &self,
+        directory: &Path,
+        name: &str,
+        user: Option<GatewayUser>,
+    ) -> Result<bool, MachineError>;
+
+    /// The name, the kind of login and the rights of each user of a gateway.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 3]>, MachineError>;
+
+    /// The report of one collector of the monitoring agent.
+    fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>>;
 
     /// Starts a cluster of `n_nodes` daemons on loopback, with all their files in `directory`, and
     /// leaves it running. It tells what happens through `say`, line by line.

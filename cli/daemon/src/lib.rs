@@ -17,6 +17,7 @@ mod doctor;
 mod error;
 mod extract;
 mod forecast;
+mod gateway;
 mod host_shutdown;
 mod init;
 mod join;

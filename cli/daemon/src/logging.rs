@@ -8,27 +8,32 @@ use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
+use gantry_gateway::{TRACE_TARGET, TraceExport};
 use gantry_model::ids::with_names;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{self, FormatEvent, FormatFields, Writer};
-use tracing_subscriber::fmt::{FmtContext, MakeWriter, SubscriberBuilder};
+use tracing_subscriber::fmt::{FmtContext, Layer, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{Layer as _, registry};
 
 /// Set by systemd for what writes to the journal: device and inode of the stream.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
 /// Writes the log to standard error, where the service manager keeps it: INFO and above unless
 /// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `Targets`). Called again,
-/// it does nothing.
-pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
+/// it does nothing. Traces go to the collector that the environment names, as those of `service`.
+pub(crate) fn init(service: &str, json: bool, level: Option<&str>, debug: u8) {
     let chosen = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
-    let filter = chosen.unwrap_or_else(|| usual(level, debug));
-    let builder = tracing_subscriber::fmt()
-        .with_max_level(Level::TRACE)
+    let mut filter = chosen.unwrap_or_else(|| usual(level, debug));
+    let export = TraceExport::from_environment(service);
+    if export.is_some() {
+        filter = filter.with_target(TRACE_TARGET, Level::DEBUG);
+    }
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| Named(std::io::stderr()))
         // Said with eprintln!, which panics when standard error takes nothing: a full disk under
         // the log file would take the threads of a daemon that could go on.
@@ -36,20 +41,17 @@ pub(crate) fn init(json: bool, level: Option<&str>, debug: u8) {
         .with_target(false);
     let journal = std::env::var(JOURNAL_VARIABLE).ok();
     let is_journal = journal.is_some_and(|named| is_stream(&named, std::io::stderr()));
-    // An embedder may have set up its own; that one stays.
-    let _already_set = match (json, is_journal) {
+    let lines = match (json, is_journal) {
         // Programs compare ids.
-        (true, _) => {
-            let builder = builder.with_writer(std::io::stderr).json();
-            if is_journal {
-                builder.map_event_format(Prioritised).finish().with(filter).try_init()
-            } else {
-                builder.finish().with(filter).try_init()
-            }
+        (true, true) => {
+            lines.with_writer(std::io::stderr).json().map_event_format(Prioritised).boxed()
         }
-        (false, true) => for_journal(builder).finish().with(filter).try_init(),
-        (false, false) => builder.with_ansi(false).finish().with(filter).try_init(),
+        (true, false) => lines.with_writer(std::io::stderr).json().boxed(),
+        (false, true) => for_journal(lines).boxed(),
+        (false, false) => lines.with_ansi(false).boxed(),
     };
+    // An embedder may have set up its own; that one stays.
+    let _already_set = registry().with(lines).with(export).with(filter).try_init();
 }
 
 /// Raft's own details are not for operators. Its API also logs the errors that it returns, such as
@@ -92,13 +94,14 @@ impl<W: io::Write> io::Write for Named<W> {
 }
 
 /// As lines of the journal.
-fn for_journal<F, W>(
-    builder: SubscriberBuilder<format::DefaultFields, format::Format, F, W>,
-) -> SubscriberBuilder<format::DefaultFields, Prioritised<format::Format<format::Full, ()>>, F, W>
+fn for_journal<S, W>(
+    lines: Layer<S, format::DefaultFields, format::Format, W>,
+) -> Layer<S, format::DefaultFields, Prioritised<format::Format<format::Full, ()>>, W>
 where
+    S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'writer> MakeWriter<'writer> + 'static,
 {
-    builder.with_ansi(false).without_time().map_event_format(Prioritised)
+    lines.with_ansi(false).without_time().map_event_format(Prioritised)
 }
 
 /// Whether a file is the one that `DEVICE:INODE` names: a program whose standard error was put
@@ -165,11 +168,9 @@ mod tests {
     fn each_line_of_the_journal_begins_with_its_priority_and_has_no_time() {
         let journal = Journal::default();
         let writer = journal.clone();
-        let builder = tracing_subscriber::fmt()
-            .with_target(false)
-            .with_max_level(Level::TRACE)
-            .with_writer(move || writer.clone());
-        tracing::subscriber::with_default(for_journal(builder).finish(), || {
+        let builder =
+            tracing_subscriber::fmt::layer().with_target(false).with_writer(move || writer.clone());
+        tracing::subscriber::with_default(registry().with(for_journal(builder)), || {
             tracing::error!("the disk is gone");
             tracing::warn!(n = 1, "went on");
             tracing::info!("node is up");
@@ -186,12 +187,10 @@ mod tests {
     fn errors_that_raft_returns_are_not_logged_twice() {
         let journal = Journal::default();
         let writer = journal.clone();
-        let builder = tracing_subscriber::fmt()
-            .with_max_level(Level::TRACE)
-            .with_target(false)
-            .with_writer(move || writer.clone());
+        let builder =
+            tracing_subscriber::fmt::layer().with_target(false).with_writer(move || writer.clone());
         tracing::subscriber::with_default(
-            for_journal(builder).finish().with(usual(None, 0)),
+            registry().with(for_journal(builder)).with(usual(None, 0)),
             || {
                 tracing::error!(target: "openraft::raft::raft_inner", "channel closed");
                 tracing::error!(target: "openraft::core::raft_core", "cannot write");

@@ -54,7 +54,7 @@ impl Machine for LocalMachine {
         Box::pin(async move {
             // What started the daemon may have left it files, which no guest must inherit.
             close_fds::set_fds_cloexec_threadsafe(3, &[]);
-            crate::logging::init(args.log_json, args.log_level, args.debug);
+            crate::logging::init("gantry", args.log_json, args.log_level, args.debug);
             run(args).await.map_err(refused("run the daemon"))
         })
     }

@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_client::Client;
 use gantry_commands::machine::{MachineError, MachineErrorKind};
-use gantry_commands::tools::{Forecast, Scenario, Tools};
+use gantry_commands::tools::{Forecast, GatewayArgs, GatewayUser, Scenario, Tools};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
+use gantry_gateway::UserChange;
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
 use gantry_link::identity::IdentityDir;
 use gantry_model::hooks::HOOKS_TIME;
@@ -18,10 +20,11 @@ use gantry_wire::{ErrorChain, Role};
 use serde_json::{Map, Value, json};
 
 use crate::error::DaemonError;
+use crate::gateway;
 use crate::machine::{LocalMachine, refused};
 
-/// It waits for the lock of /etc/group, for 15 seconds at most.
-const GROUPADD_TIME: Duration = Duration::from_secs(30);
+/// `groupadd` and `useradd` wait for the lock of their file, for 15 seconds at most.
+const ADD_TIME: Duration = Duration::from_secs(30);
 
 pub(crate) fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
     KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
@@ -98,10 +101,57 @@ impl Tools for LocalMachine {
                 return Ok(false);
             }
             let command = Command::new("/usr/sbin/groupadd").args(["--system", name]);
-            let created = RealRunner.run(command.timeout(GROUPADD_TIME)).await;
+            let created = RealRunner.run(command.timeout(ADD_TIME)).await;
             created.map(|_| true).map_err(DaemonError::part("run groupadd"))
         };
         Box::pin(async { creating.await.map_err(refused("create a group")) })
+    }
+
+    fn create_user(
+        &self,
+        name: &'static str,
+        group: &'static str,
+    ) -> BoxFuture<'_, Result<bool, MachineError>> {
+        let creating = async move {
+            if accounts::account_named(name).map_err(DaemonError::part("look it up"))?.is_some() {
+                return Ok(false);
+            }
+            let command = Command::new("/usr/sbin/useradd").args(["--system", "--gid", group]);
+            let command =
+                command.args(["--home-dir", "/nonexistent", "--shell", "/bin/false", name]);
+            let created = RealRunner.run(command.timeout(ADD_TIME)).await;
+            created.map(|_| true).map_err(DaemonError::part("run useradd"))
+        };
+        Box::pin(async { creating.await.map_err(refused("create a user")) })
+    }
+
+    fn run_gateway(
+        &self,
+        client: Client,
+        args: GatewayArgs,
+    ) -> BoxFuture<'_, Result<(), MachineError>> {
+        Box::pin(gateway::run(client, args))
+    }
+
+    fn change_gateway_user(
+        &self,
+        directory: &Path,
+        name: &str,
+        user: Option<GatewayUser>,
+    ) -> Result<bool, MachineError> {
+        let set = |GatewayUser { password, rights }| UserChange::Set { password, rights };
+        let change = user.map_or(UserChange::Remove, set);
+        gantry_gateway::change_user(directory, name, change).map_err(gateway::failed)
+    }
+
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 3]>, MachineError> {
+        gantry_gateway::list_users(directory).map_err(gateway::failed)
+    }
+
+    fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
+        Box::pin(async move {
+            gantry_gateway::collect_once(client, &name).await.map_err(gateway::failed)
+        })
     }
 
     fn virtual_cluster<'a>(

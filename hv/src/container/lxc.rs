@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_host::Meter;
 use gantry_host::{Cgroup, Command, Connected};
 use gantry_model::objects::{GuestSpec, NicMode};
 use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
@@ -257,6 +258,10 @@ impl Driver for Lxc {
 
     fn occupied_bytes(&self, guest: &Guest) -> u64 {
         cgroup(guest).occupied_bytes().unwrap_or_default()
+    }
+
+    fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {
+        Box::pin(async { guests.iter().map(|it| Some(Meter::Cgroup(cgroup(it)))).collect() })
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {

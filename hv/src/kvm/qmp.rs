@@ -196,7 +196,8 @@ impl QmpClient {
             answered.await.map_err(|_| self.why_ended())?
         };
         let what = command.to_owned();
-        tokio::time::timeout(timeout, exchange)
+        let span = tracing::debug_span!(target: "gantry_trace", "qmp", name = command);
+        tokio::time::timeout(timeout, tracing::Instrument::instrument(exchange, span))
             .await
             .unwrap_or(Err(QmpError::TimedOut { what, timeout }))
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use gantry_host::Meter;
 use gantry_host::terminal::Terminal;
 use gantry_model::facts::FittingVersions;
 use gantry_model::objects::GuestSpec;
@@ -69,6 +70,9 @@ pub(crate) trait Driver: Send + Sync + 'static {
     fn occupied_bytes(&self, _guest: &Guest) -> u64 {
         0
     }
+
+    /// Where the usage of each guest is counted; `None` for one that has ended.
+    fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>>;
 
     /// Beyond the rules of the parameters themselves, which have been checked. Gives warnings.
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>>;

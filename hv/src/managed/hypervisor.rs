@@ -206,6 +206,17 @@ impl Hypervisor for Managed {
         self.core.guest(instance).map_or(0, |guest| self.core.driver.occupied_bytes(&guest))
     }
 
+    fn meters(&self) -> BoxFuture<'_, Vec<(InstanceUuid, gantry_host::Meter)>> {
+        Box::pin(async {
+            let guests = self.core.guests();
+            if guests.is_empty() {
+                return Vec::new();
+            }
+            let meters = guests.iter().zip(self.core.driver.meters(&guests).await);
+            meters.filter_map(|(guest, meter)| Some((guest.instance(), meter?))).collect()
+        })
+    }
+
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
         Box::pin(self.core.validate(spec))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::terminal::Terminal;
-use gantry_host::{Command, ImagePaths, PathList, durable, find_by_arguments, may_execute};
+use gantry_host::{Command, ImagePaths, Meter, PathList, durable, find_by_arguments, may_execute};
 use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
@@ -419,6 +419,18 @@ impl Driver for Xen {
 
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(self.unpause(guest))
+    }
+
+    fn meters<'a>(&'a self, guests: &'a [Arc<Guest>]) -> BoxFuture<'a, Vec<Option<Meter>>> {
+        Box::pin(async {
+            let domains = self.domains().await.unwrap_or_default();
+            let meter = |guest: &Arc<Guest>| {
+                let domain = domains.iter().find(|it| it.uuid == guest.instance().0)?;
+                let Domain { id, cpu_us, memory, .. } = *domain;
+                Some(Meter::Domain { id, cpu_us, memory_bytes: memory.bytes() })
+            };
+            guests.iter().map(meter).collect()
+        })
     }
 
     fn observe<'a>(

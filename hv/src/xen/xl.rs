@@ -14,6 +14,8 @@ pub(super) struct Domain {
     pub(super) id: u32,
     pub(super) uuid: Uuid,
     pub(super) memory: MiB,
+    /// CPU time since its start.
+    pub(super) cpu_us: u64,
     pub(super) seen: Seen,
     /// A suspended domain can be paused as well.
     pub(super) is_paused: bool,
@@ -36,7 +38,7 @@ fn unexpected(program: &str, text: &str) -> HvError {
 
 /// From the right, because a name may contain blanks.
 fn domain(line: &str) -> Option<Domain> {
-    let [_, .., id, memory, _vcpus, state, _time, uuid, reason, _label] =
+    let [_, .., id, memory, _vcpus, state, time, uuid, reason, _label] =
         line.split_whitespace().collect::<Vec<_>>()[..]
     else {
         return None;
@@ -55,7 +57,8 @@ fn domain(line: &str) -> Option<Domain> {
         _ => Seen::Running,
     };
     let (id, memory) = (id.parse().ok()?, MiB(memory.parse().ok()?));
-    Some(Domain { id, uuid: uuid.parse().ok()?, memory, seen, is_paused: paused == b'p' })
+    let cpu_us = (time.parse::<f64>().ok()? * 1e6) as u64;
+    Some(Domain { id, uuid: uuid.parse().ok()?, memory, cpu_us, seen, is_paused: paused == b'p' })
 }
 
 /// The answer of `xl info`.

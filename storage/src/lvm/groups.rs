@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::BoxFuture;
-use gantry_model::storage_units::{StorageUnit, VolumeReport};
+use gantry_model::storage_units::{StorageUnit, VolumeDetails, VolumeReport};
 use gantry_model::units::MiB;
 
 use super::LvmStorage;
@@ -41,6 +41,13 @@ impl VolumeGroups for LvmStorage {
 
     fn volumes(&self) -> BoxFuture<'_, Result<Vec<VolumeReport>, StorageError>> {
         Box::pin(async { Ok(parts(self.tools.volumes().await?)) })
+    }
+
+    fn details<'a>(
+        &'a self,
+        fields: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<VolumeDetails>, StorageError>> {
+        Box::pin(self.tools.details(fields))
     }
 
     fn set_allocatable<'a>(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use gantry_host::{Command, CommandError, CommandRunner, Output};
 use gantry_model::disks::THIN_POOL;
+use gantry_model::storage_units::VolumeDetails;
 use gantry_model::units::MiB;
 
 use super::report::{
@@ -125,6 +126,26 @@ impl Tools {
         }
         let report = self.report("lvs", SEGMENT_FIELDS, &[]).await;
         Ok(report.map_err(failed("list", &"volumes"))?.lv)
+    }
+
+    /// The segments of all volumes, with any fields.
+    pub(crate) async fn details(&self, fields: &str) -> Result<Vec<VolumeDetails>, StorageError> {
+        #[derive(serde::Deserialize)]
+        struct Document {
+            report: [BTreeMap<String, Vec<VolumeDetails>>; 1],
+        }
+        if !Path::new(LVM).exists() {
+            return Ok(Vec::new());
+        }
+        let form = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
+        let read = self.run("lvs", form).await.and_then(|output| {
+            serde_json::from_slice(&output.stdout).map_err(|error| CommandError::Lost {
+                command_line: format!("{LVM} lvs"),
+                source: std::io::Error::other(error),
+            })
+        });
+        let Document { report: [lists] } = read.map_err(failed("list", &"volumes"))?;
+        Ok(lists.into_values().flatten().collect())
     }
 
     /// All volumes, with what can be wrong with them.

@@ -328,20 +328,29 @@ pub(super) fn every_opcode() -> Vec<OpCode> {
         fields["OP_ID"] = json!(format!("OP_{name}"));
         OpRequest::from_ganeti(&fields).expect(name).op
     };
-    opcodes_as_json().into_iter().map(read).chain(opcodes_as_structs()).collect()
+    opcodes_as_json()
+        .into_iter()
+        .chain(opcodes_of_networks())
+        .map(read)
+        .chain(opcodes_as_structs())
+        .collect()
 }
 
 fn opcodes_as_json() -> Vec<(&'static str, Value)> {
     let node = ops::node_name(MachineNumber(2));
-    let in_group = json!({ "network_name": "net1", "group_name": "default" });
-    let mut connect = in_group.clone();
-    (connect["network_mode"], connect["network_link"]) = (json!("bridged"), json!("br1"));
     let instance = json!({
         "instance_name": "web2", "disk_template": "diskless", "disks": [], "nics": [],
         "no_install": true,
     });
     vec![
         ("CLUSTER_REDIST_CONF", json!({})),
+        ("CLUSTER_QUERY", json!({})),
+        ("QUERY", json!({ "what": "cluster", "fields": ["name"] })),
+        ("QUERY_FIELDS", json!({ "what": "node" })),
+        ("INSTANCE_CONSOLE", json!({ "instance_name": "web1" })),
+        ("INSTANCE_QUERY_DATA", json!({})),
+        ("TAGS_GET", json!({ "kind": "cluster" })),
+        ("TAGS_SEARCH", json!({ "pattern": "a" })),
         ("CLUSTER_VERIFY", json!({})),
         ("CLUSTER_VERIFY_CONFIG", json!({})),
         ("CLUSTER_VERIFY_GROUP", json!({ "group_name": "default" })),
@@ -386,17 +395,25 @@ fn opcodes_as_json() -> Vec<(&'static str, Value)> {
         ("INSTANCE_MULTI_ALLOC", json!({ "instances": [instance] })),
         ("INSTANCE_RENAME", json!({ "instance_name": "web1", "new_name": "web0" })),
         ("INSTANCE_SET_PARAMS", json!({ "instance_name": "web1", "beparams": { "vcpus": 2 } })),
+        ("NODE_EVACUATE", json!({ "node_name": node, "mode": "all" })),
+        ("NODE_MIGRATE", json!({ "node_name": node })),
+        ("TEST_JQUEUE", json!({ "log_messages": ["a"] })),
+        ("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } })),
+        ("TEST_ALLOCATOR", json!({ "direction": "in", "mode": "allocate", "name": "web2" })),
+    ]
+}
+
+fn opcodes_of_networks() -> Vec<(&'static str, Value)> {
+    let in_group = json!({ "network_name": "net1", "group_name": "default" });
+    let mut connect = in_group.clone();
+    (connect["network_mode"], connect["network_link"]) = (json!("bridged"), json!("br1"));
+    vec![
         ("NETWORK_ADD", json!({ "network_name": "net1", "network": "10.0.0.0/29" })),
         ("NETWORK_CONNECT", connect),
         ("NETWORK_DISCONNECT", in_group),
         ("NETWORK_REMOVE", json!({ "network_name": "net1" })),
         ("NETWORK_RENAME", json!({ "network_name": "net1", "new_name": "dmz" })),
         ("NETWORK_SET_PARAMS", json!({ "network_name": "net1", "gateway": "none" })),
-        ("NODE_EVACUATE", json!({ "node_name": node, "mode": "all" })),
-        ("NODE_MIGRATE", json!({ "node_name": node })),
-        ("TEST_JQUEUE", json!({ "log_messages": ["a"] })),
-        ("TEST_OS_PARAMS", json!({ "osparams_secret": { "a": "b" } })),
-        ("TEST_ALLOCATOR", json!({ "direction": "in", "mode": "allocate", "name": "web2" })),
     ]
 }
 

@@ -324,7 +324,12 @@ impl Client {
         Ok(table)
     }
 
-    async fn part(&self, message: &QueryTable) -> Result<Table, ClientError> {
+    /// One answer of a table, for callers that cannot hold all of it. [`Table::rest`] says where
+    /// the next one begins.
+    ///
+    /// # Errors
+    /// As [`Client::table`].
+    pub async fn part(&self, message: &QueryTable) -> Result<Table, ClientError> {
         let table: Table = self.read(&cluster_path(), message).await?;
         match table.rows.iter().find(|row| row.len() != table.fields.len()) {
             None => Ok(table),

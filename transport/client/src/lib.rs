@@ -26,6 +26,7 @@ mod in_process;
 mod issue;
 mod local;
 mod merge;
+mod monitoring;
 mod past;
 mod past_master;
 mod patience;

@@ -23,12 +23,12 @@ mod tags;
 
 pub use filter::{CompareAs, FilterCheck, FilterField};
 pub use homes::Homes;
-pub use instance::{Condition, condition, cut_off_instances, down_instances};
+pub use instance::{Condition, condition, console_of, cut_off_instances, down_instances};
 pub use nice_sort::nice_key;
 pub use page::NAMED_ROWS_MAX;
 pub use picture::{NodePicture, Picture};
 pub use sightings::Sightings;
-pub use table::{Asked, Live, Names, fields, table};
+pub use table::{Asked, Live, Names, configured, fields, table};
 pub use tags::search_tags;
 
 #[cfg(test)]

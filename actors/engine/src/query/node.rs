@@ -243,6 +243,21 @@ const LIVE: &[Column<Node>] = &[
     column!("mfree", "MFree", Unit, "Memory available for instance allocations", |s, l, n| {
         of_picture(l, n, |picture| number(memory::free(s, n.uuid, &picture.info).0))
     }),
+    column!(
+        "last_totals",
+        "LastTotals",
+        Other,
+        "mtotal, mnode, dtotal and ctotal as last reported, even if the node is down",
+        |s, l, n| {
+            l.picture.node(n.uuid).map_or(Cell::NoData, |NodePicture { info, .. }| {
+                let pool = s.cluster.as_ref().and_then(|cluster| info.disk_pool(cluster));
+                Cell::Value(serde_json::json!({
+                    "mtotal": info.memory_total, "mnode": info.memory_node,
+                    "dtotal": pool.map(|pool| pool.total), "ctotal": info.cpus,
+                }))
+            })
+        }
+    ),
     column!("ctotal", "CTotal", Number, "Number of logical processors", |_, l, n| {
         info(l, n, |info| number(info.cpus))
     }),

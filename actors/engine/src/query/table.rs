@@ -150,6 +150,21 @@ pub fn fields(resource: Resource, names: &[String]) -> Result<Fields, Fault> {
     })
 }
 
+/// A table of the configuration alone, with these fields and names. Live values are missing.
+///
+/// # Errors
+/// As [`table`].
+pub fn configured(
+    state: &ClusterState,
+    cluster: Option<&ClusterInfo>,
+    resource: Resource,
+    (fields, names): (&[String], Names<'_>),
+) -> Result<Table, Fault> {
+    let (picture, jobs, homes) = (&Picture::past(), &BTreeMap::new(), &Homes::default());
+    let live = Live { picture, jobs, archived: &[], locks: &[], cluster, homes };
+    table(state, live, Asked { resource, fields, names, filter: None, from: None })
+}
+
 /// Refuses what no honest question has, before anything is looked for.
 fn check_number(what: &str, n_asked: usize, n_max: usize) -> Result<(), Fault> {
     if n_asked <= n_max {

@@ -65,6 +65,8 @@ pub(crate) struct ClusterActor {
     locks: LocalRef<LockActor>,
     /// Shared with answers that are being made of it.
     picture: Arc<Picture>,
+    /// Counts its changes, except for new measurements of nodes.
+    n_reports: u64,
     questions: Questions,
     /// Since when it has a picture.
     began: Instant,
@@ -103,6 +105,7 @@ impl ClusterActor {
             context,
             locks,
             picture: Arc::default(),
+            n_reports: 0,
             questions: Questions::default(),
             began,
             sightings: Sightings::default(),
@@ -248,6 +251,7 @@ impl Actor for ClusterActor {
             .on::<QueryHistory>()
             .on::<QueryNews>()
             .on::<SearchTags>()
+            .on::<gantry_model::messages::QueryStamp>()
             .on::<QueryHealth>()
             .on::<QueryActors>()
             .on::<WaitJob>()

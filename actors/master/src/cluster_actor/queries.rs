@@ -426,9 +426,8 @@ impl ClusterActor {
 
     /// Gives the nodes some time for their first report.
     pub(super) fn expect_reports(&mut self, ctx: &mut Context<Self>) {
-        Arc::make_mut(&mut self.picture).expect_reports(true);
-        ctx.after(FIRST_REPORT, |actor, _| Arc::make_mut(&mut actor.picture).expect_reports(false))
-            .detach();
+        self.repaint().expect_reports(true);
+        ctx.after(FIRST_REPORT, |actor, _| actor.repaint().expect_reports(false)).detach();
     }
 
     fn caveat(&self, state: &ClusterState) -> Option<String> {

@@ -7,7 +7,7 @@ use gantry_link::PeerEvent;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
-    ConfirmMaster, LocalAct, LocalReported, Report, ReportAck, ReportLocal,
+    ConfirmMaster, LocalAct, LocalReported, QueryStamp, Report, ReportAck, ReportLocal, Stamp,
 };
 use gantry_model::names::NodeName;
 use gantry_runtime::{Context, Handler, Reply, Sender};
@@ -19,6 +19,21 @@ use super::ClusterActor;
 /// How long the other holders of the log may take to confirm who leads: some round trips. Lower
 /// calls a cluster on a slow line headless; higher keeps whoever stands at a node of one waiting.
 const CONFIRM_TIME_MAX: Duration = Duration::from_secs(2);
+
+impl ClusterActor {
+    /// The picture, for a change that makes the tables which clients have cached out of date.
+    pub(super) fn repaint(&mut self) -> &mut gantry_engine::query::Picture {
+        self.n_reports += 1;
+        Arc::make_mut(&mut self.picture)
+    }
+}
+
+impl Handler<QueryStamp> for ClusterActor {
+    fn handle(&mut self, _: QueryStamp, reply: Reply<Result<Stamp, Fault>>, _: &mut Context<Self>) {
+        let (state, reports) = (self.context.believed_state(), self.n_reports);
+        reply.send(state.map(|it| Stamp { reign: it.reign, revision: it.revision, reports }));
+    }
+}
 
 impl Handler<Report> for ClusterActor {
     fn handle(
@@ -35,7 +50,14 @@ impl Handler<Report> for ClusterActor {
             return;
         }
         self.sightings.note(&self.context.state(), &message);
-        reply.send(Ok(Arc::make_mut(&mut self.picture).report(message)));
+        let is_measurement = self.picture.node(message.node).is_some_and(|it| it.connected)
+            && message
+                .events
+                .iter()
+                .all(|it| matches!(it, gantry_model::report::ReportEvent::Info(_)));
+        let picture =
+            if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
+        reply.send(Ok(picture.report(message)));
         self.write_transitions_later(ctx);
     }
 }
@@ -56,7 +78,7 @@ impl Handler<ReportLocal> for ClusterActor {
                 format!("node {node} is not in the cluster, or the report came from another node");
             return reply.send(Err(Fault::new(FaultCode::Forbidden, text)));
         }
-        for act in Arc::make_mut(&mut self.picture).acted(node, acts) {
+        for act in self.repaint().acted(node, acts) {
             let LocalAct { kind, name, epoch, forced, end, .. } = act;
             tracing::warn!(%node, ?kind, instance = %name, %epoch, forced, ?end,
                 "a guest was started or stopped without the master");
@@ -135,7 +157,7 @@ impl ClusterActor {
                                     .node(node.into())
                                     .is_some_and(|known| known.boot == boot);
                                 if of_this_run {
-                                    Arc::make_mut(&mut cluster.picture).disconnected(node.into());
+                                    cluster.repaint().disconnected(node.into());
                                 }
                             });
                             if told.is_err() {
@@ -163,7 +185,7 @@ impl ClusterActor {
             .map(|peer| peer.node)
             .collect();
         for node in gone {
-            Arc::make_mut(&mut self.picture).forget(node.into());
+            self.repaint().forget(node.into());
             link.forget(node);
         }
         for node in state.nodes.values().filter(|node| node.uuid != self.context.config.node) {

@@ -445,6 +445,7 @@ pub(super) fn all() -> Vec<Sample> {
             on_two_nodes(),
             model::all(),
             model::of_verify(),
+            model::of_queries(),
             disks::all(),
             exports::all(),
             images::all(),

@@ -2,11 +2,13 @@
 //! `/instance/<uuid>`.
 
 mod cluster;
+mod display;
 mod events;
 mod inspect;
 mod local;
 mod locks;
 mod merge;
+mod monitoring;
 mod node;
 mod shell;
 mod trust;
@@ -19,6 +21,7 @@ pub use cluster::{
     QueryJobs, QueryTable, Report, ReportAck, SearchTags, StatePiece, SubmitJobs, TokenIssue,
     TokenIssued, Versions, WAIT_MAX, WHOLE_JOBS_MAX, WaitJob,
 };
+pub use display::{ConnectDisplay, DisplayLine, ReadDisplay, WriteDisplay};
 pub use events::{
     Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews, USER_SOURCE,
 };
@@ -34,6 +37,10 @@ pub use locks::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
 pub use merge::{
     HandOver, Holdings, Merge, MergeReport, MergeTags, MoveToCluster, QueryHoldings, SameGroups,
     is_merge_tag,
+};
+pub use monitoring::{
+    NodeUsage, Period, QueryStamp, QueryThisNode, QueryUsage, QueryUsageHistory,
+    QueryVolumeDetails, Stamp, Usage, UsagePoint,
 };
 pub use node::{
     ActorRow, CallNode, ConsoleChunk, Depart, DisplayTicket, FollowMaster, GatherFacts, Haste,

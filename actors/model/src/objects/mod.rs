@@ -37,8 +37,8 @@ pub use policy::{
     SpecBounds,
 };
 pub use settings::{
-    CLUSTER_NODE_PARAMETERS, COMPRESSION_TOOLS, ClusterSettings, DISK_PARAMETERS, DISK_STATE_KEYS,
-    HV_STATE_KEYS, JobPlacement, NODE_PARAMETERS, PlainKind, PlainParam, WatcherPause,
-    custom_parameters, disk_parameters_of,
+    CLUSTER_NODE_PARAMETERS, COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector,
+    DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, JobPlacement, NODE_PARAMETERS, PlainKind,
+    PlainParam, WatcherPause, custom_parameters, disk_parameters_of,
 };
 pub use snapshot::{Capture, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name};

@@ -78,6 +78,30 @@ pub struct ClusterSettings {
     pub watcher_pause: Option<WatcherPause>,
     /// Whether the queue refuses new jobs from clients (Q27).
     pub queue_drained: bool,
+    /// The collectors of the monitoring agent whose settings were changed, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub collectors: BTreeMap<String, Collector>,
+}
+
+/// The collectors of the monitoring agent, in Ganeti's order (row X184).
+pub const COLLECTORS: [&str; 6] =
+    ["cpu-avg-load", "xen-cpu-avg-load", "diskstats", "drbd", "inst-status-xen", "lv"];
+
+/// The settings of one of them (row X185).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Collector {
+    pub active: bool,
+    /// Seconds between two measurements.
+    pub interval_s: u32,
+}
+
+impl ClusterSettings {
+    /// The settings of one of the [`COLLECTORS`].
+    #[must_use]
+    pub fn collector(&self, name: &str) -> Collector {
+        self.collectors.get(name).copied().unwrap_or(Collector { active: true, interval_s: 5 })
+    }
 }
 
 /// A time in which no instance is started again.

@@ -97,6 +97,10 @@ opcode! {
         prealloc_wipe_disks: Option<bool>,
         enabled_user_shutdown: Option<bool>,
         modify_etc_hosts: Option<bool>,
+        /// Switches collectors of the monitoring agent on or off, by name.
+        enabled_data_collectors: Option<BTreeMap<String, bool>>,
+        /// Microseconds between their measurements, by name: whole seconds from 1 to 3,600.
+        data_collector_interval: Option<BTreeMap<String, u64>>,
         /// Empty is none.
         drbd_helper: Option<String>,
         /// For new disks; each node must list it in its `file-storage-paths`.

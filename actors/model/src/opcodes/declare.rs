@@ -50,9 +50,40 @@ pub(super) trait Parameters: Sized {
         None
     }
 
+    /// Its fields, for the documentation of the API.
+    fn described() -> Vec<FieldDescription>;
+
     /// The fields that have to be given, with some values.
     #[cfg(test)]
     fn smallest() -> serde_json::Map<String, Value>;
+}
+
+/// A field of an opcode, as the API documents it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FieldDescription {
+    /// Its key in JSON.
+    pub name: &'static str,
+    /// What it means; may be empty.
+    pub meaning: &'static str,
+    /// What it accepts, in words.
+    pub accepts: String,
+    /// A valid value, whose JSON type is the field's.
+    pub sample: Value,
+    /// Whether it has no default.
+    pub is_required: bool,
+}
+
+impl FieldDescription {
+    /// Not inlined: there are hundreds of fields, and few types.
+    #[inline(never)]
+    pub(super) fn of<T: super::field::Field>(
+        name: &'static str,
+        meaning: &'static str,
+        has_default: bool,
+    ) -> Self {
+        let is_required = !has_default && T::absent().is_none();
+        Self { name, meaning, accepts: T::expected(), sample: T::sample(), is_required }
+    }
 }
 
 /// A field that is not there.
@@ -68,7 +99,10 @@ macro_rules! opcode {
     (
         $(#[$meta:meta])*
         $name:ident $(($summary:ident))? {
-            $($(#[$field_meta:meta])* $field:ident: $ty:ty $(as $role:ident)? $(= $default:expr)?,)*
+            $(
+                $(#[doc = $doc:literal])*
+                $field:ident: $ty:ty $(as $role:ident)? $(= $default:expr)?,
+            )*
         }
         $(only { $($only:ident: $only_value:expr,)* })?
         $(either { $($either:ident: $either_value:expr,)* })?
@@ -77,7 +111,7 @@ macro_rules! opcode {
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         pub struct $name {
-            $($(#[$field_meta])* pub $field: $ty,)*
+            $($(#[doc = $doc])* pub $field: $ty,)*
         }
 
         impl crate::opcodes::declare::Parameters for $name {
@@ -131,6 +165,14 @@ macro_rules! opcode {
                     <Is as crate::opcodes::field::Role<$ty>>::secret(&self.$field)
                 },)*];
                 all.iter().copied().flatten().next()
+            }
+
+            fn described() -> Vec<crate::opcodes::FieldDescription> {
+                vec![$(crate::opcodes::FieldDescription::of::<$ty>(
+                    stringify!($field),
+                    concat!($($doc),*),
+                    !stringify!($($default)?).is_empty(),
+                ),)*]
             }
 
             #[cfg(test)]

@@ -8,7 +8,6 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-#[cfg(test)]
 use serde_json::Value;
 
 use super::ganeti_json::{GanetiFields, OpJsonError};
@@ -45,7 +44,6 @@ pub(super) trait Field: Serialize + DeserializeOwned {
     }
 
     /// Some value of it.
-    #[cfg(test)]
     fn sample() -> Value;
 }
 
@@ -54,7 +52,6 @@ macro_rules! fields {
         impl Field for $ty {
             fn expected() -> String { $expected.to_owned() }
             $(fn absent() -> Option<Self> { Some($absent) })?
-            #[cfg(test)]
             fn sample() -> Value { serde_json::json!($sample) }
         }
     )* };
@@ -139,7 +136,6 @@ impl<T: Field> Field for Option<T> {
         self.is_none()
     }
 
-    #[cfg(test)]
     fn sample() -> Value {
         T::sample()
     }
@@ -154,7 +150,6 @@ impl<T: Field> Field for Vec<T> {
         Some(Self::new())
     }
 
-    #[cfg(test)]
     fn sample() -> Value {
         Value::Array(vec![T::sample()])
     }
@@ -169,7 +164,6 @@ impl<T: Field> Field for BTreeMap<String, T> {
         Some(Self::new())
     }
 
-    #[cfg(test)]
     fn sample() -> Value {
         serde_json::json!({ "a": T::sample() })
     }
@@ -216,8 +210,16 @@ pub(super) struct Private;
 pub(super) struct Secret;
 /// Opcodes that this one submits.
 pub(super) struct Nested;
+/// Ganeti calls it `static`, which Rust reserves.
+pub(super) struct Static;
 
 impl<T: Field> Role<T> for Plain {}
+
+impl Role<bool> for Static {
+    fn read(fields: &mut GanetiFields, name: &'static str) -> Result<Option<bool>, OpJsonError> {
+        Ok(fields.optional("static")?.or(fields.optional(name)?))
+    }
+}
 
 impl Role<InstanceName> for Existing {
     fn read(

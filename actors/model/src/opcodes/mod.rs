@@ -17,6 +17,7 @@ mod instance;
 mod network;
 mod node;
 mod oob;
+mod queries;
 mod repository;
 mod request;
 mod tags;
@@ -28,6 +29,7 @@ pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
+pub use declare::FieldDescription;
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
@@ -56,6 +58,9 @@ pub use node::{
     RepairNodeStorage, RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
+pub use queries::{
+    ClusterQuery, InstanceConsole, InstanceQueryData, Query, QueryFields, TagsGet, TagsSearch,
+};
 pub use repository::{
     BackupCatalog, BackupCreate, BackupPrune, BackupRestoreDisks, BackupVerify, RepositoryQuery,
     RepositoryRemove, RepositorySet,
@@ -180,6 +185,15 @@ macro_rules! opcodes {
                     $(Self::$name(op) => Parameters::secret(op),)*
                     #[cfg(feature = "next-version")]
                     Self::$next(op) => Parameters::secret(op),
+                }
+            }
+
+            /// The fields of the opcode with this OP_ID, without those that all have.
+            #[must_use]
+            pub fn described(op_id: &str) -> Vec<FieldDescription> {
+                match op_id {
+                    $($op_id => <$name as Parameters>::described(),)*
+                    _ => Vec::new(),
                 }
             }
 
@@ -398,6 +412,20 @@ opcodes! {
     TagsSet = "OP_TAGS_SET", "tags/set";
     /// Removes tags.
     TagsDel = "OP_TAGS_DEL", "tags/del";
+    /// Lists the tags of an object.
+    TagsGet = "OP_TAGS_GET", "tags/list";
+    /// Searches all tags.
+    TagsSearch = "OP_TAGS_SEARCH", "cluster/search_tags";
+    /// Shows the settings of the cluster.
+    ClusterQuery = "OP_CLUSTER_QUERY", "cluster/info";
+    /// Shows fields of the cluster.
+    Query = "OP_QUERY", "cluster/query";
+    /// Lists the fields of a table.
+    QueryFields = "OP_QUERY_FIELDS", "instance/list_fields";
+    /// Shows the way to a console.
+    InstanceConsole = "OP_INSTANCE_CONSOLE", "instance/console";
+    /// Shows all details of instances.
+    InstanceQueryData = "OP_INSTANCE_QUERY_DATA", "instance/info";
     /// Waits.
     TestDelay = "OP_TEST_DELAY", "test/delay";
     /// Shows what an allocator is asked, or what it answers.

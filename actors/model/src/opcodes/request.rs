@@ -73,6 +73,8 @@ pub enum Expected {
         /// Whether it is offline, rather than drained.
         offline: bool,
     },
+    /// An instance has not changed since a client read it. Ganeti's form cannot say this either.
+    Serial { instance: InstanceName, serial: u64 },
     /// Of an instance.
     Instance {
         /// Its name.
@@ -159,10 +161,10 @@ impl OpRequest {
                 Expected::Instance { name, uuid } => {
                     (field_of(&found.instances, name), json!(uuid))
                 }
-                Expected::PrimaryOut { .. } => continue,
+                Expected::PrimaryOut { .. } | Expected::Serial { .. } => continue,
                 Expected::Node { name, uuid } => (field_of(&found.nodes, name), json!(uuid)),
             };
-            let Some(twin) = field.map(id_field) else { continue };
+            let Some(twin) = field.and_then(twin_of) else { continue };
             match fields.get_mut(twin) {
                 Some(Value::Array(uuids)) => uuids.push(uuid),
                 _ if twin.ends_with('s') => {
@@ -186,7 +188,12 @@ fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<
 
 /// The field of Ganeti for the id of what another field names (O97).
 pub(super) fn id_field(named: &str) -> &'static str {
-    match named {
+    twin_of(named).expect("only fields with such a twin are read with their ids")
+}
+
+/// The same for any field; a client may expect an id of what any field names.
+fn twin_of(named: &str) -> Option<&'static str> {
+    Some(match named {
         "instance_name" => "instance_uuid",
         "node_name" => "node_uuid",
         "node_names" | "nodes" => "node_uuids",
@@ -196,8 +203,8 @@ pub(super) fn id_field(named: &str) -> &'static str {
         "snode" => "snode_uuid",
         "src_node" => "src_node_uuid",
         "target_node" => "target_node_uuid",
-        other => unreachable!("{other} names what exists, and has no field for its id here"),
-    }
+        _ => return None,
+    })
 }
 
 /// The fields of an opcode, which is encoded as `{"OP_ID": {parameters}}`.

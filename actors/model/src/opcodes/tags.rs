@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::declare::Parameters;
+use super::declare::{FieldDescription, Parameters};
 use super::field::Found;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use crate::tags::TagObject;
+
+const KINDS: &str = "`cluster`, `node`, `nodegroup`, `instance` or `network`.";
 
 /// Two fields of Ganeti's, `kind` and `name`, say whose tags are meant. Here they are one value,
 /// which is why these opcodes are not declared like the others.
@@ -41,6 +43,14 @@ macro_rules! on_tags {
                     TagObject::Instance(name) => found.instances.push(("name", name)),
                     TagObject::Cluster | TagObject::Nodegroup(_) | TagObject::Network(_) => {}
                 }
+            }
+
+            fn described() -> Vec<FieldDescription> {
+                vec![
+                    FieldDescription::of::<String>("kind", KINDS, false),
+                    FieldDescription::of::<String>("name", "Not for the cluster.", true),
+                    FieldDescription::of::<Vec<String>>("tags", "", false),
+                ]
             }
 
             #[cfg(test)]

@@ -55,6 +55,12 @@ impl Resource {
         Self::Cluster,
     ];
 
+    /// From Ganeti's word.
+    #[must_use]
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|resource| resource.as_str() == word)
+    }
+
     /// Ganeti's word.
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -2,21 +2,23 @@
 //!
 //! A pattern is compiled where it is made, so that one that cannot be used never travels. The
 //! engine for them takes time linear in the text and has limits for everything else; what Ganeti's
-//! has beyond that (looking around, references back) is refused with the reason.
+//! has beyond that (looking around, references back) is refused with the reason. Like
+//! Ganeti's, patterns match bytes: no limit bounds the time for compiling classes of Unicode.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use regex::{Regex, RegexBuilder};
+use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ast::{self, Ast};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Longest pattern. Lower refuses what people write to choose among many names; higher lets the
 /// syntax tree of a hostile one grow, which takes some hundred bytes for each of its own.
 pub const PATTERN_BYTES_MAX: usize = 1024;
 
-/// Most memory for a compiled pattern, and again for what matching remembers. Lower refuses a few
-/// `\w` in a row, whose classes know all of Unicode; higher lets the patterns of one filter take
-/// more of the master's memory than everything else that it does.
+/// Most memory for a compiled pattern, and again for what matching remembers. Lower refuses long
+/// repetitions; higher lets the patterns of one filter take more of the master's memory than
+/// everything else that it does.
 pub const PATTERN_MEMORY_BYTES_MAX: usize = 512 * 1024;
 
 /// Deepest nesting of groups. Lower refuses nothing that was seen; higher lets reading one recurse
@@ -50,7 +52,11 @@ impl Pattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(PatternError::TooLong(text.len()));
         }
+        if let Ok(tree) = ast::parse::Parser::new().parse(text) {
+            ast::visit(&tree, NoUnicode)?;
+        }
         let compiled = RegexBuilder::new(text)
+            .unicode(false)
             .size_limit(PATTERN_MEMORY_BYTES_MAX)
             .dfa_size_limit(PATTERN_MEMORY_BYTES_MAX)
             .nest_limit(PATTERN_DEPTH_MAX)
@@ -88,7 +94,31 @@ impl Pattern {
     /// Whether it is found anywhere in a text.
     #[must_use]
     pub fn is_in(&self, text: &str) -> bool {
-        self.0.is_match(text)
+        self.0.is_match(text.as_bytes())
+    }
+}
+
+/// Refuses the flag that turns Unicode on again.
+struct NoUnicode;
+
+impl ast::Visitor for NoUnicode {
+    type Output = ();
+    type Err = PatternError;
+
+    fn finish(self) -> Result<(), PatternError> {
+        Ok(())
+    }
+
+    fn visit_pre(&mut self, part: &Ast) -> Result<(), PatternError> {
+        let flags = match part {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        match flags.and_then(|it| it.flag_state(ast::Flag::Unicode)) {
+            Some(true) => Err(PatternError::Syntax("the flag u is not supported".to_owned())),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -164,6 +194,14 @@ mod tests {
         let deep = format!("{}a{}", "(".repeat(60), ")".repeat(60));
         assert!(matches!(Pattern::new(&deep), Err(PatternError::Syntax(_))));
         assert!(Pattern::new(r"^\w+\.\w{4}\.\d{1,3}$").is_ok());
+    }
+
+    #[test]
+    fn classes_of_unicode_are_refused_and_its_letters_are_found() {
+        for text in [r"\pL", r"(?u)\w", r"(?iu:a)", "[a-\u{e4}]"] {
+            assert!(matches!(Pattern::new(text), Err(PatternError::Syntax(_))), "{text}");
+        }
+        assert!(Pattern::new("(?i)(a?u)B\u{e4}").expect("usable").is_in("ub\u{e4}"));
     }
 
     #[test]

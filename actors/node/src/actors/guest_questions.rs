@@ -13,7 +13,7 @@ use super::instance::InstanceActor;
 use crate::calls::{find_guest, guest_fault};
 use crate::env::NodeEnv;
 
-async fn ask<T>(
+pub(super) async fn ask<T>(
     env: Arc<NodeEnv>,
     instance: InstanceUuid,
     attempted: &str,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::{
-    CallNode, ConsoleChunk, HastenStop, OpenDisplay, QueryGuestAddresses, ReadConsole, WAIT_MAX,
-    WriteConsole,
+    CallNode, ConnectDisplay, ConsoleChunk, HastenStop, OpenDisplay, QueryGuestAddresses,
+    ReadConsole, ReadDisplay, WAIT_MAX, WriteConsole, WriteDisplay,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -46,6 +46,7 @@ pub(crate) struct InstanceActor {
     pub(super) queue: CallCallQueue,
     pub(super) local_stops: Vec<LocalStop>,
     console: Console,
+    pub(super) lines: super::display::Lines,
     guest: Option<Followed>,
     n_readers: usize,
     /// Whether its agent is being asked.
@@ -70,6 +71,7 @@ impl InstanceActor {
             queue: CallCallQueue::new(1),
             local_stops: Vec::new(),
             console: Console::new(),
+            lines: Default::default(),
             guest: None,
             n_readers: 0,
             asks_agent: false,
@@ -190,6 +192,9 @@ impl Actor for InstanceActor {
             .on::<ReadConsole>()
             .on::<WriteConsole>()
             .on::<OpenDisplay>()
+            .on::<ConnectDisplay>()
+            .on::<ReadDisplay>()
+            .on::<WriteDisplay>()
             .on::<QueryGuestAddresses>()
     }
 

@@ -7,8 +7,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{
     ConfirmMaster, ConsoleChunk, LocalGuest, LocalGuests, MasterSeen, QueryLocalGuests,
-    ReadConsole, ReadLocalConsole, StartLocally, StopLocally, WriteConsole, WriteLocalConsole,
-    cluster_path,
+    QueryThisNode, QueryVolumeDetails, ReadConsole, ReadLocalConsole, StartLocally, StopLocally,
+    WriteConsole, WriteLocalConsole, cluster_path,
 };
 use gantry_model::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
@@ -33,12 +33,13 @@ type Done = Result<Vec<String>, Fault>;
 /// the master whether it is there, and hands on to the actors of guests. When it dies it is made
 /// again, and whoever waited asks again.
 pub(crate) struct LocalActor {
-    env: Arc<NodeEnv>,
+    pub(super) env: Arc<NodeEnv>,
+    pub(super) lists_volumes: bool,
 }
 
 impl LocalActor {
     pub(crate) fn new(env: Arc<NodeEnv>) -> Self {
-        Self { env }
+        Self { env, lists_volumes: false }
     }
 
     /// Hands an act to the guest's actor, unless a master can do it.
@@ -161,6 +162,8 @@ impl Actor for LocalActor {
     fn protocol() -> Protocol<Self> {
         Protocol::new()
             .on::<QueryLocalGuests>()
+            .on::<QueryThisNode>()
+            .on::<QueryVolumeDetails>()
             .on::<StopLocally>()
             .on::<StartLocally>()
             .on::<ReadLocalConsole>()

@@ -7,12 +7,14 @@
 
 mod activate;
 mod disk;
+mod display;
 mod guest_questions;
 mod guests;
 mod inspect;
 mod instance;
 mod local;
 mod master_ip;
+mod monitoring;
 mod moving;
 mod node;
 mod reports;

@@ -10,8 +10,8 @@ use gantry_model::facts::Fact;
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{
     ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, MoveToCluster,
-    PutFile, QueryActors, QueryFlight, QueryLinks, ReignInstalled, RunOnce, RunShell, StallRow,
-    StandDown,
+    PutFile, QueryActors, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory, ReignInstalled,
+    RunOnce, RunShell, StallRow, StandDown,
 };
 use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
@@ -59,6 +59,7 @@ pub(crate) struct NodeActor {
     pub(super) feed: Option<FeedState>,
     pub(super) looks: GuestLooks,
     pub(super) measuring: bool,
+    pub(super) usage: crate::usage::UsageBook,
     pub(super) tick: Option<TimerHandle>,
     pub(super) relist: Option<TimerHandle>,
     pub(super) local_tick: Option<TimerHandle>,
@@ -75,6 +76,7 @@ impl NodeActor {
             feed: None,
             looks: GuestLooks::default(),
             measuring: false,
+            usage: Default::default(),
             tick: None,
             relist: None,
             local_tick: None,
@@ -116,6 +118,7 @@ impl NodeActor {
             self.measure(ctx);
         }
         self.relist_later(ctx);
+        self.meter_later(super::monitoring::INTERVAL_FIRST, ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
     }
@@ -183,6 +186,8 @@ impl Actor for NodeActor {
             .on::<QueryActors>()
             .on::<QueryFlight>()
             .on::<QueryLinks>()
+            .on::<QueryUsage>()
+            .on::<QueryUsageHistory>()
             .on::<RunShell>()
             .on::<RunOnce>()
             .on::<MoveToCluster>()

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
 use gantry_model::objects::{
-    Cluster, ClusterSettings, DISK_PARAMETERS, Defaults, DetachedDisk, DiskTemplate,
-    InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
+    COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, Defaults, DetachedDisk,
+    DiskTemplate, InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
@@ -97,7 +97,7 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         ("Default nic parameters", default(interface_parameters(cluster))),
         ("Default disk parameters", disk_parameters(cluster)),
         ("Instance policy - limits for instances", instance_policy(&cluster.policy)),
-        ("Data collectors", none()),
+        ("Data collectors", collectors(&cluster.settings)),
         ("Master IP", Info::text(master_ip(info))),
     ]);
     // Ganeti has nothing like these, so they are there only when they say something.
@@ -128,6 +128,15 @@ fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
         rows.push(("Detached disks", Info::List(info.detached.iter().map(detached).collect())));
     }
     Info::map(rows)
+}
+
+fn collectors(settings: &ClusterSettings) -> Info {
+    let one = |name| {
+        let Collector { active, interval_s } = settings.collector(name);
+        let interval = Info::text(format!("{interval_s}.000s"));
+        (name, Info::map(vec![("active", Info::flag(active)), ("interval", interval)]))
+    };
+    Info::map(BTreeSet::from(COLLECTORS).into_iter().map(one).collect())
 }
 
 fn detached((DetachedDisk { disk, owner, .. }, nodes): &(DetachedDisk, Vec<String>)) -> Info {

@@ -78,8 +78,8 @@ struct WithoutMeaning {
     ssh_key_type: Option<String>,
 }
 
-const NO_RAPI: &str = "the remote API has no certificate of its own yet";
-const NO_CONFD: &str = "there is no confd whose key could be replaced";
+const NO_RAPI: &str = "replace rapi.pem in the gateway's directory; it is read at once";
+const NO_CONFD: &str = "replace hmac.key in the gateway's directory; it is read at once";
 const NO_MOVES: &str = "each move between clusters has a secret of its own";
 const NO_SPICE: &str = "SPICE takes its certificates from the parameter spice_x509_path";
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";

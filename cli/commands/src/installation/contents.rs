@@ -37,6 +37,8 @@ pub(crate) fn files(layout: &Layout, state_dir: &Path) -> Result<Vec<File>, Comm
     let mut add = |directory, name: &str, content| {
         files.push(File { path: layout.path(directory).join(name), content });
     };
+    let gateway = unit::of_gateway(&program, state_dir)?;
+    add(Directory::Units, unit::GATEWAY, Content::Text(gateway.into()));
     for link in LINKS {
         // Relative links also work below another root.
         match link.is_placement_tool() {

@@ -1,4 +1,6 @@
-//! The unit by which systemd runs the daemon. Guests keep running when the daemon restarts.
+//! The units by which systemd runs the daemon and the gateway.
+//!
+//! Guests keep running when the daemon restarts.
 
 use std::path::Path;
 
@@ -7,6 +9,9 @@ use crate::exit_code::ExitCode;
 
 /// Its name.
 pub(crate) const NAME: &str = "gantry.service";
+
+/// The name of the gateway's.
+pub(super) const GATEWAY: &str = "gantry-gateway.service";
 
 /// How long the daemon may be silent before systemd takes it for dead. It speaks every half of
 /// this, from the thread on which its control actors run: lower kills a daemon on a machine that is
@@ -86,6 +91,52 @@ LockPersonality=yes
 SystemCallArchitectures=native
 
 KeyringMode=private
+
+[Install]
+WantedBy=multi-user.target
+"
+    ))
+}
+
+/// The unit of the gateway.
+///
+/// # Errors
+/// When a path cannot be written into a unit.
+pub(super) fn of_gateway(program: &Path, state_dir: &Path) -> Result<String, CommandError> {
+    let (program, state_dir) = (word(program)?, word(state_dir)?);
+    let user = crate::gateway::USER;
+    Ok(format!(
+        "\
+# Installed with Gantry. `gantry local users-setup` creates its user. Options are variables, which
+# `gantry gateway run --help` names: set them with `systemctl edit gantry-gateway`.
+[Unit]
+Description=Gantry remote API and web interface
+Documentation=man:gantry-gateway(8)
+After=network-online.target {NAME}
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+ExecStart={program} gateway run --state-dir {state_dir}
+Restart=on-failure
+RestartSec=2
+User={user}
+StateDirectory={user}
+StateDirectoryMode=0700
+RuntimeDirectory={user}
+LimitNOFILE={FILES_MAX}
+
+CapabilityBoundingSet=
+LockPersonality=yes
+MemoryDenyWriteExecute=yes
+NoNewPrivileges=yes
+PrivateDevices=yes
+PrivateTmp=yes
+ProtectHome=yes
+ProtectSystem=strict
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
+RestrictNamespaces=yes
+SystemCallArchitectures=native
 
 [Install]
 WantedBy=multi-user.target

@@ -5,13 +5,14 @@ use serde_json::json;
 use crate::confirm::confirm;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::gateway::USER;
 use crate::tools::GROUPS;
 
 /// Create the groups whose members may use Gantry on this machine
 ///
 /// Members of gantry-admin may do everything, which makes them root on all nodes. Members of
-/// gantry-rdonly may look, and those of gantry-console may also read serial consoles. No users are
-/// created, because Gantry has one daemon, which runs as root.
+/// gantry-rdonly may look, and those of gantry-console may also read serial consoles. It also
+/// creates the user gantry-gateway, in gantry-admin, for the service of that name.
 ///
 /// Example: gantry local users-setup
 #[derive(Clone, Debug, clap::Args)]
@@ -22,7 +23,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let question = format!("Create the groups {} on this machine?", GROUPS.join(", "));
+    let groups = GROUPS.join(", ");
+    let question = format!("Create the groups {groups} and the user {USER} on this machine?");
     if !args.yes_do_it && !confirm(ctx, &question, "Create them").await? {
         let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
         return Err(declined.hint("use --yes-do-it to skip the question"));
@@ -35,6 +37,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         } else {
             ctx.say(&format!("The group {group} exists already."))?;
         }
+    }
+    if machine.create_user(USER, GROUPS[0]).await? {
+        created.push(USER);
+        ctx.say(&format!("Created the user {USER}."))?;
     }
     ctx.set_document(json!({ "created": created }));
     match created.is_empty() {

@@ -31,6 +31,7 @@ mod together;
 
 pub(crate) use completions::completions;
 pub(crate) use getopt::as_clap_reads_it;
+pub use hbal::propose_moves;
 pub(crate) use http::get as http_get;
 pub(crate) use own::complete_info;
 pub(crate) use together::Together;

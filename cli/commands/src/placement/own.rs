@@ -66,9 +66,17 @@ const REPORTS_EVERY: Duration = Duration::from_millis(200);
 pub(super) async fn describe(ctx: &mut Context<'_>) -> Result<Description, CommandError> {
     let client = ctx.client().await?;
     let info = complete_info(ctx, &client).await?;
+    describe_with(&client, &info).await
+}
+
+/// The same, when the master has heard from all nodes that answer.
+pub(super) async fn describe_with(
+    client: &Client,
+    info: &ClusterInfo,
+) -> Result<Description, CommandError> {
     let nodes = client.query(Resource::Node, &NODE_FIELDS, &[]).await?;
     let instances = client.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
-    described(&info, &nodes, &instances)
+    described(info, &nodes, &instances)
 }
 
 /// Waits until the master has heard from all nodes that answer. Before that some look dead, and

@@ -6,11 +6,12 @@ use std::sync::Mutex;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use gantry_client::Client;
 use gantry_commands::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
     JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
-use gantry_commands::tools::{Forecast, Scenario, Tools};
+use gantry_commands::tools::{Forecast, GatewayArgs, GatewayUser, Scenario, Tools};
 use gantry_model::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
@@ -85,6 +86,37 @@ impl Tools for FakeMachine {
 
     fn create_group(&self, name: &'static str) -> BoxFuture<'_, Result<bool, MachineError>> {
         self.note(name.to_owned(), true)
+    }
+
+    fn create_user(
+        &self,
+        name: &'static str,
+        group: &'static str,
+    ) -> BoxFuture<'_, Result<bool, MachineError>> {
+        self.note(format!("{name} in {group}"), true)
+    }
+
+    fn run_gateway(&self, _: Client, args: GatewayArgs) -> BoxFuture<'_, Result<(), MachineError>> {
+        self.note(format!("{args:#?}"), ())
+    }
+
+    fn change_gateway_user(
+        &self,
+        directory: &Path,
+        name: &str,
+        user: Option<GatewayUser>,
+    ) -> Result<bool, MachineError> {
+        let user = user.map(|it| (it.password, it.rights));
+        let noted = self.note(format!("{directory:?} {name} {user:?}"), name == "ann");
+        noted.now_or_never().expect("it waits for nothing")
+    }
+
+    fn gateway_users(&self, _directory: &Path) -> Result<Vec<[String; 3]>, MachineError> {
+        Ok(vec![["ann", "argon2", "read"].map(str::to_owned)])
+    }
+
+    fn collect(&self, _: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {
+        self.note(name.clone(), json!({ "name": name }))
     }
 
     fn virtual_cluster<'a>(

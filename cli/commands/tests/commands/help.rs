@@ -100,6 +100,8 @@ fn every_opcode_has_a_command() {
             "instance/relocate" => "instance/move".to_owned(),
             "instance/take_snapshot" => "instance/snapshot".to_owned(),
             "backup/prepare" => "backup/move".to_owned(),
+            "cluster/query" => "cluster/info".to_owned(),
+            "tags/list" => "instance/list-tags".to_owned(),
             "tags/set" => "instance/add-tags".to_owned(),
             "tags/del" => "instance/remove-tags".to_owned(),
             "test/allocator" => "debug/iallocator".to_owned(),

@@ -64,5 +64,6 @@ async fn groups_are_created_only_after_a_confirmation() {
     assert_eq!(session.machine.last(), "");
     assert_eq!(session.run("users-setup --yes-do-it").await.code.0, 0);
     let asked = session.machine.asked.lock().expect("not poisoned").clone();
-    assert_eq!(asked, ["gantry-admin", "gantry-rdonly", "gantry-console"]);
+    assert_eq!(asked[..3], ["gantry-admin", "gantry-rdonly", "gantry-console"]);
+    assert_eq!(asked[3..], ["gantry-gateway in gantry-admin"]);
 }

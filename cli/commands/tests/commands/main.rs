@@ -10,6 +10,7 @@ mod fake_machine;
 mod fake_model;
 mod fake_tables;
 mod fake_uneven;
+mod gateway;
 mod group;
 mod harness;
 mod help;

@@ -21,7 +21,8 @@ pub(crate) const FAILS: [&str; 2] =
 /// These fail too, with these words, but only after they have checked their options: there is no
 /// second cluster, no package, no export, no shared storage, no second node for replicas, no
 /// jobs with logs, and no input.
-const FAILS_LATE: [(&str, &str); 8] = [
+const FAILS_LATE: [(&str, &str); 9] = [
+    ("gantry gateway add-user", "the password must have"),
     ("gnt-cluster merge", "no daemon answers at east.example"),
     ("gnt-debug test-jobqueue", "log lines arrive"),
     ("gnt-debug fmtjson", "not JSON"),

@@ -152,6 +152,7 @@ fn keys_of(option: &str) -> Vec<String> {
         "os-parameters" | "os-parameters-private" | "os-parameters-secret" => {
             texts(&["os-image={}"])
         }
+        "enabled-data-collectors" | "data-collector-interval" => texts(&["lv={}", "{}=1"]),
         "ext-params" => texts(&["provider={}"]),
         "default-iallocator-params" => texts(&["key={}"]),
         "ipolicy-bounds-specs" => texts(&["min:cpu-count={}/max:cpu-count=1"]),

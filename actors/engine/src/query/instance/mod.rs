@@ -20,6 +20,7 @@ use gantry_model::objects::{Disk, Instance};
 use gantry_model::query::TablePlace;
 
 pub use self::health::cut_off_instances;
+pub use self::standing::console_of;
 use super::homes::Homes;
 use super::nice_sort::nice_rank;
 use super::page::{Row, Rows, last_of};

@@ -282,16 +282,41 @@ fn group(state: &ClusterState, instance: &Instance, value: fn(&NodeGroup) -> Str
 
 /// How its console is reached, while it runs.
 fn console(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
-    let has_one = hvparams(state, instance).get("serial_console") != Some(ParamRef::Flag(false));
     match guest(state, live, instance) {
-        Ok(Some(report)) if report.state != GuestState::Shutdown && has_one => {
-            // Of Ganeti's kinds the one that has no address: the daemon is what talks to it.
-            let message = format!("use `gnt-instance console {}`", instance.name);
-            Cell::Value(json!({"instance": instance.name, "kind": "msg", "message": message}))
+        Ok(Some(report)) if report.state != GuestState::Shutdown => {
+            Cell::Value(console_of(state, instance))
         }
         Ok(_) => Cell::Unavailable,
         Err(cell) => cell,
     }
+}
+
+/// How a running guest's console is reached, as Ganeti describes it (row R34): its display if that
+/// has a TCP port, or else the command, because only the daemon talks to a serial console.
+#[must_use]
+pub fn console_of(state: &ClusterState, instance: &Instance) -> serde_json::Value {
+    let (params, name) = (hvparams(state, instance), &instance.name);
+    let bound = |kind, parameter| match params.get(parameter) {
+        Some(ParamRef::Text(bind)) if !bind.is_empty() && !bind.starts_with('/') => {
+            Some((kind, bind, instance.network_port?))
+        }
+        _ => None,
+    };
+    let Some((kind, bind, port)) =
+        bound("vnc", "vnc_bind_address").or(bound("spice", "spice_bind"))
+    else {
+        let message = match params.get("serial_console") {
+            Some(ParamRef::Flag(false)) => format!("instance {name} has no serial console"),
+            _ => format!("use `gnt-instance console {name}`"),
+        };
+        return json!({"instance": name, "kind": "msg", "message": message});
+    };
+    let host = match bind.parse::<std::net::IpAddr>() {
+        Ok(address) if !address.is_unspecified() => bind.to_owned(),
+        _ => state.name_of_node(instance.primary),
+    };
+    let display = port.checked_sub(5900).filter(|_| kind == "vnc");
+    json!({"instance": name, "kind": kind, "host": host, "port": port, "display": display})
 }
 
 pub(super) const COLUMNS: &[Column<Instance>] = &[

@@ -5,12 +5,15 @@ mod batch_create;
 mod change_group;
 mod choosing;
 mod communication;
+mod console;
 mod create;
 mod deactivate_disks;
 mod failover;
 mod grow_disk;
 mod growth;
 mod imaging;
+mod info;
+mod list_fields;
 mod live_copy;
 #[cfg(test)]
 mod memory_tests;

@@ -92,6 +92,21 @@ pub(super) fn of_verify() -> Vec<Sample> {
     ]
 }
 
+/// OP_CLUSTER_QUERY, OP_QUERY, OP_QUERY_FIELDS, OP_INSTANCE_CONSOLE, OP_INSTANCE_QUERY_DATA,
+/// OP_TAGS_GET and OP_TAGS_SEARCH.
+pub(super) fn of_queries() -> Vec<Sample> {
+    let sample = |name, fields| Sample { name, op: op(name, fields), rig: super::with_mirrored() };
+    vec![
+        sample("CLUSTER_QUERY", json!({})),
+        sample("QUERY", json!({ "what": "cluster", "fields": ["name"] })),
+        sample("QUERY_FIELDS", json!({ "what": "node" })),
+        sample("INSTANCE_CONSOLE", json!({ "instance_name": "web1" })),
+        sample("INSTANCE_QUERY_DATA", json!({})),
+        sample("TAGS_GET", json!({ "kind": "cluster" })),
+        sample("TAGS_SEARCH", json!({ "pattern": "a" })),
+    ]
+}
+
 pub(super) fn all() -> Vec<Sample> {
     let sample = |name: &'static str, fields, rig| Sample { name, op: op(name, fields), rig };
     let named = |name, op, rig| Sample { name, op, rig };

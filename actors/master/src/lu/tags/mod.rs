@@ -1,6 +1,7 @@
 //! Units on tags, and what both share: whose tags are meant, under which lock (rows O64, O65).
 
 mod del;
+mod list;
 mod set;
 
 use gantry_engine::jobs::LockStage;

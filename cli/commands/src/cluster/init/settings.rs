@@ -205,8 +205,25 @@ pub(in crate::cluster) struct SettingChangeArgs {
                 separated by commas; empty for none"
     )]
     reserved_lvs: Option<String>,
+    /// Switch collectors of the monitoring agent on or off
+    #[arg(long, value_name = "NAME=true|false,...", value_parser = by_name::<bool>)]
+    enabled_data_collectors: Option<std::collections::BTreeMap<String, bool>>,
+    /// Seconds between the measurements of collectors
+    #[arg(long, value_name = "NAME=SECONDS,...", value_parser = by_name::<u32>)]
+    data_collector_interval: Option<std::collections::BTreeMap<String, u32>>,
     #[command(flatten)]
     inherited: InheritedArgs,
+}
+
+fn by_name<T: std::str::FromStr>(
+    text: &str,
+) -> Result<std::collections::BTreeMap<String, T>, ParseError> {
+    let pair = |pair: &str| {
+        let (name, value) = pair.split_once('=')?;
+        Some((name.to_owned(), value.to_lowercase().parse().ok()?))
+    };
+    let all = text.split(',').map(pair).collect::<Option<_>>();
+    all.ok_or_else(|| ParseError::new("list", text, "NAME=VALUE, separated by commas"))
 }
 
 impl SettingChangeArgs {
@@ -240,6 +257,10 @@ impl SettingChangeArgs {
             reserved_lvs: self
                 .reserved_lvs
                 .map(|all| all.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()),
+            enabled_data_collectors: self.enabled_data_collectors,
+            data_collector_interval: self.data_collector_interval.map(|all| {
+                all.into_iter().map(|(name, it)| (name, u64::from(it) * 1_000_000)).collect()
+            }),
             ndparams: self.inherited.ndparams()?,
             diskparams: self.inherited.diskparams()?,
             hv_state: self.inherited.hv_state()?,
@@ -333,6 +354,7 @@ impl SettingsArgs {
             watcher_pause: None,
             queue_drained: false,
             reserved_lvs: Vec::new(),
+            collectors: std::collections::BTreeMap::new(),
             communication_network: None,
             install_image: self.install_image.clone().unwrap_or_default(),
             zeroing_image: self.zeroing_image.clone().unwrap_or_default(),

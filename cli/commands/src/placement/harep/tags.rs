@@ -47,7 +47,7 @@ pub(super) fn has_expired(tag: &str, now_s: u64) -> Option<bool> {
 /// From the tags of the instance, its group and the cluster. The nearest that says anything counts.
 pub(super) fn policy(levels: [&[String]; 3], now_s: u64) -> Policy {
     // During a merge, the nodes of the instances that it brings are offline but not broken.
-    if levels[0].iter().any(|tag| gantry_model::messages::is_merge_tag(tag)) {
+    if levels[0].iter().any(gantry_model::messages::is_merge_tag) {
         return Policy::Suspended;
     }
     let suspends = |tag: &String| has_expired(tag, now_s) == Some(false);

@@ -35,7 +35,7 @@ pub(super) fn check(args: &Args) -> Result<(), CommandError> {
 }
 
 /// The opcodes of a move. A guest that runs is migrated and never restarted, as it was announced.
-fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
+pub(super) fn opcodes(cluster: &Cluster, step: &Step) -> Result<Vec<OpCode>, CommandError> {
     let instance = cluster.description.instance(step.instance);
     let name = InstanceName::new(&instance.name).map_err(error)?;
     let node = |node| NodeName::new(&cluster.description.node(node).name).map_err(error);

@@ -2,6 +2,7 @@
 
 mod algorithm;
 mod exec;
+mod proposal;
 mod report;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use gantry_placement::text::SameNames;
 use serde_json::json;
 
 use self::algorithm::AlgorithmArgs;
+pub use self::proposal::propose_moves;
 use self::report::report;
 use super::arguments::{EnoughArgs, LimitArgs, MoveArgs, UseArgs, VerbosityArgs};
 use super::monitoring::MonitoringArgs;

@@ -7,7 +7,7 @@ use gantry_model::disks::check_group_name;
 use gantry_model::errors::Fault;
 use gantry_model::images::check_place;
 use gantry_model::images::image_of;
-use gantry_model::objects::Cluster;
+use gantry_model::objects::{COLLECTORS, Cluster, ClusterSettings, Collector};
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
 use gantry_model::os::{ListChange, OsSettings, split_variant};
 use gantry_model::params::{HvOverrides, HypervisorKind, is_plain_path};
@@ -69,7 +69,31 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     change_states((&mut own.hv_state, &mut own.disk_state), given)?;
     change_uids(op, &mut own.uid_pool);
     change_os(op, &mut own.os)?;
+    change_collectors(op, own)?;
     Ok(new)
+}
+
+fn change_collectors(op: &ClusterSetParams, own: &mut ClusterSettings) -> Result<(), Fault> {
+    let mut change = |name: &String, change: &dyn Fn(Collector) -> Collector| {
+        if !COLLECTORS.contains(&name.as_str()) {
+            let all = COLLECTORS.join(", ");
+            return Err(wrong_input(format!(
+                "{name:?} is not a data collector; choose from {all}"
+            )));
+        }
+        own.collectors.insert(name.clone(), change(own.collector(name)));
+        Ok(())
+    };
+    for (name, active) in op.enabled_data_collectors.iter().flatten() {
+        change(name, &|old| Collector { active: *active, ..old })?;
+    }
+    for (name, micros) in op.data_collector_interval.iter().flatten() {
+        let seconds = u32::try_from(micros / 1_000_000).ok().filter(|it| (1..=3600).contains(it));
+        let refused = || wrong_input(format!("the interval of {name} must be 1 to 3600 seconds"));
+        let interval_s = seconds.ok_or_else(refused)?;
+        change(name, &|old| Collector { interval_s, ..old })?;
+    }
+    Ok(())
 }
 
 fn change_os_hvp(

@@ -1,0 +1,66 @@
+//! OP_QUERY (row O17). As in Ganeti, the tables that a client can ask for are not jobs.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::facts::Facts;
+use gantry_model::messages::{ClusterInfo, Versions};
+use gantry_model::opcodes::Query;
+use gantry_model::query::Resource;
+use gantry_model::steps::{Step, StepRecord};
+use serde_json::Value;
+
+use crate::lu::{LogicalUnit, guest, master, one_stage, wrong_input};
+
+impl LogicalUnit for Query {
+    /// The answer.
+    type Plan = Value;
+
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+        if self.what != "cluster" {
+            return Err(wrong_input(
+                "what must be cluster; other tables have queries, or OP_OS_DIAGNOSE",
+            ));
+        }
+        let info = ClusterInfo {
+            cluster: guest::cluster(state)?.as_ref().clone(),
+            master: master(state)?.as_ref().clone(),
+            groups: Vec::new(),
+            reign: state.reign,
+            revision: state.revision,
+            software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            architecture: std::env::consts::ARCH.to_owned(),
+            versions: Versions {
+                protocol: gantry_link::protocol_version().into(),
+                configuration: state.level,
+                ..Versions::default()
+            },
+            level: Default::default(),
+            holders: Default::default(),
+            master_ip: Default::default(),
+            unheard: Vec::new(),
+            detached: Vec::new(),
+        };
+        let table = gantry_engine::query::configured(
+            state,
+            Some(&info),
+            Resource::Cluster,
+            (&self.fields, &[]),
+        )?;
+        Ok(gantry_model::in_ganeti::table(table))
+    }
+
+    fn steps(&self, _answer: &Value, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, answer: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
+        Ok(answer.clone())
+    }
+}

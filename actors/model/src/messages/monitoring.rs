@@ -1,0 +1,102 @@
+//! What programs ask that watch a cluster: whether it has changed, and what it uses.
+
+use serde::{Deserialize, Serialize};
+
+use crate::errors::Fault;
+use crate::ids::{InstanceUuid, NodeUuid, ReignId, Revision};
+use crate::names::{InstanceName, NodeName};
+use crate::storage_units::VolumeDetails;
+use crate::units::Timestamp;
+
+/// Asks the master for its [`Stamp`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryStamp {}
+
+/// While it stays the same, so do the tables of instances (except for the health of their disks),
+/// groups and networks, and which nodes answer. The resources of nodes may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub reign: ReignId,
+    pub revision: Revision,
+    /// Counts the changes of guests and connections that this master has heard of.
+    pub reports: u64,
+}
+
+/// Asks a node for its last measurement. It measures every 30 seconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryUsage {}
+
+/// What a node and its guests use.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeUsage {
+    /// `None` before its first measurement. With Xen, this is dom0.
+    pub machine: Option<Usage>,
+    /// The guests that could be measured.
+    pub guests: Vec<(InstanceUuid, InstanceName, Usage)>,
+}
+
+/// What a machine or a guest uses. Totals begin at 0 when it starts or migrates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Usage {
+    /// CPU time on all processors, in microseconds.
+    pub cpu_us: u64,
+    /// Memory in use now.
+    pub memory_bytes: u64,
+    /// Bytes read from disks, and written.
+    pub disk_bytes: [u64; 2],
+    /// Bytes received from the network, and sent.
+    pub network_bytes: [u64; 2],
+    /// Busy processors between the last two measurements.
+    pub cpus: Option<f32>,
+    /// The same in the last ten minutes.
+    pub cpus_average: Option<f32>,
+}
+
+/// How far back a graph goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Period {
+    /// A point every 30 seconds.
+    Hour,
+    /// A point every ten minutes.
+    Day,
+}
+
+/// Asks a node what it has measured since its daemon started, oldest first. It also remembers
+/// guests that have left it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryUsageHistory {
+    /// `None` is the machine.
+    pub instance: Option<InstanceUuid>,
+    pub period: Period,
+}
+
+/// The averages of the interval that ends at `at`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct UsagePoint {
+    pub at: Timestamp,
+    /// Busy processors.
+    pub cpus: f32,
+    /// In use at the end.
+    pub memory_bytes: f32,
+    /// Bytes per second: read, and written.
+    pub disk: [f32; 2],
+    /// Bytes per second: received, and sent.
+    pub network: [f32; 2],
+}
+
+/// Asks the daemon of this machine which node it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryThisNode {}
+
+/// Asks the daemon of this machine for the fields of Ganeti's collector `lv` (row X184).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryVolumeDetails {}
+
+super::messages! {
+    QueryStamp = "cluster.query-stamp", Read, Result<Stamp, Fault>;
+    QueryUsage = "node.query-usage", Read, Result<NodeUsage, Fault>;
+    QueryUsageHistory = "node.query-usage-history", Read, Result<Vec<UsagePoint>, Fault>;
+    QueryThisNode = "local.query-node", ReadHere, Result<(NodeUuid, NodeName), Fault>;
+    QueryVolumeDetails = "local.query-volumes", ReadHere, Result<Vec<VolumeDetails>, Fault>;
+}

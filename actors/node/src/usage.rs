@@ -1,0 +1,174 @@
+//! What the machine and its guests have used in the last day. Kept in memory only.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use gantry_host::Counters;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{NodeUsage, Period, QueryUsageHistory, Usage, UsagePoint};
+use gantry_model::names::InstanceName;
+use gantry_model::units::Timestamp;
+
+const SECOND_US: u64 = 1_000_000;
+const HOUR_US: u64 = 3_600 * SECOND_US;
+const DAY_US: u64 = 24 * HOUR_US;
+
+/// The interval of a point of the day, and of the average load. Lower takes more memory: a guest
+/// has 8 KiB now.
+const COARSE_US: u64 = 600 * SECOND_US;
+
+/// Most guests that are remembered. Beyond that, those that have left are forgotten early.
+const GUESTS_MAX: usize = 2_000;
+
+/// The measurements of the machine or of one guest.
+#[derive(Debug, Default)]
+struct Series {
+    last: Option<(Timestamp, Counters)>,
+    /// The measurement with which the day's next point begins.
+    coarse: Option<(Timestamp, Counters)>,
+    hour: VecDeque<UsagePoint>,
+    day: VecDeque<UsagePoint>,
+}
+
+/// The averages between two measurements; `None` after a restart, or if the clock was set back.
+fn between(
+    (then, old): (Timestamp, Counters),
+    (at, new): (Timestamp, Counters),
+) -> Option<UsagePoint> {
+    let micros = at.0.checked_sub(then.0).filter(|micros| *micros > 0)? as f64;
+    // A total also falls when a device is removed.
+    let rates = |old: [u64; 2], new: [u64; 2]| {
+        [0, 1].map(|it| (new[it].saturating_sub(old[it]) as f64 * 1e6 / micros) as f32)
+    };
+    Some(UsagePoint {
+        at,
+        cpus: (new.cpu_us.checked_sub(old.cpu_us)? as f64 / micros) as f32,
+        memory_bytes: new.memory_bytes as f32,
+        disk: rates(old.disk_bytes, new.disk_bytes),
+        network: rates(old.network_bytes, new.network_bytes),
+    })
+}
+
+impl Series {
+    fn add(&mut self, at: Timestamp, counters: Option<Counters>) {
+        let now = counters.map(|counters| (at, counters));
+        let point = self.last.zip(now).and_then(|(last, now)| between(last, now));
+        self.hour.extend(point);
+        let is_due = self.coarse.is_some_and(|(then, _)| at.0.saturating_sub(then.0) >= COARSE_US);
+        if point.is_none() || is_due {
+            let end = if point.is_some() { now } else { self.last };
+            self.day.extend(self.coarse.zip(end).and_then(|(begin, end)| between(begin, end)));
+            self.coarse = now;
+        }
+        self.last = now;
+        for (points, age) in [(&mut self.hour, HOUR_US), (&mut self.day, DAY_US)] {
+            points.retain(|point| at.0.checked_sub(point.at.0).is_some_and(|it| it < age));
+        }
+    }
+
+    fn usage(&self) -> Option<Usage> {
+        let (at, Counters { cpu_us, memory_bytes, disk_bytes, network_bytes }) = self.last?;
+        let cpus = self.hour.back().filter(|point| point.at == at).map(|point| point.cpus);
+        let recent = || self.hour.iter().filter(|point| point.at.0 + COARSE_US > at.0);
+        let cpus_average =
+            cpus.map(|_| recent().map(|point| point.cpus).sum::<f32>() / recent().count() as f32);
+        Some(Usage { cpu_us, memory_bytes, disk_bytes, network_bytes, cpus, cpus_average })
+    }
+
+    fn points(&self, period: Period) -> Vec<UsagePoint> {
+        let begun = self.coarse.zip(self.last).and_then(|(begin, end)| between(begin, end));
+        match period {
+            Period::Hour => self.hour.iter().copied().collect(),
+            Period::Day => self.day.iter().copied().chain(begun).collect(),
+        }
+    }
+}
+
+/// All measurements of a node.
+#[derive(Debug, Default)]
+pub(crate) struct UsageBook {
+    machine: Series,
+    guests: BTreeMap<InstanceUuid, (InstanceName, Series)>,
+}
+
+impl UsageBook {
+    /// Takes one round of measurements. Guests that are not in it have ended.
+    pub(crate) fn add(
+        &mut self,
+        at: Timestamp,
+        machine: Option<Counters>,
+        mut guests: BTreeMap<InstanceUuid, (InstanceName, Counters)>,
+    ) {
+        self.machine.add(at, machine);
+        for (instance, (name, _)) in &guests {
+            let new = || (name.clone(), Series::default());
+            self.guests.entry(*instance).or_insert_with(new).0.clone_from(name);
+        }
+        let is_full = self.guests.len() > GUESTS_MAX;
+        self.guests.retain(|instance, (_, series)| {
+            series.add(at, guests.remove(instance).map(|(_, counters)| counters));
+            series.last.is_some() || !(is_full || series.day.is_empty())
+        });
+    }
+
+    pub(crate) fn latest(&self) -> NodeUsage {
+        let guests = self.guests.iter();
+        let guests = guests.filter_map(|(id, (name, it))| Some((*id, name.clone(), it.usage()?)));
+        NodeUsage { machine: self.machine.usage(), guests: guests.collect() }
+    }
+
+    pub(crate) fn history(&self, asked: &QueryUsageHistory) -> Vec<UsagePoint> {
+        let series = match asked.instance {
+            None => Some(&self.machine),
+            Some(instance) => self.guests.get(&instance).map(|(_, series)| series),
+        };
+        series.map(|series| series.points(asked.period)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEB1: InstanceUuid = InstanceUuid(uuid::Uuid::from_u128(1));
+
+    /// A guest that has kept one processor busy for `age_s`.
+    fn measure(book: &mut UsageBook, now_s: u64, age_s: Option<u64>) {
+        let counters = |age_s| Counters { cpu_us: age_s * SECOND_US, ..Counters::default() };
+        let guest = age_s.map(|age_s| (WEB1, ("web1".parse().expect("valid"), counters(age_s))));
+        book.add(Timestamp(now_s * SECOND_US), None, guest.into_iter().collect());
+    }
+
+    fn cpus(book: &UsageBook, period: Period) -> Vec<f32> {
+        let points = book.history(&QueryUsageHistory { instance: Some(WEB1), period });
+        points.iter().map(|point| point.cpus).collect()
+    }
+
+    #[test]
+    fn two_days_of_measurements_leave_one_hour_and_one_day() {
+        let mut book = UsageBook::default();
+        (0..=2 * 86_400).step_by(30).for_each(|now| measure(&mut book, now, Some(now)));
+        assert_eq!(cpus(&book, Period::Hour), [1.0; 120]);
+        assert_eq!(cpus(&book, Period::Day), [1.0; 144]);
+    }
+
+    #[test]
+    fn a_restart_is_a_gap_and_not_a_spike() {
+        let mut book = UsageBook::default();
+        for (now, age) in [(0, 500), (30, 530), (60, 10), (90, 40)] {
+            measure(&mut book, now, Some(age));
+        }
+        assert_eq!(cpus(&book, Period::Hour), [1.0; 2]);
+        assert_eq!(cpus(&book, Period::Day), [1.0; 2]);
+    }
+
+    #[test]
+    fn a_guest_that_has_left_is_remembered_for_a_day() {
+        let mut book = UsageBook::default();
+        for (now, age) in [(0, Some(0)), (30, Some(30)), (60, None)] {
+            measure(&mut book, now, age);
+        }
+        assert_eq!((book.latest().guests.len(), cpus(&book, Period::Day).len()), (0, 1));
+        measure(&mut book, 90_000, None);
+        assert!(book.guests.is_empty());
+    }
+}

@@ -1,0 +1,77 @@
+//! `gantry gateway add-user`
+
+use serde_json::json;
+use tokio::io::AsyncReadExt as _;
+
+use super::DirectoryArgs;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::tools::GatewayUser;
+
+/// In bytes. The shortest one is hard to guess at the rate that the gateway allows.
+const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
+
+/// Add a user of the remote API and the web interface, or replace one
+///
+/// It asks for the password, or reads one line from standard input. The change takes effect with
+/// the next request. Each gateway has its own file, `users`, in Ganeti's format.
+///
+/// Rights: `list` is what Ganeti shows to anyone; `read` is everything else to read; `operate` adds
+/// start, stop, reboot and consoles; `write` is everything, which amounts to root on all nodes.
+/// `read` and `operate` can be limited to instances with :name=PATTERN, :tag=TAG or :group=GROUP.
+///
+/// Example: gantry gateway add-user ann --rights read,operate:tag=web
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the user; with --oidc also @GROUP
+    name: String,
+    /// Rights, separated by commas
+    #[arg(long, value_name = "RIGHT,...", default_value = "read")]
+    rights: String,
+    /// The user logs in at the OpenID Connect provider, and has no password here
+    #[arg(long)]
+    oidc: bool,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+/// A terminal is raw meanwhile, so this does what it would do for a line.
+async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandError> {
+    let is_typed = ctx.io.stdin_is_terminal;
+    let hidden = is_typed.then(|| ctx.io.terminal.raw()).transpose();
+    let hidden =
+        hidden.map_err(|why| CommandError::argument(format!("cannot hide input: {why}")))?;
+    if is_typed {
+        ctx.prompt(prompt)?;
+    }
+    let mut typed = Vec::new();
+    while typed.len() <= *PASSWORD_LENGTHS.end() {
+        match ctx.io.stdin.read_u8().await {
+            Ok(b'\r' | b'\n') | Err(_) => break,
+            Ok(0x03 | 0x04) if is_typed => {
+                return Err(CommandError::argument("nothing was changed"));
+            }
+            Ok(0x7f | 0x08) if is_typed => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
+            Ok(byte) => typed.push(byte),
+        }
+    }
+    if let Some(hidden) = hidden {
+        drop(hidden);
+        ctx.prompt("\n")?;
+    }
+    let password = String::from_utf8(typed).ok().filter(|it| PASSWORD_LENGTHS.contains(&it.len()));
+    password.ok_or_else(|| CommandError::argument("the password must have 8 to 1024 characters"))
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
+    let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
+    if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
+        return Err(CommandError::argument("the passwords differ"));
+    }
+    let user = GatewayUser { password, rights: rights.clone() };
+    let existed = ctx.machine.change_gateway_user(&directory, &name, Some(user))?;
+    ctx.set_document(json!({ "name": name, "rights": rights, "is_replaced": existed }));
+    let verb = if existed { "Replaced" } else { "Added" };
+    ctx.say(&format!("{verb} the user {name}, with the rights {rights}."))
+}

@@ -1,0 +1,26 @@
+//! `gantry gateway collect`, `mon-collector` (X187)
+
+use gantry_model::objects::COLLECTORS;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// Print the report of one collector of the monitoring agent, as JSON
+///
+/// It needs the daemon of this node, but no gateway.
+///
+/// Example: gantry gateway collect diskstats
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the collector
+    #[arg(value_parser = COLLECTORS)]
+    collector: String,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let client = ctx.client().await?;
+    let report = ctx.machine.clone().collect(client, args.collector).await?;
+    ctx.say(&report.to_string())?;
+    ctx.set_document(report);
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! `gantry gateway`
+
+mod add_user;
+mod collect;
+mod list_users;
+mod remove_user;
+mod run;
+
+use std::path::PathBuf;
+
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// The account of the service, and its directory below /var/lib.
+pub(crate) const USER: &str = "gantry-gateway";
+
+/// Commands on the gateway of this machine.
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(crate) enum GatewayCommand {
+    Run(Box<run::Args>),
+    AddUser(add_user::Args),
+    RemoveUser(remove_user::Args),
+    ListUsers(list_users::Args),
+    Collect(collect::Args),
+}
+
+impl GatewayCommand {
+    pub(crate) async fn run(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+        match self {
+            Self::Run(args) => run::run(ctx, *args).await,
+            Self::AddUser(args) => add_user::run(ctx, args).await,
+            Self::RemoveUser(args) => remove_user::run(ctx, args).await,
+            Self::ListUsers(args) => list_users::run(ctx, &args),
+            Self::Collect(args) => collect::run(ctx, args).await,
+        }
+    }
+}
+
+#[derive(Clone, Debug, clap::Args)]
+struct DirectoryArgs {
+    /// Directory with the gateway's users, keys and audit log
+    #[arg(
+        long, value_name = "DIR", value_hint = clap::ValueHint::DirPath,
+        env = "GANTRY_GATEWAY_DIRECTORY", default_value = "/var/lib/gantry-gateway"
+    )]
+    directory: PathBuf,
+}

@@ -1,0 +1,37 @@
+//! `gantry gateway remove-user`
+
+use serde_json::json;
+
+use super::DirectoryArgs;
+use crate::context::Context;
+use crate::error::CommandError;
+
+/// Remove a user of the remote API and the web interface
+///
+/// The user's sessions, event streams and consoles end within seconds.
+///
+/// Example: gantry gateway remove-user ann
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Name of the user
+    name: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let Args { name, force, directory: DirectoryArgs { directory } } = args;
+    if !ctx.machine.gateway_users(&directory)?.iter().any(|[known, ..]| *known == name) {
+        let absent = CommandError::argument(format!("the user {name} does not exist"));
+        return Err(absent.hint("`gantry gateway list-users` shows the users"));
+    }
+    if !force {
+        crate::confirm::ask(ctx, &format!("Remove the user {name}?"), "Remove the user").await?;
+    }
+    ctx.machine.change_gateway_user(&directory, &name, None)?;
+    ctx.set_document(json!({ "removed": name }));
+    ctx.say(&format!("Removed the user {name}."))
+}

@@ -1,0 +1,146 @@
+"""Who may do what, and what is recorded."""
+
+import itertools
+import json
+import re
+import socket
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+
+from rig import PASSWORD, Gateway, Rig, events, until
+
+LEVELS = ["list", "read", "operate", "write"]
+
+
+class Access(Rig):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.api.create("own", tags=["owner:ann"])
+        cls.foreign_job = cls.api.create("foreign")["id"]
+
+    def routes(self, instance):
+        """Each request of the API's description, with the right that it needs. None of them is valid enough to run."""
+        for path, methods in self.api.get("/3/openapi.json")["paths"].items():
+            path = re.sub("{.*?}", "0", path.replace("{instance_name}", instance))
+            for method, about in methods.items():
+                yield f"{method.upper()} {path}", about["x-right"]
+
+    def add_user(self, name, rights, password=PASSWORD):
+        self.gantry("gateway", "add-user", name, "--rights", rights, "--directory", self.api.directory, input=password)
+
+    def test_every_route_needs_a_login(self):
+        open_to_all = {request for request, _ in self.routes("own") if self.api.call(request, user=None).status != 401}
+        self.assertEqual({it.split()[1] for it in open_to_all}, {"/3/session", "/3/oidc/start", "/3/oidc/callback"})
+
+    def test_every_route_refuses_those_with_a_lower_right(self):
+        jobs = self.api.get("/3/jobs")["total"]
+        for (request, right), (user, has) in itertools.product(self.routes("own"), zip(["lister", "reader", "operator"], LEVELS)):
+            if right.split(":")[0] in LEVELS[LEVELS.index(has) + 1:]:
+                self.assertEqual(self.api.call(request, user=user).status, 403, (user, request))
+        self.assertEqual(self.api.get("/3/jobs")["total"], jobs)
+
+    def test_only_starting_and_stopping_need_less_than_write(self):
+        changes = {it.split("/")[-1] for it, right in self.routes("own") if it[:3] != "GET" and "write" not in right}
+        # The PUT is a query.
+        self.assertEqual(changes, {"start", "startup", "stop", "shutdown", "reboot", "session", "0"})
+
+    def test_a_tenant_cannot_tell_a_foreign_instance_from_none(self):
+        for (request, right), (other, _) in zip(self.routes("foreign"), self.routes("missing")):
+            if right not in ["none", "login"]:
+                answer, absent = (self.api.call(it, user="tenant") for it in [request, other])
+                self.assertIn(answer.status, [403, 404], request)
+                self.assertEqual(answer.text.replace("foreign", "missing"), absent.text)
+
+    def test_a_tenant_lists_only_its_own(self):
+        job = self.api.do("POST /3/instances/own/reboot", {"reboot_type": "hard"}, user="tenant")["id"]
+        for path in ["/2/instances", "/2/instances?bulk=1", "/3/instances", "/3/instances?search=o", "/3/jobs"]:
+            text = self.api.call(f"GET {path}", user="tenant").text
+            self.assertTrue("own" in text and "foreign" not in text, text)
+        for version, (number, status) in itertools.product("23", [(job, 200), (self.foreign_job, 404)]):
+            self.assertEqual(self.api.call(f"GET /{version}/jobs/{number}", user="tenant").status, status)
+
+    def test_a_tenant_hears_only_of_its_own(self):
+        with self.api.open("GET /3/events", user="tenant") as stream:
+            for name in ["foreign", "own"]:
+                self.api.do(f"PATCH /3/instances/{name}", {"beparams": {"vcpus": 2}})
+            self.assertEqual(next(data for kind, data, _ in events(stream) if kind)["name"], "own")
+
+    def test_a_tenant_cannot_make_a_filter_fail_on_a_foreign_row(self):
+        status = lambda path, it: self.api.call(f"GET {path}?filter={quote(json.dumps(it))}", user="tenant").status
+        self.assertEqual(status("/3/instances", ["&", ["==", "name", "foreign"], ["=~", "tags", "a"]]), 403)
+        self.assertEqual(status("/3/jobs", ["=~", "ops", "a"]), 403)
+        self.assertEqual([status("/3/instances", ["==", "name", it]) for it in ["foreign", "missing"]], [200, 200])
+
+    def test_a_tenant_does_not_hear_of_an_earlier_instance_of_its_name(self):
+        with self.api.open("GET /3/events") as stream:
+            _, _, last = next(events(stream))
+        self.api.create("reused")
+        self.api.do("DELETE /3/instances/reused")
+        job = self.api.create("reused", tags=["owner:ann"])["id"]
+        other = Gateway(self.work)
+        self.addCleanup(other.stop)
+        with other.open("GET /3/events", user="tenant", headers={"Last-Event-ID": last}) as stream:
+            self.assertEqual(next(data["job"] for _, data, _ in events(stream) if "job" in (data or {})), job)
+
+    def test_a_tenant_can_use_each_route_that_it_has_the_right_to(self):
+        for request, right in self.routes("own"):
+            if right.endswith(":instance"):
+                self.assertIn(self.api.call(request, user="tenant").status, [200, 202, 400, 503], request)
+        self.api.do("POST /3/instances/own/start")
+
+    def test_an_operator_cannot_pass_parameters(self):
+        for body in [{"hvparams": {"kernel_path": "/x"}}, {"force": True}, {"priority": -10}, {"shutdown_timeout": 301}]:
+            self.assertEqual(self.api.call("POST /3/instances/own/start", body, user="operator").status, 403)
+
+    def test_other_sites_cannot_use_a_session(self):
+        login = self.api.call("POST /3/session", {"user": "admin", "password": PASSWORD}, user=None)
+        cookie = {"Cookie": login.headers["Set-Cookie"].split(";")[0]}
+        status = lambda **more: self.api.call("GET /3/nodes", user=None, headers={**cookie, **more}).status
+        self.assertEqual((status(), status(Origin="https://other.example")), (200, 403))
+        self.api.call("DELETE /3/session", user=None, headers=cookie)
+        self.assertEqual(status(), 401)
+
+    def test_a_new_password_ends_the_old_one_and_its_streams(self):
+        self.add_user("bob", "read")
+        with self.api.open("GET /3/events", user="bob") as stream:
+            self.assertEqual(stream.status, 200)
+            self.add_user("bob", "read", "another-one")
+            stream.read()
+        statuses = [self.api.call("GET /3/nodes", user="bob", password=it).status for it in [PASSWORD, "another-one"]]
+        self.assertEqual(statuses, [401, 200])
+        self.gantry("gateway", "remove-user", "-f", "bob", "--directory", self.api.directory)
+        self.assertEqual(self.api.call("GET /3/nodes", user="bob", password="another-one").status, 401)
+
+    def test_guessing_is_slowed_down_without_locking_others_out(self):
+        statuses = [self.api.call("GET /version", user="mallory", password=str(it)).status for it in range(15)]
+        self.assertEqual((statuses[0], statuses[-1], self.api.get("/version")), (401, 429, 2))
+
+    def test_many_first_requests_at_once_are_one_guess(self):
+        self.add_user("script", "read")
+        with ThreadPoolExecutor(30) as pool:
+            self.assertEqual(set(pool.map(lambda _: self.api.call("GET /version", user="script").status, range(30))), {200})
+
+    def test_anonymous_users_get_only_ganetis_lists_and_only_if_allowed(self):
+        gateway = Gateway(self.work, "--allow-anonymous")
+        self.addCleanup(gateway.stop)
+        for request, status in [("GET /2/instances?bulk=1", 200), ("GET /3/nodes", 401), ("GET /metrics", 401),
+                                ("PUT /2/instances/own/shutdown", 401), ("GET /2/instances/own/console", 401)]:
+            self.assertEqual(gateway.call(request, user=None).status, status, request)
+
+    def test_the_audit_log_has_changes_without_their_secrets(self):
+        job = self.api.call("PUT /2/instances/own/modify?reason=why", {"osparams_private": {"key": "s3cret"}}).json
+        self.api.call("DELETE /3/instances/own", user="reader")
+        entries = lambda name: [json.loads(it) for it in (self.api.directory / name).read_text().splitlines()]
+        last = json.dumps(entries("audit.log")[-2:])
+        self.assertTrue(all(it in last for it in ['"admin"', "OP_INSTANCE_SET_PARAMS", "127.0.0.1", f": {job}"]), last)
+        self.assertNotIn("s3cret", last)
+        until("the refusal is recorded", lambda: entries("refused.log")[-1]["user"] == "reader")
+
+    def test_a_large_body_is_refused(self):
+        self.assertEqual(self.api.call("POST /3/session", {"user": "x" * 66_000}, user=None).status, 413)
+
+    def test_a_connection_that_says_nothing_is_closed(self):
+        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:
+            self.assertIn(line.recv(12), [b"", b"HTTP/1.1 408"])

@@ -1,0 +1,111 @@
+"""The services for Ganeti's own programs: LUXI, confd, the monitoring agent and ssconf."""
+
+import json
+import os
+import sys
+import urllib.error
+import urllib.request
+
+from rig import CLIENTS, Rig, run, until
+
+GANETI = CLIENTS / "debian/usr/share/ganeti/3.0"
+
+ASK_CONFD = """
+import json, sys
+from ganeti.confd import client
+key, port, questions = open(sys.argv[1]).read(), int(sys.argv[2]), json.loads(sys.argv[3])
+answers = []
+asker = client.ConfdClient(key, ["127.0.0.1"], lambda it: answers.append(it.server_reply), port=port)
+for kind, query in questions:
+    request = client.ConfdClientRequest(type=kind, query=query)
+    asker.SendRequest(request, async_=False)
+    asker.WaitForReply(request.rsalt, timeout=5)
+print(json.dumps([[it.status, it.answer] for it in answers if it]))
+"""
+
+
+class Services(Rig):
+    @classmethod
+    def options(cls):
+        cls.root = cls.work / "node1.demo"
+        (cls.root / "var/log/ganeti").mkdir(parents=True)
+        (cls.work / "gateway/hmac.key").write_text(f"{os.urandom(20).hex()}\n")
+        return ["--luxi", cls.root / "var/run/ganeti/socket/ganeti-query", "--ssconf", cls.root / "var/lib/ganeti",
+                "--mond", "127.0.0.1:0", "--confd", "127.0.0.1:0"]
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.api.create("web", nics=[{"mode": "routed", "link": "100", "ip": "192.0.2.7"}], disk_template="fake-mirrored",
+                       disks=[{"size": 8}], snode="node3.demo")
+
+    def python(self, *words, **options):
+        env = {**os.environ, "GANETI_ROOTDIR": str(self.root), "GANETI_HOSTNAME": "node1.demo", "PYTHONPATH": str(GANETI)}
+        return run(sys.executable, *words, env=env, **options)
+
+    def gnt(self, line, **options):
+        noun, *words = line.split()
+        return self.python(GANETI / f"gnt-{noun}", *words, **options)
+
+    def test_ganetis_commands_read(self):
+        for line, part in [
+            ("instance list", "web"), ("instance info web", "node3.demo"), ("instance list-fields", "oper_ram"),
+            ("instance list -F -o name,disk.sizes pnode=='node2.demo'", "web"), ("node list", "node3.demo"),
+            ("node info node2.demo", "web"), ("node list-storage -t file", "node1.demo"), ("group list", "default"),
+            ("group info", "default"), ("cluster info", "demo.cluster"), ("cluster getmaster", "node1.demo"),
+            ("cluster version", "Software version"), ("cluster queue info", "unset"), ("job list", "INSTANCE_CREATE"),
+            ("job info 1", "Status"), ("os list", "noop"), ("network list", "Network"), ("backup list", "Node"),
+            ("cluster watcher info", "not paused"), ("filter list", "UUID"), ("debug locks", "Name"),
+        ]:
+            with self.subTest(line):
+                self.assertIn(part, self.gnt(line))
+
+    def test_ganetis_commands_change(self):
+        for line in [
+            "instance add -t file -s 8M -o noop -n node2.demo -B memory=32 --no-nics --no-name-check --no-ip-check db",
+            "instance shutdown db", "instance modify -B vcpus=2 db", "instance startup db", "instance reboot db",
+            "instance add-tags db blue", "instance migrate -f web", "instance failover -f web", "group add other",
+            "group remove other", "node modify --drained=yes --auto-promote node3.demo", "node modify --drained=no node3.demo",
+            "network add --network 198.51.100.0/24 lan", "cluster modify -B vcpus=2", "cluster queue drain",
+            "cluster queue undrain", "cluster watcher pause 1h", "cluster watcher continue", "cluster redist-conf",
+            "cluster verify-disks", "debug delay 0.1", "job autoarchive 1w",
+        ]:
+            with self.subTest(line):
+                self.gnt(line)
+        self.assertEqual(self.gnt("cluster search-tags blue"), "/instances/db blue\n")
+        self.gnt("instance remove -f db")
+        self.gnt("instance startup db", codes=(1,))
+
+    def test_confd_answers_ganetis_client(self):
+        questions = [
+            ([0, None], [0, 3010000]), ([1, "node1.demo"], [0, 0]), ([3, None], [0, "node1.demo"]),
+            ([6, "100"], [0, ["192.0.2.7"]]), ([10, "/cluster/cluster_name"], [0, "demo.cluster"]),
+        ]
+        port, asked = self.api.port_of("confd"), json.dumps([it for it, _ in questions])
+        answers = self.python("-c", ASK_CONFD, self.api.directory / "hmac.key", port, asked)
+        self.assertEqual(json.loads(answers), [it for _, it in questions])
+
+    def test_confd_ignores_another_key(self):
+        (self.work / "wrong.key").write_text("wrong\n")
+        self.assertEqual(self.python("-c", ASK_CONFD, self.work / "wrong.key", self.api.port_of("confd"), "[[0, null]]"), "[]\n")
+
+    def test_the_monitoring_agent_has_a_report_for_each_collector(self):
+        get = lambda path: json.load(urllib.request.urlopen(f"http://127.0.0.1:{self.api.port_of('mond')}{path}"))
+        self.assertEqual((get("/"), get("/1")), ([1], None))
+        collectors = get("/1/list/collectors")
+        self.assertEqual([it["name"] for it in get("/1/report/all")], [it[0] for it in collectors])
+        for name, category, _ in collectors:
+            report = get(f"/1/report/{category}/{name}?verbose=1")
+            self.assertEqual(set(report), {"name", "version", "format_version", "timestamp", "category", "kind", "data"})
+        self.assertRaisesRegex(urllib.error.HTTPError, "404", get, "/1/report/default/none")
+        self.gantry("cluster", "modify", "--enabled-data-collectors", "diskstats=false")
+        until("it is left out", lambda: "diskstats" not in [it["name"] for it in get("/1/report/all")])
+
+    def test_a_collector_runs_at_the_command_line(self):
+        self.assertEqual(json.loads(self.gantry("gateway", "collect", "cpu-avg-load"))["data"]["cpu_number"], os.cpu_count())
+
+    def test_ssconf_follows_the_cluster(self):
+        self.gantry("cluster", "add-tags", "new")
+        until("the tag is there", lambda: (self.root / "var/lib/ganeti/ssconf_cluster_tags").read_text() == "new\n")
+        read = "from ganeti import ssconf; it = ssconf.SimpleStore(); print(it.GetNodeList(), it.GetMasterNode())"
+        self.assertEqual(self.python("-c", read), "['node1.demo', 'node2.demo', 'node3.demo'] node1.demo\n")

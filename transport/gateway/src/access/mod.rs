@@ -1,0 +1,391 @@
+//! Who sends a request, and how much each user may ask for.
+//!
+//! A login only says who someone is. The rights come from the users file at each request, so a
+//! change there also applies to sessions and open streams.
+
+pub(crate) mod oidc;
+pub(crate) mod rights;
+mod throttle;
+pub(crate) mod users;
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base64::Engine as _;
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, COOKIE};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use self::oidc::{Grant, Oidc};
+use self::rights::{Level, Rights};
+use self::throttle::Throttle;
+use self::users::{Password, Users};
+use crate::answer::{Outcome, Refusal};
+use crate::files::Watched;
+use crate::server::site_of;
+use crate::{GatewayError, Options, lock, sha256};
+
+/// Browsers accept a cookie with this prefix only over HTTPS, and only for this very host.
+pub(crate) const SESSION_COOKIE: &str = "__Host-gantry";
+
+/// A working day. Higher leaves a forgotten browser logged in for longer.
+const SESSION_TIME: Duration = Duration::from_secs(12 * 3_600);
+
+/// Of one user; the oldest ends when there are more.
+const SESSIONS_MAX: usize = 64;
+
+/// Passwords and tokens that were verified. When there are more, they are verified again.
+const VERIFIED_MAX: usize = 10_000;
+
+/// Argon2 takes 19 MiB and a processor, and the provider a thread.
+const VERIFICATIONS_AT_ONCE: usize = 2;
+
+/// How soon an open stream notices that its user has lost the right to it.
+pub(crate) const RECHECK: Duration = Duration::from_secs(5);
+
+/// How a user has logged in.
+#[derive(Clone)]
+enum Proof {
+    Anonymous,
+    /// Valid while the users file has this password.
+    Password(Password),
+    Provider(Arc<Grant>),
+}
+
+/// A user, with the rights at the time of the request.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    /// Users of the provider begin with `oidc:`, which no name in the users file can.
+    pub(crate) name: String,
+    pub(crate) rights: Rights,
+    proof: Proof,
+    session: Option<[u8; 32]>,
+}
+
+impl Caller {
+    pub(crate) fn nobody() -> Self {
+        Self::new("anonymous:".to_owned(), Proof::Anonymous)
+    }
+
+    fn new(name: String, proof: Proof) -> Self {
+        Self { name, rights: Rights::default(), proof, session: None }
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        matches!(self.proof, Proof::Anonymous)
+    }
+
+    /// The user as jobs record it, distinct from an account of that name on a node.
+    pub(crate) fn author(&self) -> String {
+        format!("{}@api", self.name)
+    }
+}
+
+/// What one user can have going on at a time.
+struct Places {
+    requests: Arc<Semaphore>,
+    streams: Arc<Semaphore>,
+}
+
+pub(crate) struct Access {
+    users: Watched<Users>,
+    pub(crate) oidc: Option<Oidc>,
+    allows_anonymous: bool,
+    /// By the hash of the cookie: the end, and the user.
+    sessions: Mutex<HashMap<[u8; 32], (Instant, Caller)>>,
+    /// By the hash of the credentials.
+    verified: Mutex<HashMap<[u8; 32], Caller>>,
+    verifying: Arc<Semaphore>,
+    /// Credentials that wait for their verification, and are counted as a guess already.
+    waiting: Mutex<HashSet<[u8; 32]>>,
+    /// Failed logins from one address: for one name, and for all.
+    guesses: Throttle<(IpAddr, [u8; 32])>,
+    all_guesses: Throttle<IpAddr>,
+    refusals: Throttle<IpAddr>,
+    /// Changes by users who may write, and by others.
+    changes: [Throttle<String>; 2],
+    places: Mutex<HashMap<(String, bool), Places>>,
+}
+
+struct Waiting<'a>(&'a Mutex<HashSet<[u8; 32]>>, [u8; 32]);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        lock(self.0).remove(&self.1);
+    }
+}
+
+/// The name and the password in the header `Authorization`.
+fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+    let (scheme, rest) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let decoded = base64::engine::general_purpose::STANDARD.decode(rest.trim()).ok()?;
+    let text = String::from_utf8(decoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    text.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
+}
+
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let lines = headers.get_all(COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+    let mut pairs = lines.flat_map(|line| line.split(';'));
+    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+fn wrong_login() -> Refusal {
+    Refusal::unauthorized("wrong user name or password")
+}
+
+impl Access {
+    pub(crate) fn new(options: &Options) -> Result<Self, GatewayError> {
+        let oidc = options.oidc.clone().map(|it| Oidc::new(it, &options.directory));
+        let access = Self {
+            users: Watched::new(options.directory.join(users::FILE)),
+            oidc: oidc.transpose()?,
+            allows_anonymous: options.allows_anonymous,
+            sessions: Mutex::default(),
+            verified: Mutex::default(),
+            verifying: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
+            waiting: Mutex::default(),
+            guesses: Throttle::new(10, Duration::from_secs(6)),
+            all_guesses: Throttle::new(100, Duration::from_secs(1)),
+            refusals: Throttle::new(1_000, Duration::from_secs(1)),
+            changes: [
+                Throttle::new(2_000, Duration::from_millis(5)),
+                Throttle::new(100, Duration::from_secs(1)),
+            ],
+            places: Mutex::default(),
+        };
+        if options.listen.is_some() {
+            // Says now what is wrong with it.
+            access.users.get(Users::read);
+        }
+        Ok(access)
+    }
+
+    /// The sender of a request.
+    pub(crate) async fn identify(&self, headers: &HeaderMap, from: IpAddr) -> Outcome<Caller> {
+        let given = headers.get(AUTHORIZATION).map(|it| it.to_str().unwrap_or_default());
+        if let Some((scheme, rest)) = given.map(|it| it.split_once(' ').unwrap_or((it, ""))) {
+            if scheme.eq_ignore_ascii_case("bearer") {
+                return self.by_token(rest.trim(), from).await;
+            }
+            let (name, password) = basic(headers).ok_or_else(wrong_login)?;
+            return self.by_password(&name, &password, from).await;
+        }
+        let key = cookie(headers, SESSION_COOKIE).map(|it| sha256(&[it.as_bytes()]));
+        let known = key.and_then(|key| lock(&self.sessions).get(&key).map(|(_, it)| it.clone()));
+        self.again(&known.unwrap_or_else(Caller::nobody)).await
+    }
+
+    /// The same user with the present rights, if the login still holds.
+    pub(crate) async fn again(&self, caller: &Caller) -> Outcome<Caller> {
+        let ended = || Refusal::unauthorized("the login has ended; log in again");
+        let is_open = |key| lock(&self.sessions).get(key).is_some_and(|it| it.0 > Instant::now());
+        if !caller.session.as_ref().is_none_or(is_open) {
+            return Err(ended());
+        }
+        let rights = match (&caller.proof, &self.oidc) {
+            (Proof::Anonymous, _) if self.allows_anonymous => Rights::of_anyone(),
+            (Proof::Password(password), _) => {
+                let users = self.users.get(Users::read);
+                let known = users.local.get(&caller.name).filter(|(own, _)| own == password);
+                known.ok_or_else(ended)?.1.clone()
+            }
+            (Proof::Provider(grant), Some(oidc)) => {
+                let names = oidc.names(grant).await?;
+                let (users, mut rights) = (self.users.get(Users::read), Rights::default());
+                names
+                    .iter()
+                    .filter_map(|it| users.of_provider.get(it))
+                    .for_each(|it| rights.add(it));
+                if rights.highest().is_none() {
+                    let text = format!("{} has no rights in this cluster", caller.name);
+                    return Err(Refusal::forbidden(text));
+                }
+                rights
+            }
+            _ => return Err(Refusal::unauthorized("No permission -- see authorization schemes")),
+        };
+        Ok(Caller { rights, ..caller.clone() })
+    }
+
+    /// Counts an attempt until it succeeds. The right password is refused as well while there are
+    /// too many; otherwise the answer would still tell it from a wrong one.
+    fn begin_guess(&self, name: &str, from: IpAddr) -> Outcome<impl FnOnce() + '_> {
+        let key = (site_of(from), sha256(&[name.as_bytes()]));
+        // In this order, one address cannot fill the table with names.
+        let is_free = self.all_guesses.take(&key.0);
+        if !(is_free && self.guesses.take(&key)) {
+            is_free.then(|| self.all_guesses.give_back(&key.0));
+            return Err(Refusal::too_many(
+                "too many failed logins from this address; wait a minute",
+            ));
+        }
+        Ok(move || {
+            self.guesses.give_back(&key);
+            self.all_guesses.give_back(&key.0);
+        })
+    }
+
+    /// Verifies credentials, unless that was done before and they still hold.
+    async fn verify<F: Future<Output = Outcome<Caller>>>(
+        &self,
+        ([name, secret], from): ([&str; 2], IpAddr),
+        check: impl FnOnce(OwnedSemaphorePermit) -> F,
+    ) -> Outcome<Caller> {
+        let key = sha256(&[name.as_bytes(), secret.as_bytes()]);
+        let known = async || {
+            let caller = lock(&self.verified).get(&key).cloned();
+            match caller {
+                Some(caller) => match self.again(&caller).await {
+                    Err(refusal) if refusal.code == "unauthorized" => Ok(None),
+                    again => again.map(Some),
+                },
+                None => Ok(None),
+            }
+        };
+        let has_succeeded = self.begin_guess(name, from)?;
+        if let Some(caller) = known().await? {
+            has_succeeded();
+            return Ok(caller);
+        }
+        // The guess stays counted if the client hangs up: it has learned that it is not known. A
+        // script that starts many requests at once makes only one guess.
+        let first = lock(&self.waiting).insert(key).then(|| Waiting(&self.waiting, key));
+        let counted = match first {
+            Some(_) => Some(has_succeeded),
+            None => {
+                has_succeeded();
+                None
+            }
+        };
+        let turn = self.verifying.clone().acquire_owned().await.map_err(Refusal::internal)?;
+        if let Some(caller) = known().await? {
+            counted.into_iter().for_each(|has_succeeded| has_succeeded());
+            return Ok(caller);
+        }
+        let has_succeeded = counted.map_or_else(|| self.begin_guess(name, from), Ok)?;
+        let caller = check(turn).await?;
+        has_succeeded();
+        {
+            let mut verified = lock(&self.verified);
+            if verified.len() >= VERIFIED_MAX {
+                verified.clear();
+            }
+            verified.insert(key, caller.clone());
+        }
+        self.again(&caller).await
+    }
+
+    pub(crate) async fn by_password(
+        &self,
+        name: &str,
+        given: &str,
+        from: IpAddr,
+    ) -> Outcome<Caller> {
+        let check = async |turn: OwnedSemaphorePermit| {
+            let users = self.users.get(Users::read);
+            let own = users.local.get(name).map(|(password, _)| password);
+            // An unknown name takes as long as a known one.
+            let any =
+                users.local.values().map(|(it, _)| it).find(|it| matches!(it, Password::Argon2(_)));
+            let password = own.or(any).ok_or_else(wrong_login)?.clone();
+            let words = (name.to_owned(), given.to_owned());
+            // The hashing cannot be abandoned, so it keeps its turn if the client hangs up.
+            let checking = move || (password.is(&words.0, &words.1), turn);
+            let is_right = tokio::task::spawn_blocking(checking).await.is_ok_and(|it| it.0);
+            let password = own.filter(|_| is_right).ok_or_else(wrong_login)?;
+            Ok(Caller::new(name.to_owned(), Proof::Password(password.clone())))
+        };
+        self.verify(([name, given], from), check).await
+    }
+
+    async fn by_token(&self, token: &str, from: IpAddr) -> Outcome<Caller> {
+        let absent = || Refusal::unauthorized("this gateway has no OIDC provider");
+        let oidc = self.oidc.as_ref().ok_or_else(absent)?;
+        let check = async |_turn| Ok(Self::of_grant(oidc.accept(token).await?));
+        // No user has such a name, so no password is taken for a token.
+        self.verify(([&format!(":{token}"), ""], from), check).await
+    }
+
+    /// The user whom the provider has sent back with a code.
+    pub(crate) async fn by_code(
+        &self,
+        grant: impl Future<Output = Outcome<Grant>>,
+        from: IpAddr,
+    ) -> Outcome<Caller> {
+        let has_succeeded = self.begin_guess(":code", from)?;
+        let caller = self.again(&Self::of_grant(grant.await?)).await?;
+        has_succeeded();
+        Ok(caller)
+    }
+
+    fn of_grant(grant: Grant) -> Caller {
+        Caller::new(format!("oidc:{}", grant.user), Proof::Provider(Arc::new(grant)))
+    }
+
+    /// Returns the header `Set-Cookie`.
+    pub(crate) fn open_session(&self, caller: &Caller) -> String {
+        let (token, now) = (crate::secret(), Instant::now());
+        let (key, mut all) = (sha256(&[token.as_bytes()]), lock(&self.sessions));
+        all.retain(|_, (end, _)| *end > now);
+        let own = || all.iter().filter(|(_, (_, it))| it.name == caller.name);
+        let oldest = own().min_by_key(|(_, (end, _))| *end).map(|(key, _)| *key);
+        if let Some(oldest) = oldest.filter(|_| own().count() >= SESSIONS_MAX) {
+            all.remove(&oldest);
+        }
+        all.insert(key, (now + SESSION_TIME, Caller { session: Some(key), ..caller.clone() }));
+        format!("{SESSION_COOKIE}={token}; Path=/; Secure; HttpOnly; SameSite=Strict")
+    }
+
+    /// Returns the header `Set-Cookie`.
+    pub(crate) fn close_session(&self, headers: &HeaderMap) -> String {
+        if let Some(token) = cookie(headers, SESSION_COOKIE) {
+            lock(&self.sessions).remove(&sha256(&[token.as_bytes()]));
+        }
+        format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Strict; Max-Age=0")
+    }
+
+    /// The user whom a failed login has named. Another text may be a password in the wrong field.
+    pub(crate) fn user_tried(&self, headers: &HeaderMap, in_body: Option<&str>) -> Option<String> {
+        let name = in_body.map(str::to_owned).or(basic(headers).map(|(name, _)| name));
+        name.filter(|name| self.users.get(Users::read).local.contains_key(name))
+    }
+
+    /// Whether a refusal is recorded: no address may push those of others out of the log.
+    pub(crate) fn count_refusal(&self, from: IpAddr) -> bool {
+        self.refusals.take(&site_of(from))
+    }
+
+    /// Counts a change, or a job that only reads.
+    pub(crate) fn count_change(&self, caller: &Caller) -> Outcome<()> {
+        match self.changes[usize::from(!caller.rights.has(Level::Write))].take(&caller.name) {
+            true => Ok(()),
+            false => Err(Refusal::too_many("too many changes in a short time; slow down")),
+        }
+    }
+
+    fn places<T>(&self, caller: &Caller, pick: impl FnOnce(&Places) -> T) -> T {
+        // The master lets one client ask 128 questions at a time, and no user may take them all.
+        let is_trusted = caller.rights.has(Level::Read);
+        let (n_requests, n_streams) = if is_trusted { (16, 4_096) } else { (4, 64) };
+        let new = || Places {
+            requests: Arc::new(Semaphore::new(n_requests)),
+            streams: Arc::new(Semaphore::new(n_streams)),
+        };
+        pick(lock(&self.places).entry((caller.name.clone(), is_trusted)).or_insert_with(new))
+    }
+
+    /// Waits until one of the user's other requests has ended.
+    pub(crate) async fn turn(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
+        let turns = self.places(caller, |it| Arc::clone(&it.requests));
+        turns.acquire_owned().await.map_err(Refusal::internal)
+    }
+
+    /// A place for an event stream, a console, or a request that waits.
+    pub(crate) fn stream(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
+        let place = self.places(caller, |it| Arc::clone(&it.streams)).try_acquire_owned();
+        place.map_err(|_| Refusal::too_many("this user has too many open streams"))
+    }
+}

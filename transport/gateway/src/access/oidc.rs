@@ -1,0 +1,327 @@
+//! Login through OpenID Connect: the code flow with PKCE for browsers, and bearer tokens.
+//!
+//! The provider itself is asked whether a token is valid, so a revocation counts within
+//! [`CONFIRMED_FOR`]. No signature is checked: an ID token is only taken from the provider's token
+//! endpoint over TLS, which OpenID Connect Core 3.1.3.7 accepts instead.
+
+use std::path::Path;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde_json::Value;
+use tokio::sync::{Mutex, OnceCell};
+use tokio::time::Instant;
+
+use crate::GatewayError;
+use crate::answer::{Outcome, Refusal};
+
+/// How long the provider's word counts. Lower asks it more often; higher delays a revocation.
+const CONFIRMED_FOR: Duration = Duration::from_secs(10);
+
+/// Largest answer of the provider. A user with a thousand groups has 50 KiB.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// How the gateway is registered at a provider. The client's secret is in the file `oidc-secret`.
+#[derive(Clone, Debug)]
+pub struct OidcOptions {
+    /// Exactly as the provider's discovery document has it.
+    pub issuer: String,
+    /// The gateway's id there.
+    pub client_id: String,
+    /// Where browsers reach the gateway; `/3/oidc/callback` below it is the redirect URI.
+    pub public_url: String,
+    /// Separated by blanks.
+    pub scopes: String,
+    /// The claim with the name for the users file. The one for groups is `groups`.
+    pub user_claim: String,
+}
+
+pub(crate) struct Oidc {
+    options: OidcOptions,
+    /// The header with which the gateway logs in at the provider.
+    authorization: String,
+    agent: ureq::Agent,
+    discovered: OnceCell<Value>,
+}
+
+/// What the provider has granted to one login.
+pub(crate) struct Grant {
+    pub(super) user: String,
+    subject: String,
+    state: Mutex<Tokens>,
+}
+
+struct Tokens {
+    access: String,
+    refresh: Option<String>,
+    confirmed_until: Instant,
+    /// The user and each `@group`; empty once the provider has refused.
+    names: Vec<String>,
+}
+
+/// Without TLS, anyone on the way could answer instead of the provider.
+fn is_secure(url: &str) -> bool {
+    let Ok(url) = url.parse::<hyper::Uri>() else { return false };
+    let is_local = matches!(url.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
+    url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_local)
+}
+
+fn encoded(pairs: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
+fn invalid(why: &str) -> Refusal {
+    Refusal::unauthorized(format!("the token is not accepted: {why}"))
+}
+
+fn is_among(audience: &Value, client: &str) -> bool {
+    audience == client || audience.as_array().is_some_and(|all| all.iter().any(|it| it == client))
+}
+
+/// The subject of an ID token, if it was issued for this login.
+fn subject_of(token: &str, options: &OidcOptions, nonce: &str, now_s: u64) -> Outcome<String> {
+    let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    let claims: Value = payload.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
+    let client = options.client_id.as_str();
+    let checks = [
+        (claims["iss"] == options.issuer, "it is from another issuer"),
+        (is_among(&claims["aud"], client), "it is for another client"),
+        (claims["azp"].is_null() || claims["azp"] == client, "it is for another client"),
+        (claims["exp"].as_f64().is_some_and(|end| end > now_s as f64), "it has expired"),
+        (claims["nonce"] == nonce, "it is for another login"),
+    ];
+    checks
+        .into_iter()
+        .try_for_each(|(holds, why)| holds.then_some(()).ok_or_else(|| invalid(why)))?;
+    claims["sub"].as_str().map(str::to_owned).ok_or_else(|| invalid("it names no user"))
+}
+
+/// The user, followed by each `@group`.
+fn names_in(claims: &Value, user_claim: &str) -> Outcome<Vec<String>> {
+    if user_claim == "email" && claims["email_verified"] != true {
+        return Err(invalid("the provider has not verified the e-mail address"));
+    }
+    // A user who could choose the name `@admins` would otherwise have the rights of that group.
+    let user = claims[user_claim].as_str().filter(|it| !it.is_empty() && !it.starts_with('@'));
+    let user = user.ok_or_else(|| invalid(&format!("it has no usable claim {user_claim:?}")))?;
+    let groups = claims["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Ok(std::iter::once(user.to_owned()).chain(groups.map(|it| format!("@{it}"))).collect())
+}
+
+impl Oidc {
+    pub(super) fn new(options: OidcOptions, directory: &Path) -> Result<Self, GatewayError> {
+        for url in [&options.issuer, &options.public_url] {
+            if !is_secure(url) {
+                return Err(GatewayError::Input(format!("{url:?} must be a URL with https")));
+            }
+        }
+        let path = directory.join("oidc-secret");
+        let secret = std::fs::read_to_string(&path).map_err(GatewayError::file(&path))?;
+        let [id, secret] = [&options.client_id, secret.trim()]
+            .map(|it| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>());
+        let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
+        Ok(Self {
+            options,
+            authorization,
+            agent: crate::outbound::agent(),
+            discovered: OnceCell::new(),
+        })
+    }
+
+    /// `None` if the provider refuses. With a form it is a POST.
+    async fn ask(&self, url: &str, login: &str, form: Option<String>) -> Outcome<Option<Value>> {
+        let (agent, url, login) = (self.agent.clone(), url.to_owned(), login.to_owned());
+        let asking = move || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
+            let mut answer = match form {
+                Some(form) => agent
+                    .post(&url)
+                    .header("authorization", login)
+                    .content_type("application/x-www-form-urlencoded")
+                    .send(form),
+                None if login.is_empty() => agent.get(&url).call(),
+                None => agent.get(&url).header("authorization", login).call(),
+            }?;
+            let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+            match answer.status().as_u16() {
+                200 => Ok(Some(serde_json::from_slice(&body)?)),
+                400 | 401 | 403 => Ok(None),
+                status => Err(format!("status {status} from {url}").into()),
+            }
+        };
+        let answer = tokio::task::spawn_blocking(asking).await.map_err(Refusal::internal)?;
+        answer.map_err(|error| {
+            tracing::warn!(%error, "the OIDC provider does not answer");
+            Refusal::unavailable("the OIDC provider does not answer")
+        })
+    }
+
+    async fn endpoint(&self, name: &str) -> Outcome<&str> {
+        let issuer = &self.options.issuer;
+        let discover = || async {
+            let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+            let document = self.ask(&url, "", None).await?.filter(|it| it["issuer"] == *issuer);
+            document.ok_or_else(|| Refusal::unavailable("the OIDC provider has another issuer"))
+        };
+        let url = self.discovered.get_or_try_init(discover).await?[name].as_str();
+        let absent = || Refusal::unavailable(format!("the OIDC provider has no {name} with https"));
+        url.filter(|url| is_secure(url)).ok_or_else(absent)
+    }
+
+    async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Outcome<Option<Value>> {
+        self.ask(self.endpoint(endpoint).await?, &self.authorization, Some(encoded(form))).await
+    }
+
+    fn redirect_uri(&self) -> String {
+        format!("{}/3/oidc/callback", self.options.public_url.trim_end_matches('/'))
+    }
+
+    /// Where a browser logs in. `state`, `nonce` and the verifier all derive from `secret`, which
+    /// only that browser has, so the gateway keeps nothing for logins that are never finished.
+    pub(crate) async fn login_url(&self, secret: &str) -> Outcome<String> {
+        let challenge = ring::digest::digest(&ring::digest::SHA256, secret.as_bytes());
+        let query = encoded(&[
+            ("response_type", "code"),
+            ("client_id", &self.options.client_id),
+            ("redirect_uri", &self.redirect_uri()),
+            ("scope", &self.options.scopes),
+            ("state", &derived(secret, "state")),
+            ("nonce", &derived(secret, "nonce")),
+            ("code_challenge", &URL_SAFE_NO_PAD.encode(challenge)),
+            ("code_challenge_method", "S256"),
+        ]);
+        let url = self.endpoint("authorization_endpoint").await?;
+        Ok(format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }))
+    }
+
+    /// Exchanges the code with which the browser has come back.
+    pub(crate) async fn redeem(&self, secret: &str, state: &str, code: &str) -> Outcome<Grant> {
+        if secret.is_empty() || state != derived(secret, "state") {
+            return Err(Refusal::unauthorized("this browser has not started that login"));
+        }
+        let form = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &self.redirect_uri()),
+            ("code_verifier", secret),
+        ];
+        let tokens = self.post("token_endpoint", &form).await?;
+        let tokens = tokens.ok_or_else(|| invalid("the provider has refused the code"))?;
+        let text = |name| tokens[name].as_str().map(str::to_owned);
+        let (nonce, now_s) = (derived(secret, "nonce"), crate::now().seconds());
+        let subject =
+            subject_of(&text("id_token").unwrap_or_default(), &self.options, &nonce, now_s)?;
+        self.grant(subject, text("access_token").unwrap_or_default(), text("refresh_token")).await
+    }
+
+    /// Accepts a bearer token that the provider has issued to the gateway's client, or for it.
+    pub(super) async fn accept(&self, token: &str) -> Outcome<Grant> {
+        let about = self.post("introspection_endpoint", &[("token", token)]).await?;
+        let about = about.filter(|it| it["active"] == true);
+        let about = about.ok_or_else(|| invalid("it has expired, was revoked, or is unknown"))?;
+        let client = self.options.client_id.as_str();
+        if about["client_id"] != client && !is_among(&about["aud"], client) {
+            return Err(invalid("it is for another client"));
+        }
+        let subject = about["sub"].as_str().ok_or_else(|| invalid("it names no user"))?;
+        self.grant(subject.to_owned(), token.to_owned(), None).await
+    }
+
+    async fn grant(
+        &self,
+        subject: String,
+        access: String,
+        refresh: Option<String>,
+    ) -> Outcome<Grant> {
+        let names = self.user_of(&access, &subject).await?;
+        let user =
+            names.first().ok_or_else(|| invalid("the provider does not name its user"))?.clone();
+        let confirmed_until = Instant::now() + CONFIRMED_FOR;
+        Ok(Grant {
+            user,
+            subject,
+            state: Mutex::new(Tokens { access, refresh, confirmed_until, names }),
+        })
+    }
+
+    /// Empty if the provider refuses the token.
+    async fn user_of(&self, token: &str, subject: &str) -> Outcome<Vec<String>> {
+        let (url, login) = (self.endpoint("userinfo_endpoint").await?, format!("Bearer {token}"));
+        let claims = self.ask(url, &login, None).await?.filter(|it| it["sub"] == subject);
+        claims.map_or(Ok(Vec::new()), |claims| names_in(&claims, &self.options.user_claim))
+    }
+
+    /// The user and each `@group`, as the provider has confirmed them lately.
+    pub(super) async fn names(&self, grant: &Grant) -> Outcome<Vec<String>> {
+        let mut tokens = grant.state.lock().await;
+        if Instant::now() >= tokens.confirmed_until && !tokens.names.is_empty() {
+            let mut names = self.user_of(&tokens.access, &grant.subject).await?;
+            if let Some(refresh) = tokens.refresh.as_deref().filter(|_| names.is_empty()) {
+                let form = [("grant_type", "refresh_token"), ("refresh_token", refresh)];
+                let new = self.post("token_endpoint", &form).await?.unwrap_or_default();
+                if let Some(access) = new["access_token"].as_str() {
+                    let refresh = new["refresh_token"].as_str().unwrap_or(refresh).to_owned();
+                    (tokens.access, tokens.refresh) = (access.to_owned(), Some(refresh));
+                    names = self.user_of(access, &grant.subject).await?;
+                }
+            }
+            (tokens.names, tokens.confirmed_until) = (names, Instant::now() + CONFIRMED_FOR);
+        }
+        match tokens.names.first() == Some(&grant.user) {
+            true => Ok(tokens.names.clone()),
+            false => Err(invalid("it has expired or was revoked")),
+        }
+    }
+}
+
+fn derived(secret: &str, purpose: &str) -> String {
+    crate::hex(&crate::sha256(&[secret.as_bytes(), purpose.as_bytes()]))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_id_token_counts_only_for_its_own_login() {
+        let [issuer, client_id, public_url, scopes, user_claim] =
+            ["https://id", "us", "", "", ""].map(str::to_owned);
+        let options = OidcOptions { issuer, client_id, public_url, scopes, user_claim };
+        let with = |key: &str, value: Value| {
+            let mut claims =
+                json!({ "iss": "https://id", "aud": "us", "exp": 101, "nonce": "n", "sub": "ann" });
+            claims[key] = value;
+            let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            subject_of(&token, &options, "n", 100).ok()
+        };
+        assert_eq!(with("aud", json!(["them", "us"])).as_deref(), Some("ann"));
+        for (key, value) in [
+            ("iss", json!("https://id/")),
+            ("aud", json!("them")),
+            ("azp", json!("them")),
+            ("exp", json!(100)),
+            ("exp", json!("101")),
+            ("nonce", Value::Null),
+        ] {
+            assert_eq!(with(key, value), None, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_user_cannot_choose_the_name_of_a_group_or_an_address_of_another() {
+        assert!(names_in(&json!({ "sub": "@admins" }), "sub").is_err());
+        assert!(names_in(&json!({ "email": "boss@example.org" }), "email").is_err());
+        let claims = json!({ "sub": "ann", "groups": ["ops"] });
+        assert_eq!(names_in(&claims, "sub"), Ok(vec!["ann".into(), "@ops".into()]));
+    }
+
+    #[test]
+    fn only_this_machine_is_reached_without_tls() {
+        assert!(is_secure("https://id.example") && is_secure("http://127.0.0.1:9/a"));
+        assert!(
+            !is_secure("http://localhost.example") && !is_secure("http://localhost@id.example")
+        );
+    }
+}

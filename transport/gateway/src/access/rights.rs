@@ -1,0 +1,174 @@
+//! What a user may do, as the options in the users file say (rows X2, X3).
+
+use std::str::FromStr;
+
+/// Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    /// What Ganeti shows to anyone: the lists of version 2.
+    List,
+    Read,
+    /// Start, stop and reboot instances, and use their consoles.
+    Operate,
+    /// Everything, which amounts to root on all nodes.
+    Write,
+}
+
+impl Level {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::Read => "read",
+            Self::Operate => "operate",
+            Self::Write => "write",
+        }
+    }
+}
+
+/// Which instances a right is for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Scope {
+    /// `*` matches any text.
+    Name(String),
+    Tag(String),
+    Group(String),
+}
+
+/// What scopes look at.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Subject {
+    pub(crate) name: String,
+    pub(crate) uuid: String,
+    pub(crate) tags: Vec<String>,
+    pub(crate) group: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rights {
+    /// For the whole cluster; `None` for a user who only has some instances.
+    pub(crate) everywhere: Option<Level>,
+    scoped: Vec<(Level, Scope)>,
+}
+
+impl Rights {
+    pub(crate) fn of_anyone() -> Self {
+        Self { everywhere: Some(Level::List), scoped: Vec::new() }
+    }
+
+    pub(crate) fn has(&self, level: Level) -> bool {
+        self.everywhere >= Some(level)
+    }
+
+    /// The highest level for any instance.
+    pub(crate) fn highest(&self) -> Option<Level> {
+        self.scoped.iter().map(|(level, _)| *level).max().max(self.everywhere)
+    }
+
+    pub(crate) fn on(&self, instance: &Subject) -> Option<Level> {
+        let applies = |scope: &Scope| match scope {
+            Scope::Name(pattern) => matches(pattern, &instance.name),
+            Scope::Tag(tag) => instance.tags.contains(tag),
+            Scope::Group(group) => instance.group == *group,
+        };
+        let levels = self.scoped.iter().filter(|(_, scope)| applies(scope)).map(|(it, _)| *it);
+        levels.max().max(self.everywhere)
+    }
+
+    pub(crate) fn add(&mut self, more: &Self) {
+        self.everywhere = self.everywhere.max(more.everywhere);
+        self.scoped.extend_from_slice(&more.scoped);
+    }
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(rest) = name.strip_prefix(parts.next().unwrap_or_default()) else { return false };
+    let Some(last) = parts.next_back() else { return rest.is_empty() };
+    let rest = parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1));
+    rest.is_some_and(|rest| rest.ends_with(last))
+}
+
+impl FromStr for Rights {
+    type Err = String;
+
+    /// Unlike Ganeti, it refuses unknown options: ignoring a mistyped scope would widen the rights.
+    fn from_str(options: &str) -> Result<Self, String> {
+        if options.is_empty() {
+            return Ok(Self::of_anyone());
+        }
+        let mut rights = Self::default();
+        for option in options.split(',').map(str::trim) {
+            let (word, scope) =
+                option.split_once(':').map_or((option, None), |(a, b)| (a, Some(b)));
+            let all = [Level::List, Level::Read, Level::Operate, Level::Write];
+            let level = all.into_iter().find(|level| level.as_str() == word);
+            let level = level
+                .ok_or(format!("{word:?} is not a right; choose list, read, operate or write"))?;
+            let Some(scope) = scope else {
+                rights.everywhere = rights.everywhere.max(Some(level));
+                continue;
+            };
+            if level == Level::Write {
+                return Err("write cannot be limited to some instances, because whoever changes \
+                            an instance controls its node; use operate"
+                    .to_owned());
+            }
+            let is_value =
+                |(_, it): &(&str, &str)| !it.is_empty() && !it.contains(char::is_whitespace);
+            let scope = match scope.split_once('=').filter(is_value) {
+                Some(("name", pattern)) => Scope::Name(pattern.to_lowercase()),
+                Some(("tag", tag)) => Scope::Tag(tag.to_owned()),
+                Some(("group", group)) => Scope::Group(group.to_owned()),
+                _ => return Err(format!("{scope:?} must be name=PATTERN, tag=TAG or group=GROUP")),
+            };
+            rights.scoped.push((level, scope));
+        }
+        Ok(rights)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_the_whole_name() {
+        for (pattern, name, expected) in [
+            ("web1", "web1", true),
+            ("web1", "web10", false),
+            ("web*", "web10", true),
+            ("web*", "myweb", false),
+            ("*.a", "x.a.b", false),
+            ("a*a", "a", false),
+            ("a*b*b", "ab", false),
+            ("a*b*c", "a.b.b.c", true),
+        ] {
+            assert_eq!(matches(pattern, name), expected, "{pattern} {name}");
+        }
+    }
+
+    #[test]
+    fn a_scope_gives_nothing_outside_itself() {
+        let rights: Rights = "read:group=dev, operate:tag=owner:ann".parse().expect("valid");
+        let on = |tag: &str, group: &str| {
+            rights.on(&Subject {
+                tags: vec![tag.into()],
+                group: group.into(),
+                ..Subject::default()
+            })
+        };
+        assert_eq!(on("owner:ann", "prod"), Some(Level::Operate));
+        assert_eq!(on("owner:anna", "dev"), Some(Level::Read));
+        assert_eq!(on("owner", "prod"), None);
+        assert!(!rights.has(Level::List));
+    }
+
+    #[test]
+    fn a_typing_error_grants_nothing() {
+        for bad in
+            ["raed", "read:tga=a", "read:", "read:tag=", "read,", "write:tag=a", "read write"]
+        {
+            assert!(bad.parse::<Rights>().is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Limits on how often something happens, for each of many keys.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::lock;
+
+/// Most keys that owe something. When there are more, new ones are refused, because forgetting
+/// would let an attacker reset a limit.
+const KEYS_MAX: usize = 100_000;
+
+/// Allows `burst` at once, and then one in each `interval`.
+pub(crate) struct Throttle<K> {
+    interval: Duration,
+    burst: u32,
+    /// When each key has its whole burst again.
+    free_at: Mutex<HashMap<K, Instant>>,
+}
+
+impl<K: Eq + Hash + Clone> Throttle<K> {
+    pub(crate) fn new(burst: u32, interval: Duration) -> Self {
+        Self { interval, burst, free_at: Mutex::default() }
+    }
+
+    /// Whether one more is allowed now.
+    pub(crate) fn take(&self, key: &K) -> bool {
+        let (mut all, now) = (lock(&self.free_at), Instant::now());
+        if all.len() == all.capacity() || all.len() >= KEYS_MAX {
+            all.retain(|_, free_at| *free_at > now);
+        }
+        let known = all.get(key).copied();
+        let free_at = known.unwrap_or(now).max(now) + self.interval;
+        let is_allowed = free_at <= now + self.interval * self.burst
+            && (known.is_some() || all.len() < KEYS_MAX);
+        if is_allowed {
+            all.insert(key.clone(), free_at);
+        }
+        is_allowed
+    }
+
+    /// Undoes a [`Throttle::take`].
+    pub(crate) fn give_back(&self, key: &K) {
+        if let Some(free_at) = lock(&self.free_at).get_mut(key) {
+            *free_at -= self.interval;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_burst_there_is_one_in_each_interval_and_other_keys_are_free() {
+        let throttle = Throttle::new(3, Duration::from_secs(2));
+        let n_taken = |key| (0..10).filter(|_| throttle.take(&key)).count();
+        assert_eq!([n_taken(1), n_taken(1), n_taken(2)], [3, 0, 3]);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        assert_eq!(n_taken(1), 1);
+        tokio::time::advance(Duration::from_secs(3_600)).await;
+        assert_eq!(n_taken(1), 3);
+    }
+}

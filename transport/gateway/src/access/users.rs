@@ -1,0 +1,261 @@
+//! Ganeti's users file (rows X3, X4): lines of `name password [options]`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
+use md5::{Digest as _, Md5};
+use subtle::ConstantTimeEq as _;
+
+use super::rights::Rights;
+use crate::{GatewayError, files, hex, sha256};
+
+pub(super) const FILE: &str = "users";
+
+/// Part of `{HA1}` hashes, so it cannot change.
+pub(crate) const REALM: &str = "Ganeti Remote API";
+
+/// Stands for the password of a user or `@group` of the OIDC provider.
+const OIDC: &str = "{oidc}";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Password {
+    Plain(String),
+    Ha1(String),
+    Argon2(String),
+}
+
+impl Password {
+    fn read(text: &str) -> Result<Self, String> {
+        let scheme = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+        match scheme.map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
+            None => Ok(Self::Plain(text.to_owned())),
+            Some((_, "")) => Err("the password is empty".to_owned()),
+            Some((scheme, rest)) if scheme == "cleartext" => Ok(Self::Plain(rest.to_owned())),
+            Some((scheme, rest)) if scheme == "ha1" => Ok(Self::Ha1(rest.to_lowercase())),
+            Some((scheme, rest)) if scheme == "argon2" => Ok(Self::Argon2(rest.to_owned())),
+            Some(_) => {
+                Err("the password's scheme must be cleartext, HA1, argon2 or oidc".to_owned())
+            }
+        }
+    }
+
+    /// Takes tens of milliseconds with Argon2.
+    pub(super) fn is(&self, name: &str, given: &str) -> bool {
+        let same = |one: &str, other: &str| {
+            bool::from(sha256(&[one.as_bytes()]).ct_eq(&sha256(&[other.as_bytes()])))
+        };
+        match self {
+            Self::Plain(own) => same(own, given),
+            Self::Ha1(own) => same(own, &hex(&Md5::digest(format!("{name}:{REALM}:{given}")))),
+            Self::Argon2(own) => {
+                Argon2::default().verify_password(given.as_bytes(), own.as_str()).is_ok()
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Users {
+    pub(super) local: BTreeMap<String, (Password, Rights)>,
+    pub(super) of_provider: BTreeMap<String, Rights>,
+}
+
+/// Name, password and options; `None` for a comment.
+fn words(line: &str) -> Option<[&str; 3]> {
+    fn word(text: &str) -> (&str, &str) {
+        let text = text.trim();
+        text.split_once(char::is_whitespace).unwrap_or((text, ""))
+    }
+    let (name, rest) = word(line);
+    let (password, options) = word(rest);
+    (!name.is_empty() && !name.starts_with('#')).then(|| [name, password, options.trim()])
+}
+
+impl Users {
+    /// A wrong line is left out, not the whole file: a user who was removed must stay removed.
+    fn parse(text: &str) -> (Self, Vec<String>) {
+        let (mut users, mut problems) = (Self::default(), Vec::new());
+        for (number, line) in (1..).zip(text.lines()) {
+            let problem = words(line).and_then(|words| users.add(words).err());
+            problems.extend(problem.map(|why| format!("line {number}: {why}")));
+        }
+        (users, problems)
+    }
+
+    /// As in Ganeti, the last line of a name counts.
+    fn add(&mut self, [name, password, options]: [&str; 3]) -> Result<(), String> {
+        if password.eq_ignore_ascii_case(OIDC) {
+            self.of_provider.remove(name);
+            self.of_provider.insert(name.to_owned(), options.parse()?);
+            return Ok(());
+        }
+        self.local.remove(name);
+        if password.is_empty() || name.contains(':') {
+            return Err("it needs a name without a colon, and a password".to_owned());
+        }
+        self.local.insert(name.to_owned(), (Password::read(password)?, options.parse()?));
+        Ok(())
+    }
+
+    pub(super) fn read(path: &Path, content: io::Result<Vec<u8>>, _last: Option<&Self>) -> Self {
+        let path = path.display();
+        let content = content.unwrap_or_else(|error| {
+            tracing::warn!(%path, %error, "nobody can log in; see `gantry gateway add-user`");
+            Vec::new()
+        });
+        let (users, problems) = Self::parse(&String::from_utf8_lossy(&content));
+        for problem in problems {
+            tracing::error!(%path, problem, "a user is ignored");
+        }
+        users
+    }
+}
+
+/// What becomes of a user.
+#[derive(Clone)]
+pub enum UserChange {
+    /// Adds or replaces it.
+    Set {
+        /// `None` for a user or `@group` of the OIDC provider.
+        password: Option<String>,
+        /// Such as `read,operate:tag=web`.
+        rights: String,
+    },
+    /// Removes it.
+    Remove,
+}
+
+fn text_of(directory: &Path) -> Result<String, GatewayError> {
+    let path = directory.join(FILE);
+    // Root must not copy a file for the gateway's account, which can put a link here.
+    let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
+    match std::fs::File::options()
+        .read(true)
+        .custom_flags(flags)
+        .open(&path)
+        .and_then(io::read_to_string)
+    {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        read => read.map_err(GatewayError::file(&path)),
+    }
+}
+
+/// Changes the users file of a gateway's directory, and returns whether it had the name. All other
+/// lines stay as they are.
+///
+/// # Errors
+/// When the name or the rights are invalid, or the file cannot be written.
+pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<bool, GatewayError> {
+    let input = GatewayError::Input;
+    let is_odd = |c: char| c.is_whitespace() || c.is_control();
+    if name.is_empty() || name.starts_with('#') || name.contains(is_odd) {
+        return Err(input(format!(
+            "the name {name:?} must be one word that does not begin with #"
+        )));
+    }
+    let mut new = String::new();
+    if let UserChange::Set { password, rights } = change {
+        let hash = |it: String| {
+            Argon2::default()
+                .hash_password_with_salt(it.as_bytes(), uuid::Uuid::new_v4().as_bytes())
+        };
+        let hash = password.map(hash).transpose().map_err(|why| input(why.to_string()))?;
+        let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
+        let rights = rights.replace(char::is_control, " ");
+        Users::default().add([name, &password, &rights]).map_err(input)?;
+        new = format!("{name} {password} {rights}\n");
+        files::make_directory(directory, 0o700)?;
+    }
+    // Two commands at once would each drop the other's line.
+    let turn = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
+    let _turn = turn.map_err(GatewayError::file(directory))?;
+    let old = text_of(directory)?;
+    let (own, others): (Vec<&str>, Vec<&str>) =
+        old.lines().partition(|line| words(line).is_some_and(|[known, ..]| known == name));
+    let text = others.iter().map(|line| format!("{line}\n")).collect::<String>() + &new;
+    let path = directory.join(FILE);
+    files::replace(&path, text.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
+    Ok(!own.is_empty())
+}
+
+/// The name, the kind of login and the rights of each user, or why its line is ignored.
+///
+/// # Errors
+/// When the file cannot be read.
+pub fn list_users(directory: &Path) -> Result<Vec<[String; 3]>, GatewayError> {
+    let row = |words @ [name, password, options]: [&str; 3]| {
+        let kind = match Password::read(password) {
+            _ if password.eq_ignore_ascii_case(OIDC) => "oidc",
+            Ok(Password::Plain(_)) => "cleartext",
+            Ok(Password::Ha1(_)) => "HA1",
+            Ok(Password::Argon2(_)) => "argon2",
+            Err(_) => "unknown",
+        };
+        let rights = match Users::default().add(words) {
+            Ok(()) if options.is_empty() => "list".to_owned(),
+            Ok(()) => options.to_owned(),
+            Err(why) => format!("ignored: {why}"),
+        };
+        [name.to_owned(), kind.to_owned(), rights]
+    };
+    Ok(text_of(directory)?.lines().filter_map(words).map(row).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rights::Level;
+    use super::*;
+
+    // covers: X3
+    #[test]
+    fn ganetis_three_forms_of_a_password_work() {
+        let hash = hex(&Md5::digest("c:Ganeti Remote API:secret")).to_uppercase();
+        let text =
+            format!("# x\na secret\n b\t{{ClearText}}secret read\nc {{HA1}}{hash} read, write");
+        let (users, problems) = Users::parse(&text);
+        assert_eq!((users.local.len(), problems), (3, Vec::new()));
+        for (name, (password, _)) in &users.local {
+            assert!(password.is(name, "secret") && !password.is(name, "secre"), "{name}");
+        }
+        assert!(users.local["c"].1.has(Level::Write) && !users.local["a"].1.has(Level::Read));
+    }
+
+    // covers: X4
+    #[test]
+    fn a_wrong_line_locks_only_its_user_out() {
+        let text = "a x write\na x raed\nb\nc {sha}x\nd {cleartext}\ne {oidc} read\nf x\n";
+        let (users, problems) = Users::parse(text);
+        assert_eq!(
+            (Vec::from_iter(users.local.keys()), problems.len()),
+            (vec![&"f".to_owned()], 4)
+        );
+    }
+
+    #[test]
+    fn a_new_user_gets_a_hash_and_the_others_stay() {
+        let dir = tempfile::tempdir().expect("made");
+        std::fs::write(dir.path().join(FILE), "# kept\nann old\nbob x").expect("written");
+        let change = UserChange::Set { password: Some("new one".into()), rights: "read".into() };
+        assert!(change_user(dir.path(), "ann", change).expect("changed"));
+        let text = text_of(dir.path()).expect("there");
+        assert!(text.starts_with("# kept\nbob x\nann {argon2}$argon2id$"), "{text}");
+        let (password, _) = &Users::parse(&text).0.local["ann"];
+        assert!(password.is("ann", "new one") && !password.is("ann", "old"));
+    }
+
+    #[test]
+    fn a_link_is_not_followed() {
+        let dir = tempfile::tempdir().expect("made");
+        std::fs::write(dir.path().join("other"), "kept").expect("written");
+        std::os::unix::fs::symlink("other", dir.path().join(FILE)).expect("linked");
+        change_user(dir.path(), "ann", UserChange::Remove).expect_err("a link");
+    }
+
+    #[test]
+    fn any_text_is_read_without_a_panic() {
+        bolero::check!().with_type::<String>().for_each(|text| drop(Users::parse(text)));
+    }
+}

@@ -1,0 +1,231 @@
+//! Answers and refusals, in the form of each version of the API.
+
+use std::convert::Infallible;
+use std::io;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+use gantry_client::ClientError;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_wire::ErrorChain;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Frame;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+
+pub(crate) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(crate) type Outcome<T = Answer> = Result<T, Refusal>;
+
+pub(crate) const JSON: &str = "application/json";
+
+pub(crate) fn bytes(media_type: &'static str, body: impl Into<Bytes>) -> Answer {
+    Response::new(Full::new(body.into()).boxed_unsync()).with(CONTENT_TYPE, media_type)
+}
+
+pub(crate) fn empty(status: StatusCode) -> Answer {
+    Answer::default().with_status(status)
+}
+
+/// Server-sent events.
+pub(crate) fn events(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Answer {
+    let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync();
+    // nginx would otherwise collect the events.
+    let unbuffered = HeaderName::from_static("x-accel-buffering");
+    Response::new(body).with(CONTENT_TYPE, "text/event-stream").with(unbuffered, "no")
+}
+
+/// As version 2 writes a value.
+pub(crate) fn python(value: &Value) -> Answer {
+    let mut body = Vec::new();
+    write_python(&mut body, value);
+    body.push(b'\n');
+    bytes(JSON, body)
+}
+
+pub(crate) trait With {
+    /// Adds a header, unless the value cannot be one.
+    fn with(self, name: HeaderName, value: &str) -> Self;
+    fn with_status(self, status: StatusCode) -> Self;
+}
+
+impl With for Answer {
+    fn with(mut self, name: HeaderName, value: &str) -> Self {
+        if let Ok(value) = HeaderValue::from_str(value) {
+            self.headers_mut().append(name, value);
+        }
+        self
+    }
+
+    fn with_status(mut self, status: StatusCode) -> Self {
+        *self.status_mut() = status;
+        self
+    }
+}
+
+/// JSON as Python writes it: a blank after each comma and colon, and only ASCII.
+pub(crate) fn write_python(out: &mut Vec<u8>, value: &Value) {
+    let mut serializer = serde_json::Serializer::with_formatter(out, Python);
+    serde::Serialize::serialize(value, &mut serializer).expect("memory takes any value");
+}
+
+struct Python;
+
+impl serde_json::ser::Formatter for Python {
+    fn begin_array_value<W: io::Write + ?Sized>(
+        &mut self,
+        out: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
+        out.write_all(if first { b"" } else { b", " })
+    }
+
+    fn begin_object_key<W: io::Write + ?Sized>(
+        &mut self,
+        out: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
+        self.begin_array_value(out, first)
+    }
+
+    fn begin_object_value<W: io::Write + ?Sized>(&mut self, out: &mut W) -> io::Result<()> {
+        out.write_all(b": ")
+    }
+
+    fn write_string_fragment<W: io::Write + ?Sized>(
+        &mut self,
+        out: &mut W,
+        text: &str,
+    ) -> io::Result<()> {
+        if text.is_ascii() {
+            return out.write_all(text.as_bytes());
+        }
+        text.encode_utf16().try_for_each(|unit| match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => out.write_all(&[byte]),
+            _ => write!(out, "\\u{unit:04x}"),
+        })
+    }
+}
+
+/// Why a request is not carried out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) status: StatusCode,
+    /// For programs; Ganeti's ECODE where there is one.
+    pub(crate) code: &'static str,
+    pub(crate) text: String,
+}
+
+impl Refusal {
+    pub(crate) fn new(status: StatusCode, code: &'static str, text: impl ToString) -> Self {
+        Self { status, code, text: text.to_string() }
+    }
+
+    pub(crate) fn bad(text: impl ToString) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "wrong_input", text)
+    }
+
+    pub(crate) fn unauthorized(text: impl ToString) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
+    }
+
+    pub(crate) fn forbidden(text: impl ToString) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", text)
+    }
+
+    pub(crate) fn not_found(text: impl ToString) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "unknown_entity", text)
+    }
+
+    pub(crate) fn too_many(text: impl ToString) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
+    }
+
+    pub(crate) fn unavailable(text: impl ToString) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
+    }
+
+    pub(crate) fn internal(text: impl ToString) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", text)
+    }
+
+    fn title(&self) -> &'static str {
+        self.status.canonical_reason().unwrap_or_default()
+    }
+
+    /// Ganeti's form (row X5), whose text is escaped for HTML.
+    pub(crate) fn in_version_2(&self) -> Answer {
+        let escapes =
+            [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&quot;"), ("'", "&#x27;")];
+        let explain = escapes.iter().fold(self.text.clone(), |text, (a, b)| text.replace(a, b));
+        let (code, message, mut text) = (self.status.as_u16(), self.title(), Vec::new());
+        write_python(&mut text, &explain.into());
+        let text = String::from_utf8_lossy(&text);
+        let body =
+            format!("{{\"code\": {code}, \"message\": \"{message}\", \"explain\": {text}}}\n");
+        bytes(JSON, body).with_status(self.status)
+    }
+
+    /// RFC 9457.
+    pub(crate) fn in_version_3(&self) -> Answer {
+        let Self { status, code, text } = self;
+        let (number, title) = (status.as_u16(), self.title());
+        let body = json!({ "status": number, "title": title, "code": code, "detail": text });
+        bytes("application/problem+json", format!("{body}\n")).with_status(*status)
+    }
+}
+
+impl From<Fault> for Refusal {
+    fn from(fault: Fault) -> Self {
+        use FaultCode as Code;
+        let status = match fault.code {
+            Code::UnknownEntity => StatusCode::NOT_FOUND,
+            Code::WrongInput | Code::InvalidTag | Code::PolicyViolation | Code::ResolverError => {
+                StatusCode::BAD_REQUEST
+            }
+            Code::WrongState
+            | Code::AlreadyExists
+            | Code::ResourceNotUnique
+            | Code::InsufficientResources
+            | Code::EnvironmentError
+            | Code::HooksAbort
+            | Code::Canceled => StatusCode::CONFLICT,
+            Code::QueueFull | Code::QueueDrained | Code::TempInsufficientResources => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Code::Forbidden => StatusCode::FORBIDDEN,
+            Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+            Code::InternalError | Code::LuDiverged => StatusCode::INTERNAL_SERVER_ERROR,
+            Code::NotMaster
+            | Code::NotDelivered
+            | Code::NotStarted
+            | Code::OutcomeUnknown
+            | Code::StaleToken => StatusCode::BAD_GATEWAY,
+        };
+        Self::new(status, fault.code.as_str(), fault.one_line())
+    }
+}
+
+impl From<ClientError> for Refusal {
+    fn from(error: ClientError) -> Self {
+        match (error.fault(), error.ask_error()) {
+            (Some(fault), _) => fault.clone().into(),
+            (None, Some(error)) => Fault::from_ask(error).into(),
+            (None, None) => Self::new(StatusCode::BAD_GATEWAY, "not_delivered", ErrorChain(&error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: X1
+    #[test]
+    fn version_2_is_written_as_python_writes_it() {
+        let mut out = Vec::new();
+        write_python(&mut out, &json!({ "a": [1, null, 0.5], "b": "é\n😀" }));
+        assert_eq!(out, br#"{"a": [1, null, 0.5], "b": "\u00e9\n\ud83d\ude00"}"#);
+    }
+}

@@ -1,0 +1,100 @@
+//! The audit log: one line of JSON before each change, and one with its outcome.
+
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use serde_json::Value;
+
+use crate::answer::{Outcome, Refusal};
+use crate::{GatewayError, lock};
+
+/// At this size the file is renamed. With [`FILES_KEPT`], this keeps about half a million changes;
+/// higher can fill the disk of a node.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+const FILES_KEPT: u32 = 8;
+
+pub(crate) struct Audit {
+    changes: Arc<Mutex<PathBuf>>,
+    /// A file of their own: strangers must not be able to push the changes out.
+    refusals: Arc<Mutex<PathBuf>>,
+}
+
+impl Audit {
+    pub(crate) fn open(directory: &Path) -> Result<Self, GatewayError> {
+        let [changes, refusals] = ["audit.log", "refused.log"].map(|name| directory.join(name));
+        append(&changes, b"", false).map_err(GatewayError::file(&changes))?;
+        Ok(Self { changes: Arc::new(changes.into()), refusals: Arc::new(refusals.into()) })
+    }
+
+    /// Makes a change once `what` is on disk, and records its outcome. Both lines have `entry`.
+    pub(crate) async fn around(
+        &self,
+        mut entry: Value,
+        what: Value,
+        change: impl Future<Output = Outcome<Value>>,
+    ) -> Outcome<Value> {
+        let mut intent = entry.clone();
+        intent["change"] = what;
+        let failed = "the audit log cannot be written, so nothing is changed";
+        write(&self.changes, intent, true).await.map_err(|_| Refusal::unavailable(failed))?;
+        let outcome = change.await;
+        match &outcome {
+            Ok(result) => entry["result"] = result.clone(),
+            Err(refusal) => entry["error"] = refusal.text.as_str().into(),
+        }
+        self.note(entry).await;
+        outcome
+    }
+
+    /// Records a login.
+    pub(crate) async fn note(&self, entry: Value) {
+        let _logged = write(&self.changes, entry, false).await;
+    }
+
+    /// Records a failed login, or a change that was not allowed.
+    pub(crate) async fn refused(&self, entry: Value) {
+        let _logged = write(&self.refusals, entry, false).await;
+    }
+}
+
+async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -> io::Result<()> {
+    entry["time"] = crate::tables::time(crate::now());
+    let (file, line) = (Arc::clone(file), format!("{entry}\n"));
+    let writing = move || append(&lock(&file), line.as_bytes(), is_durable);
+    let written = tokio::task::spawn_blocking(writing).await.map_err(io::Error::other).flatten();
+    written.inspect_err(|error| tracing::error!(%error, %entry, "cannot write the audit log"))
+}
+
+/// Opens the file each time, so that it can also be rotated from outside.
+fn append(path: &Path, line: &[u8], is_durable: bool) -> io::Result<()> {
+    if path.metadata().is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {
+        let numbered = |number| path.with_extension(format!("log.{number}"));
+        for number in (1..FILES_KEPT).rev().filter(|number| numbered(*number).exists()) {
+            std::fs::rename(numbered(number), numbered(number + 1))?;
+        }
+        std::fs::rename(path, numbered(1))?;
+    }
+    let mut file = std::fs::File::options().create(true).append(true).mode(0o600).open(path)?;
+    file.write_all(line)?;
+    if is_durable { file.sync_data() } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_file_is_renamed_and_only_the_oldest_is_lost() {
+        let dir = tempfile::tempdir().expect("made");
+        let path = dir.path().join("audit.log");
+        for _ in 0..FILES_KEPT + 3 {
+            append(&path, b"line\n", false).expect("written");
+            assert_eq!(path.metadata().expect("there").len(), 5);
+            let file = std::fs::File::options().write(true).open(&path).expect("there");
+            file.set_len(FILE_BYTES_MAX).expect("sparse");
+        }
+        assert_eq!(dir.path().read_dir().expect("there").count(), 1 + FILES_KEPT as usize);
+    }
+}

@@ -1,0 +1,250 @@
+//! Takes a request through its checks, in this order: route, origin, login, rights, limits, body.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderName};
+use hyper::{HeaderMap, Request, StatusCode};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use tracing::Instrument as _;
+use uuid::Uuid;
+
+use crate::access::Caller;
+use crate::access::rights::Level;
+use crate::access::users::REALM;
+use crate::answer::{Answer, JSON, Outcome, Refusal, With as _};
+use crate::call::{self, Call};
+use crate::routes::{Action, Need, ROUTES, Route, is_version_3};
+use crate::server::Peer;
+use crate::{Gateway, web};
+
+/// Longer than the client repeats a submission, whose outcome would otherwise be unknown.
+const ANSWER_TIME: Duration = Duration::from_secs(90);
+
+/// Lower cuts off a large body on a slow line; higher lets a client occupy a place by trickling.
+const BODY_TIME: Duration = Duration::from_secs(20);
+
+/// Largest body of a user who may write, which holds some thousand new instances, and of others.
+const BODY_BYTES_MAX: [usize; 2] = [4 << 20, 64 << 10];
+
+pub(crate) async fn respond(
+    gateway: Arc<Gateway>,
+    request: Request<Incoming>,
+    peer: Arc<Peer>,
+) -> Answer {
+    let is_new = is_version_3(request.uri().path());
+    let is_script = request.headers().get("sec-fetch-mode").is_some_and(|it| it != "navigate");
+    let late =
+        || Refusal::new(StatusCode::GATEWAY_TIMEOUT, "deadline_exceeded", "no answer in time");
+    let outcome = match web::file(&request) {
+        Some(file) => Ok(file),
+        None => timeout(ANSWER_TIME, routed(gateway, request, &peer))
+            .await
+            .unwrap_or_else(|_| Err(late())),
+    };
+    let answer = outcome.unwrap_or_else(|refusal| {
+        let answer = if is_new { refusal.in_version_3() } else { refusal.in_version_2() };
+        match refusal.status {
+            // A browser would show its own dialog over the web interface.
+            StatusCode::UNAUTHORIZED if !is_script => {
+                answer.with(header::WWW_AUTHENTICATE, &format!("Basic realm=\"{REALM}\""))
+            }
+            StatusCode::TOO_MANY_REQUESTS => answer.with(header::RETRY_AFTER, "6"),
+            _ => answer,
+        }
+    });
+    let is_cacheable = answer.headers().contains_key(header::ETAG);
+    answer
+        .with(header::SERVER, concat!("Gantry ", env!("CARGO_PKG_VERSION")))
+        .with(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
+        .with(header::CACHE_CONTROL, if is_cacheable { "private, no-cache" } else { "no-store" })
+}
+
+fn find(method: &str, path: &str) -> Outcome<(&'static Route, Vec<(&'static str, String)>)> {
+    let mut others = Vec::new();
+    for route in ROUTES.iter() {
+        match route.read(path) {
+            Some(parameters) if route.method == method => return Ok((route, parameters)),
+            Some(_) => others.push(route.method),
+            None => {}
+        }
+    }
+    let text =
+        format!("Method {method} is unsupported for path {path}; use {}", others.join(" or "));
+    Err(match (others.is_empty(), is_version_3(path)) {
+        (true, _) => Refusal::not_found("Nothing matches the given URI"),
+        (false, true) => Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_input", text),
+        (false, false) => Refusal::new(StatusCode::NOT_IMPLEMENTED, "wrong_input", text),
+    })
+}
+
+/// Browsers attach cookies and remembered passwords to requests that other sites cause.
+fn is_from_another_site(headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => site != "same-origin" && site != "none",
+        (None, Some(origin)) => {
+            origin.split_once("://").map(|(_, host)| host) != text("host") || origin == "null"
+        }
+        (None, None) => false,
+    }
+}
+
+async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Peer) -> Outcome {
+    let (route, parameters) = find(request.method().as_str(), request.uri().path())?;
+    if is_from_another_site(request.headers()) && !route.path.starts_with("/3/oidc/") {
+        return Err(Refusal::forbidden("requests from other web sites are not accepted"));
+    }
+    let upgrade = request.extensions_mut().remove();
+    let (head, body) = request.into_parts();
+    let mut call = Call {
+        client: gateway.client.clone().with_request_ids(Arc::new(Uuid::new_v4)),
+        gateway,
+        route,
+        caller: Caller::nobody(),
+        from: peer.address,
+        path: head.uri.path().to_owned(),
+        parameters,
+        arguments: serde_json::Map::new(),
+        headers: head.headers,
+        body: Value::Null,
+        subject: None,
+        upgrade,
+    };
+    let turn = match admit(&mut call).await {
+        Ok(turn) => turn,
+        Err(refusal) => return Err(recorded(&call, refusal).await),
+    };
+    // Other users must not be able to take all connections either.
+    if call.caller.rights.has(Level::Read) {
+        peer.has_logged_in();
+    }
+    call.arguments = call::arguments(route, head.uri.query().unwrap_or_default())?;
+    call.body = read_body(&call, body).await?;
+    // These wait for the cluster, and count as streams.
+    let turn = turn.filter(|_| !route.path.ends_with("/wait"));
+    crate::submit::use_idempotency_key(&mut call);
+    let trace = call.client.trace().0.simple().to_string();
+    let span = tracing::debug_span!(
+        target: crate::TRACE_TARGET,
+        "request",
+        trace,
+        name = format!("{} {}", route.method, route.path),
+        user = call.caller.name,
+        traceparent = call.header("traceparent"),
+        status = tracing::field::Empty
+    );
+    let handling = async move {
+        let _turn = turn;
+        let outcome = match &route.action {
+            Action::Job(form) => crate::submit::handle(&call, form).await,
+            Action::Handle(handle) => handle(call).await,
+        };
+        let status = outcome.as_ref().map_or_else(|refusal| refusal.status, Answer::status);
+        tracing::Span::current().record("status", status.as_u16());
+        outcome
+    };
+    // A change and its record are finished even if the client hangs up.
+    let outcome = match (route.method, &route.action) {
+        ("GET", Action::Handle(_)) => handling.instrument(span).await,
+        _ => tokio::spawn(handling.instrument(span)).await.map_err(Refusal::internal)?,
+    };
+    Ok(outcome?.with(HeaderName::from_static("gantry-trace"), &trace))
+}
+
+/// Finds the user, checks the rights, and waits for a turn.
+async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePermit>> {
+    let (access, need) = (&call.gateway.access, call.route.need);
+    if need == Need::Nothing {
+        return Ok(None);
+    }
+    call.caller = access.identify(&call.headers, call.from).await?;
+    let turn = access.turn(&call.caller).await?;
+    match need {
+        Need::Nothing | Need::Login => {}
+        Need::Cluster(level) | Need::Instance(level) if call.caller.rights.has(level) => {}
+        _ if call.caller.is_anonymous() => return Err(Refusal::unauthorized("log in for this")),
+        Need::Cluster(level) => {
+            let text = format!("this request needs the right {} for the cluster", level.as_str());
+            return Err(Refusal::forbidden(text));
+        }
+        Need::Instance(level) => {
+            let subject = call::authorize(&call.client, &call.caller, call.name(), level).await?;
+            call.parameters[0].1.clone_from(&subject.name);
+            call.subject = Some(subject);
+        }
+    }
+    Ok(Some(turn))
+}
+
+/// Records wrong credentials, and changes that were not allowed.
+pub(crate) async fn recorded(call: &Call, refusal: Refusal) -> Refusal {
+    let has_tried = call.headers.contains_key(header::AUTHORIZATION) || !call.body.is_null();
+    let is_worth_it = match refusal.status {
+        StatusCode::UNAUTHORIZED => has_tried,
+        StatusCode::FORBIDDEN => call.route.method != "GET",
+        _ => false,
+    };
+    let access = &call.gateway.access;
+    if is_worth_it && access.count_refusal(call.from) {
+        let mut entry = call.audit_entry();
+        entry["error"] = json!(call::shortened(&refusal.text));
+        if refusal.status == StatusCode::UNAUTHORIZED {
+            entry["user"] = json!(access.user_tried(&call.headers, call.body["user"].as_str()));
+        }
+        call.gateway.audit.refused(entry).await;
+    }
+    refusal
+}
+
+async fn read_body(call: &Call, body: Incoming) -> Outcome<Value> {
+    let bytes_max = BODY_BYTES_MAX[usize::from(!call.caller.rights.has(Level::Write))];
+    let refuse = |status, text: &str| Refusal::new(status, "wrong_input", text);
+    let read = timeout(BODY_TIME, Limited::new(body, bytes_max).collect()).await;
+    let read = read.map_err(|_| refuse(StatusCode::REQUEST_TIMEOUT, "the body did not arrive"))?;
+    let text = format!("the body is incomplete, or has more than {bytes_max} bytes");
+    let bytes = read.map_err(|_| refuse(StatusCode::PAYLOAD_TOO_LARGE, &text))?.to_bytes();
+    if bytes.is_empty() {
+        return Ok(Value::Null);
+    }
+    let media_type = call.header(header::CONTENT_TYPE).and_then(|it| it.split(';').next());
+    if !media_type.is_some_and(|it| it.trim().eq_ignore_ascii_case(JSON)) {
+        let text = "the body needs the header Content-Type: application/json";
+        return Err(refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
+    }
+    serde_json::from_slice(&bytes)
+        .map_err(|why| Refusal::bad(format!("Unable to parse JSON data: {why}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_programs_and_our_own_pages_may_send_requests() {
+        let is_refused = |pairs: &[(&'static str, &'static str)]| {
+            let pairs = [("host", "a.example:5080")].iter().chain(pairs);
+            let pair =
+                |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
+            is_from_another_site(&pairs.map(pair).collect())
+        };
+        assert!(!is_refused(&[]) && !is_refused(&[("origin", "https://a.example:5080")]));
+        assert!(!is_refused(&[("sec-fetch-site", "same-origin"), ("origin", "https://proxy")]));
+        assert!(
+            is_refused(&[("origin", "https://a.example")]) && is_refused(&[("origin", "null")])
+        );
+        assert!(is_refused(&[("sec-fetch-site", "same-site")]));
+    }
+
+    // covers: X5
+    #[test]
+    fn a_wrong_method_is_501_in_version_2_and_405_in_version_3() {
+        let status = |method, path| find(method, path).err().map(|it| it.status.as_u16());
+        assert_eq!(status("HEAD", "/2/info"), Some(501));
+        assert_eq!(status("PUT", "/3/nodes"), Some(405));
+        assert_eq!(status("GET", "/2/info/"), Some(404));
+    }
+}

@@ -1,0 +1,83 @@
+//! The gateway's own files: replaced atomically, and read again when they change.
+
+use std::fs::Permissions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use crate::{GatewayError, lock};
+
+/// Makes the directory, and prepares the process for secrets and for many connections.
+pub(crate) fn prepare(directory: &Path) -> Result<(), GatewayError> {
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
+    let raised = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
+    if let Err(error) = raised {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+    make_directory(directory, 0o700)
+}
+
+/// An existing directory keeps its mode.
+pub(crate) fn make_directory(directory: &Path, mode: u32) -> Result<(), GatewayError> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    directory
+        .parent()
+        .filter(|it| !it.as_os_str().is_empty())
+        .map_or(Ok(()), |parent| make_directory(parent, 0o755))?;
+    let made = std::fs::DirBuilder::new().mode(mode).create(directory);
+    made.and_then(|()| std::fs::set_permissions(directory, Permissions::from_mode(mode)))
+        .map_err(GatewayError::file(directory))
+}
+
+/// The file gets the owner of its directory, so that root can write what the gateway reads.
+pub(crate) fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(content)?;
+    file.as_file().set_permissions(Permissions::from_mode(mode))?;
+    if nix::unistd::geteuid().is_root() {
+        let owner = directory.metadata()?;
+        std::os::unix::fs::fchown(file.as_file(), Some(owner.uid()), Some(owner.gid()))?;
+    }
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+/// What changes when a file is written, replaced or given to another owner.
+type Version = Option<(u64, u64, i64, i64)>;
+
+/// What was made of a file. Each use checks the file, so a change counts from the next request.
+pub(crate) struct Watched<T> {
+    path: PathBuf,
+    known: Mutex<Option<(Version, Arc<T>)>>,
+}
+
+impl<T> Watched<T> {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, known: Mutex::new(None) }
+    }
+
+    /// `read` gets the path, the content, and what was made of the last version.
+    pub(crate) fn get(
+        &self,
+        read: impl FnOnce(&Path, io::Result<Vec<u8>>, Option<&T>) -> T,
+    ) -> Arc<T> {
+        let about = self.path.metadata().ok();
+        let version = about.map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+        let mut known = lock(&self.known);
+        if let Some((_, made)) = known.as_ref().filter(|(known, _)| *known == version) {
+            return Arc::clone(made);
+        }
+        let last = known.as_ref().map(|(_, made)| &**made);
+        let made = Arc::new(read(&self.path, std::fs::read(&self.path), last));
+        *known = Some((version, Arc::clone(&made)));
+        made
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads files of `/proc` into the data of Ganeti's collectors (row X184). No I/O.
+
+use serde_json::{Value, json};
+
+/// Codes of a status (row X183).
+pub(super) const GOOD: u8 = 0;
+const BEING_FIXED: u8 = 1;
+pub(super) const UNKNOWN: u8 = 2;
+pub(super) const BAD: u8 = 4;
+
+/// The worst code, and all messages.
+pub(super) fn status(parts: impl IntoIterator<Item = (u8, String)>) -> Value {
+    let (codes, texts): (Vec<u8>, Vec<String>) =
+        parts.into_iter().filter(|it| it.0 != GOOD).unzip();
+    json!({ "code": codes.into_iter().max().unwrap_or(GOOD), "message": texts.join("\n") })
+}
+
+pub(super) fn number_or_text(word: &str) -> Value {
+    word.parse::<i64>().map_or_else(|_| json!(word), Value::from)
+}
+
+/// The ticks for which each processor has been busy, from `/proc/stat`.
+pub(super) fn busy_ticks(stat: &str) -> Vec<u64> {
+    let lines = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu "));
+    let busy = |line: &str| {
+        let words = line.split_whitespace().enumerate();
+        // Not the name, idle and iowait; the time of guests is part of the user's.
+        let counted = words.filter(|(place, _)| [1, 2, 3, 6, 7, 8].contains(place));
+        counted.filter_map(|(_, word)| word.parse::<u64>().ok()).fold(0, u64::saturating_add)
+    };
+    lines.map(busy).collect()
+}
+
+pub(super) fn diskstats(text: &str) -> Value {
+    let keys = "major minor name readsNum mergedReads secRead timeRead writes mergedWrites \
+        secWritten timeWrite ios timeIO wIOmillis";
+    let device = |line: &str| {
+        Value::from_iter(keys.split(' ').zip(line.split_whitespace().map(number_or_text)))
+    };
+    text.lines().map(device).collect()
+}
+
+const INDICATORS: [(&str, &str); 13] = [
+    ("ns", "networkSend"),
+    ("nr", "networkReceive"),
+    ("dw", "diskWrite"),
+    ("dr", "diskRead"),
+    ("al", "activityLog"),
+    ("bm", "bitMap"),
+    ("lo", "localCount"),
+    ("pe", "pending"),
+    ("ua", "unacknowledged"),
+    ("ap", "applicationPending"),
+    ("ep", "epochs"),
+    ("wo", "writeOrder"),
+    ("oos", "outOfSync"),
+];
+
+/// The word after `key`, which may be joined to it.
+fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    text.split_once(key)?.1.split_whitespace().next()
+}
+
+fn sync_status(text: &str) -> Option<Value> {
+    let (percent, rest) = text.split_once("sync'ed:")?.1.split_once('%')?;
+    let (progress, unit) = after(rest, "(")?.split_once(')')?;
+    let speed = |key| after(rest, key)?.replace(',', "").parse::<u64>().ok();
+    let mut status = json!({
+        "percentage": percent.trim().parse::<f64>().ok()?,
+        "progress": progress,
+        "progressUnit": if unit == "M" { "MegaByte" } else { "KiloByte" },
+        "timeToFinish": after(rest, "finish:")?,
+        "speed": speed("speed:")?,
+        "speedUnit": "KiloByte/Second",
+    });
+    speed("want:").into_iter().for_each(|want| status["want"] = json!(want));
+    Some(status)
+}
+
+/// The lines of one device.
+fn device(minor: u32, text: &str, instance: Value) -> Value {
+    let mut all = json!({ "minor": minor, "connectionState": after(text, "cs:") });
+    let pair = |key| after(text, key).and_then(|it| it.split_once('/'));
+    let Some((roles, disks)) = pair("ro:").zip(pair("ds:")) else { return all };
+    let first = Vec::from_iter(text.lines().next().unwrap_or_default().split_whitespace().skip(4));
+    let indicator =
+        |(short, name)| Some((name, number_or_text(after(text, &format!(" {short}:"))?)));
+    let more = json!({
+        "localRole": roles.0, "remoteRole": roles.1, "localState": disks.0, "remoteState": disks.1,
+        "replicationProtocol": first.first().filter(|it| it.len() == 1).unwrap_or(&" "),
+        "ioFlags": first.last(),
+        "perfIndicators": Value::from_iter(INDICATORS.into_iter().filter_map(indicator)),
+        "instance": instance,
+    });
+    for (key, value) in more.as_object().into_iter().flatten() {
+        all[key] = value.clone();
+    }
+    sync_status(text).into_iter().for_each(|status| all["syncStatus"] = status);
+    all
+}
+
+fn trouble(device: &Value) -> (u8, String) {
+    let (minor, state) = (&device["minor"], device["connectionState"].as_str().unwrap_or_default());
+    let has_failed = matches!(device["localState"].as_str(), Some("Diskless" | "Failed"));
+    match state {
+        _ if has_failed => (BAD, format!("{minor}: its storage has failed")),
+        "StandAlone" | "Disconnecting" | "TearDown" => (BAD, format!("{minor}: not replicated")),
+        "Unconnected" | "Timeout" | "BrokenPipe" | "NetworkFailure" | "ProtocolError"
+        | "WFConnection" | "WFReportParams" => (BEING_FIXED, format!("{minor}: reconnecting")),
+        _ => (GOOD, String::new()),
+    }
+}
+
+/// From `/proc/drbd`, which is empty without the module.
+pub(super) fn drbd(text: &str, instance_of: impl Fn(u32) -> Value) -> Value {
+    let mut blocks: Vec<(u32, String)> = Vec::new();
+    for line in text.lines() {
+        match line.split_once(": cs:").and_then(|(minor, _)| minor.trim().parse().ok()) {
+            Some(minor) => blocks.push((minor, line.to_owned())),
+            None => blocks.last_mut().into_iter().for_each(|it| it.1 += &format!("\n{line}")),
+        }
+    }
+    let devices = Vec::from_iter(
+        blocks.iter().map(|(minor, text)| device(*minor, text, instance_of(*minor))),
+    );
+    let part = |key| after(text, key).map(|it| it.split(['/', ')']).next().unwrap_or_default());
+    let keys = [
+        ("version", "version:"),
+        ("api", "api:"),
+        ("proto", "proto:"),
+        ("srcversion", "srcversion:"),
+        ("gitHash", "GIT-hash:"),
+    ];
+    let version =
+        Value::from_iter(keys.into_iter().filter_map(|(name, key)| Some((name, part(key)?))));
+    let is_9 = part("version:").is_some_and(|it| it.starts_with('9'));
+    let unlisted =
+        is_9.then(|| (UNKNOWN, "DRBD 9 lists no devices; see `gnt-cluster verify`".into()));
+    let status = status(devices.iter().map(trouble).chain(unlisted));
+    json!({ "versionInfo": version, "deviceInfos": devices, "status": status })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DRBD: &str = "version: 8.4.11 (api:1/proto:86-101)\nsrcversion: 19D914EA \n \
+        0: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----\n    \
+        ns:10 nr:0 dw:0 dr:12 al:8 bm:0 lo:0 pe:1 ua:0 ap:0 ep:1 wo:f oos:4096\n\t\
+        [===>....] sync'ed: 25.0% (4096/8192)K\n\tfinish: 0:00:02 speed: 1,024 (1,024) K/sec\n \
+        1: cs:Unconfigured\n\n 7: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C r-----";
+
+    // covers: X183 X184
+    #[test]
+    fn each_device_of_drbd_is_read_and_the_worst_gives_the_status() {
+        let report = drbd(DRBD, |minor| json!(format!("web{minor}")));
+        let first = &report["deviceInfos"][0];
+        assert_eq!(report["versionInfo"]["proto"], "86-101");
+        assert_eq!(
+            (&first["remoteState"], &first["instance"]),
+            (&json!("Inconsistent"), &json!("web0"))
+        );
+        assert_eq!(
+            (&first["replicationProtocol"], &first["ioFlags"]),
+            (&json!("C"), &json!("r-----"))
+        );
+        assert_eq!(first["perfIndicators"]["outOfSync"], 4096);
+        assert_eq!(first["syncStatus"]["speed"], 1024);
+        assert_eq!(
+            report["deviceInfos"][1],
+            json!({ "minor": 1, "connectionState": "Unconfigured" })
+        );
+        assert_eq!(report["status"], json!({ "code": 1, "message": "7: reconnecting" }));
+    }
+
+    #[test]
+    fn any_text_is_read_without_a_panic() {
+        bolero::check!().with_type::<String>().for_each(|text| {
+            drop((
+                drbd(&format!(" 0: cs:{text}"), |_| Value::Null),
+                diskstats(text),
+                busy_ticks(text),
+            ));
+        });
+    }
+}

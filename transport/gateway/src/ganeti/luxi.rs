@@ -1,0 +1,300 @@
+//! LUXI, the protocol of Ganeti's own commands, on a Unix socket (rows X40 to X47).
+//!
+//! Whoever can open the socket may do everything, as in Ganeti. Changes are in the audit log.
+
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_client::Client;
+use gantry_model::ids::JobId;
+use gantry_model::in_ganeti;
+use gantry_model::messages::{ChangeQueue, NewJob, USER_SOURCE, WAIT_MAX};
+use gantry_model::opcodes::OpRequest;
+use gantry_model::query::{Resource, Table};
+use gantry_model::units::Millis;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+
+use crate::answer::{Outcome, Refusal};
+use crate::tables::{self, items, text};
+use crate::{Gateway, GatewayError, files};
+
+/// Ends each message.
+const END: u8 = 3;
+
+/// Holds some thousand jobs.
+const MESSAGE_BYTES_MAX: u64 = 16 << 20;
+
+/// Each is one command. More wait until one ends.
+const CONNECTIONS_MAX: usize = 256;
+
+/// A command may wait this long for its user between two messages.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Its members may do everything anyway, so a socket of this group is opened to them.
+const ADMIN_GROUP: &str = "gantry-admin";
+
+struct Request<'a> {
+    gateway: &'a Gateway,
+    client: Client,
+    user: &'a str,
+    method: &'a str,
+    args: &'a Value,
+}
+
+fn rows(table: Table) -> Outcome<Value> {
+    if !table.unknown_fields.is_empty() {
+        let fields = table.unknown_fields.join(", ");
+        return Err(Refusal::bad(format!("Unknown output fields selected: {fields}")));
+    }
+    let row = |row: Vec<_>| {
+        let cells = row.into_iter().zip(&table.fields);
+        Value::from_iter(cells.map(|(cell, field)| in_ganeti::value(cell, field.kind)))
+    };
+    Ok(table.rows.into_iter().map(row).collect())
+}
+
+impl Request<'_> {
+    fn arg<T: DeserializeOwned>(&self, place: usize) -> Outcome<T> {
+        let wrong = |why| Refusal::bad(format!("argument {place} of {}: {why}", self.method));
+        T::deserialize(&self.args[place]).map_err(wrong)
+    }
+
+    fn texts(&self, place: usize) -> Vec<String> {
+        items(&self.args[place]).iter().map(text).collect()
+    }
+
+    /// Ganeti's commands send the number as text, too.
+    fn job(&self) -> Outcome<JobId> {
+        text(&self.args[0]).parse().map_err(|_| Refusal::bad("that is not the number of a job"))
+    }
+
+    async fn list(&self, resource: Resource) -> Outcome<Value> {
+        if self.args[2] == true {
+            return Err(Refusal::bad("Sync queries are not allowed"));
+        }
+        let asked = tables::question(resource, &self.texts(1), self.texts(0), None);
+        rows(tables::table(&self.client, &asked).await?)
+    }
+
+    async fn tags(&self) -> Outcome<Value> {
+        let (kind, name) = (text(&self.args[0]).replace("nodegroup", "group"), text(&self.args[1]));
+        let resource = Resource::from_word(&kind).ok_or_else(|| Refusal::bad("unknown kind"))?;
+        let names = Vec::from_iter((resource != Resource::Cluster).then_some(name));
+        Ok(rows(self.client.query(resource, &["tags"], &names).await?)?[0][0].clone())
+    }
+
+    /// Row X44.
+    async fn settings(&self) -> Outcome<Value> {
+        let info = self.client.cluster().await?;
+        let (mut all, set) =
+            (in_ganeti::cluster(&info.cluster, &info.master), &info.cluster.settings);
+        let pause = set.watcher_pause.and_then(|it| it.in_force_until(crate::now()));
+        (all["cluster_name"], all["master_node"]) = (all["name"].clone(), all["master"].clone());
+        (all["drain_flag"], all["watcher_pause"]) =
+            (json!(set.queue_drained), json!(pause.map(in_ganeti::seconds)));
+        Ok(self.texts(0).iter().map(|name| all[name].clone()).collect())
+    }
+
+    async fn wait(&self) -> Outcome<Value> {
+        let time = Duration::from_secs(self.arg::<f64>(4)? as u64).min(WAIT_MAX);
+        let known = (&self.args[2], self.arg::<Option<u64>>(3)?.unwrap_or_default());
+        match tables::wait_for_job(&self.client, (self.job()?, &self.texts(1)), known, time).await {
+            Err(refusal) if refusal.code == "unknown_entity" => Ok(Value::Null),
+            change => Ok(change?.map_or(json!("nochange"), Value::from)),
+        }
+    }
+
+    async fn read(&self) -> Option<Outcome<Value>> {
+        let (client, what) = (&self.client, text(&self.args[0]));
+        let query = async {
+            tables::query(client, &what, self.texts(1), tables::filter(&self.args[2])?).await
+        };
+        let cluster = async {
+            Ok(client.cluster().await.map(|it| in_ganeti::cluster(&it.cluster, &it.master))?)
+        };
+        let of_exports = ["node", "export"].map(str::to_owned);
+        Some(match self.method {
+            "Query" => query.await,
+            "QueryFields" => tables::fields(client, &what, self.texts(1)).await,
+            "QueryInstances" => self.list(Resource::Instance).await,
+            "QueryNodes" => self.list(Resource::Node).await,
+            "QueryGroups" => self.list(Resource::Group).await,
+            "QueryNetworks" => self.list(Resource::Network).await,
+            "QueryJobs" => self.list(Resource::Job).await,
+            "QueryFilters" => self.list(Resource::Filter).await,
+            "QueryExports" => {
+                tables::exports(client, &of_exports, self.texts(0)).await.and_then(rows)
+            }
+            "QueryConfigValues" => self.settings().await,
+            "QueryClusterInfo" => cluster.await,
+            "QueryTags" => self.tags().await,
+            "WaitForJobChange" => self.wait().await,
+            _ => return None,
+        })
+    }
+
+    fn job_of(&self, ops: &Value) -> Outcome<NewJob> {
+        let op = |op: &Value| {
+            let mut op = crate::submit::read(crate::submit::fields_of(op)?)?;
+            op.common.reason.retain(|entry| entry.source != USER_SOURCE);
+            op.common.reason.push(crate::submit::reason(USER_SOURCE, self.user));
+            Ok(op)
+        };
+        Ok(NewJob { ops: items(ops).iter().map(op).collect::<Outcome<_>>()? })
+    }
+
+    async fn audited(
+        &self,
+        what: Value,
+        change: impl Future<Output = Outcome<Value>>,
+    ) -> Outcome<Value> {
+        let trace = self.client.trace().0.simple().to_string();
+        let request = format!("LUXI {}", self.method);
+        let entry = json!({ "user": self.user, "request": request, "trace": trace });
+        self.gateway.audit.around(entry, what, change).await
+    }
+
+    async fn submit(&self) -> Outcome<Value> {
+        // The only argument is the job, or the list of jobs.
+        let (is_many, given) = (self.method == "SubmitManyJobs", &self.args[0]);
+        let jobs = if is_many { items(given) } else { std::slice::from_ref(given) };
+        let jobs = jobs.iter().map(|ops| self.job_of(ops)).collect::<Outcome<Vec<_>>>()?;
+        let what = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
+        let submitting = async {
+            let mut answers = self.client.submit(jobs).await?.into_iter();
+            if !is_many {
+                return Ok(json!(answers.next().transpose()?));
+            }
+            Ok(answers
+                .map(|it| {
+                    it.map_or_else(|it| json!([false, it.one_line()]), |job| json!([true, job]))
+                })
+                .collect())
+        };
+        self.audited(what, submitting).await
+    }
+
+    async fn change(&self) -> Outcome<Value> {
+        let client = &self.client;
+        let queue =
+            async |change, answer| Ok(client.change_queue(&change).await.map(|()| answer)?);
+        match self.method {
+            "CancelJob" => {
+                let (job, kill) = (self.job()?, self.args[1] == true);
+                let canceled = client.cancel_job(job, kill).await?;
+                Ok(json!([canceled.is_success(), canceled.text(job)]))
+            }
+            "ChangeJobPriority" => {
+                let changed = client.change_job_priority(self.job()?, self.arg(1)?).await?;
+                Ok(json!([changed.is_success(), changed.text(self.job()?)]))
+            }
+            "ArchiveJob" => {
+                Ok(json!(client.archive(vec![self.job()?]).await?.iter().all(Result::is_ok)))
+            }
+            "AutoArchiveJobs" => {
+                let age = Some(self.arg::<f64>(0)?).filter(|age| *age >= 0.0);
+                let done = client.auto_archive(age.map(|it| Millis((it * 1e3) as u64))).await?;
+                Ok(json!([done.archived, done.left]))
+            }
+            "SetDrainFlag" => queue(ChangeQueue::Drain(self.arg(0)?), json!(true)).await,
+            "SetWatcherPause" => {
+                let now_ms = crate::now().0 / 1_000;
+                let pause = |until: f64| Millis(((until * 1e3) as u64).saturating_sub(now_ms));
+                let until = client.pause_watcher(self.arg::<Option<f64>>(0)?.map(pause)).await?;
+                Ok(json!(until.map(in_ganeti::seconds)))
+            }
+            "ReplaceFilter" => {
+                let parts = [1, 2, 3, 4].map(|place| &self.args[place]);
+                let (uuid, change) = tables::job_filter(self.args[0].as_str(), parts, self.user)?;
+                queue(change, json!(uuid)).await
+            }
+            _ => queue(ChangeQueue::RemoveFilter(self.arg(0)?), Value::Null).await,
+        }
+    }
+
+    async fn answer(&self) -> Outcome<Value> {
+        match self.method {
+            "SubmitJob" | "SubmitJobToDrainedQueue" | "SubmitManyJobs" => self.submit().await,
+            "CancelJob" | "ChangeJobPriority" | "ArchiveJob" | "AutoArchiveJobs"
+            | "SetDrainFlag" | "SetWatcherPause" | "ReplaceFilter" | "DeleteFilter" => {
+                self.audited(self.args.clone(), self.change()).await
+            }
+            method => self
+                .read()
+                .await
+                .unwrap_or_else(|| Err(Refusal::bad(format!("unknown method {method:?}")))),
+        }
+    }
+}
+
+/// As an exception of Ganeti's.
+fn exception(Refusal { status, code, text }: Refusal) -> Value {
+    match code {
+        "queue_drained" => json!(["JobQueueDrainError", [text]]),
+        "queue_full" => json!(["JobQueueFull", [text]]),
+        _ if status.is_client_error() => json!(["OpPrereqError", [text, code]]),
+        _ => json!(["GenericError", [text]]),
+    }
+}
+
+async fn serve(gateway: &Gateway, stream: UnixStream) -> std::io::Result<()> {
+    let uid = nix::unistd::Uid::from_raw(stream.peer_cred()?.uid());
+    let account = tokio::task::spawn_blocking(move || nix::unistd::User::from_uid(uid)).await?;
+    let user = account.ok().flatten().map_or(uid.to_string(), |it| it.name);
+    let mut stream = BufReader::new(stream);
+    loop {
+        let (mut message, mut limited) = (Vec::new(), (&mut stream).take(MESSAGE_BYTES_MAX));
+        tokio::time::timeout(IDLE_MAX, limited.read_until(END, &mut message)).await??;
+        if message.pop() != Some(END) {
+            return Ok(());
+        }
+        let message: Value = serde_json::from_slice(&message).unwrap_or_default();
+        let client = gateway.client.clone().with_request_ids(Arc::new(uuid::Uuid::new_v4));
+        let (method, args) = (message["method"].as_str().unwrap_or_default(), &message["args"]);
+        let answer = Request { gateway, client, user: &user, method, args }.answer().await;
+        let answer =
+            json!({ "success": answer.is_ok(), "result": answer.unwrap_or_else(exception) });
+        let writing = [answer.to_string().as_bytes(), &[END]].concat();
+        tokio::time::timeout(IDLE_MAX, stream.write_all(&writing)).await??;
+    }
+}
+
+/// Listens; the result answers.
+pub(crate) fn start(
+    gateway: &Arc<Gateway>,
+    path: &Path,
+) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
+    path.parent().map_or(Ok(()), |directory| files::make_directory(directory, 0o755))?;
+    let is_socket = path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket());
+    if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
+        std::fs::remove_file(path).map_err(GatewayError::file(path))?;
+    }
+    let listener = UnixListener::bind(path).map_err(GatewayError::file(path))?;
+    let admins = nix::unistd::Group::from_name(ADMIN_GROUP).ok().flatten();
+    let is_shared = admins.is_some_and(|it| nix::unistd::chown(path, None, Some(it.gid)).is_ok());
+    let mode = std::fs::Permissions::from_mode(if is_shared { 0o660 } else { 0o600 });
+    std::fs::set_permissions(path, mode).map_err(GatewayError::file(path))?;
+    tracing::info!("serving LUXI at {}", path.display());
+    let (gateway, places) = (Arc::clone(gateway), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    Ok(async move {
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let Ok((stream, _)) = listener.accept().await else {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            let gateway = gateway.clone();
+            tokio::spawn(async move {
+                if let Err(error) = serve(&gateway, stream).await {
+                    tracing::debug!(%error, "a LUXI connection has ended");
+                }
+                drop(place);
+            });
+        }
+    })
+}

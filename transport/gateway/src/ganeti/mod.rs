@@ -1,0 +1,103 @@
+//! Ganeti's services beside the remote API, for the programs that were written for them.
+
+pub(crate) mod confd;
+mod kernel;
+pub(crate) mod luxi;
+pub(crate) mod mond;
+pub(crate) mod ssconf;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use gantry_client::Client;
+use gantry_model::in_ganeti;
+use gantry_model::messages::ClusterInfo;
+use gantry_model::query::Resource;
+use serde_json::{Value, json};
+
+use crate::Gateway;
+use crate::answer::Outcome;
+use crate::tables::{self, text};
+
+/// The cluster and its nodes. Instances are asked for when they are needed.
+pub(crate) struct Configuration {
+    info: ClusterInfo,
+    /// As `/2/info` has it, with `master_ip`.
+    cluster: Value,
+    nodes: Vec<Value>,
+}
+
+const NODE_FIELDS: &str = "name uuid pip sip master master_candidate master_capable vm_capable \
+    offline drained powered group.uuid custom_ndparams ndp/ssh_port serial_no ctime mtime tags";
+
+async fn rows(
+    client: &Client,
+    resource: Resource,
+    fields: &str,
+    filter: Option<gantry_model::query::Filter>,
+) -> Outcome<Vec<Value>> {
+    let fields = Vec::from_iter(fields.split_whitespace());
+    let table = client.table(&tables::question(resource, &fields, Vec::new(), filter)).await?;
+    Ok(tables::objects(table).collect())
+}
+
+/// A node may be known by a host name, where Ganeti always has an address.
+async fn resolve(host: String) -> String {
+    if host.parse::<IpAddr>().is_ok() {
+        return host;
+    }
+    let found = tokio::net::lookup_host((&*host, 0))
+        .await
+        .ok()
+        .and_then(|it| it.min_by_key(|it| it.is_ipv6()));
+    found.map_or(host.clone(), |found| found.ip().to_string())
+}
+
+impl Configuration {
+    async fn read(client: &Client) -> Outcome<Arc<Self>> {
+        let info = client.cluster().await?;
+        let mut nodes = rows(client, Resource::Node, NODE_FIELDS, None).await?;
+        let mut addresses = BTreeMap::new();
+        for node in &mut nodes {
+            for key in ["pip", "sip"] {
+                let host = text(&node[key]);
+                if !addresses.contains_key(&host) {
+                    addresses.insert(host.clone(), resolve(host.clone()).await);
+                }
+                node[key] = json!(addresses[&host]);
+            }
+        }
+        let mut cluster = in_ganeti::cluster(&info.cluster, &info.master);
+        let master_ip = info.cluster.settings.master_ip.map(|ip| json!(ip));
+        let of_master = || nodes.iter().find(|it| it["master"] == true).map(|it| it["pip"].clone());
+        cluster["master_ip"] = master_ip.or_else(of_master).unwrap_or_default();
+        Ok(Arc::new(Self { info, cluster, nodes }))
+    }
+
+    async fn current(gateway: &Gateway) -> Outcome<Arc<Self>> {
+        gateway.caches.configuration.current(&gateway.client, Self::read(&gateway.client)).await
+    }
+}
+
+/// The DRBD devices of a node (row X178): node, minor, instance, disk, role, and the other node.
+async fn drbd_minors(client: &Client, node: &str) -> Outcome<Vec<Value>> {
+    let filter = json!([
+        "&",
+        ["==", "disk_template", "drbd"],
+        ["|", ["==", "pnode", node], ["=[]", "snodes", node]]
+    ]);
+    let fields = "name pnode snodes disk.logical_ids";
+    let mut all = Vec::new();
+    for it in rows(client, Resource::Instance, fields, tables::filter(&filter)?).await? {
+        let (role, peer) = match it["pnode"] == node {
+            true => ("primary", &it["snodes"][0]),
+            false => ("secondary", &it["pnode"]),
+        };
+        for (index, id) in tables::items(&it["disk.logical_ids"]).iter().enumerate() {
+            let minor = text(&id[5]).parse::<u32>().ok();
+            all.push(json!([node, minor, it["name"], format!("disk/{index}"), role, peer]));
+        }
+    }
+    Ok(all)
+}

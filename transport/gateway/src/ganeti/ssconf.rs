@@ -1,0 +1,143 @@
+//! The files `ssconf_*`, from which scripts on a node read the configuration (row X190).
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_model::params::HypervisorKind;
+use gantry_model::query::Resource;
+use serde_json::Value;
+
+use super::{Configuration, rows};
+use crate::answer::{Outcome, Refusal};
+use crate::tables::{items, text};
+use crate::{Gateway, GatewayError, files};
+
+/// Each look is a small question to the master, from every node. Higher makes the files late.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// While jobs run, the configuration is read this much less often than reading it takes.
+const PAUSE_FACTOR: u32 = 100;
+
+type Files = BTreeMap<String, Vec<String>>;
+
+/// As Python writes it.
+fn word(value: &Value) -> String {
+    match value {
+        Value::Bool(is) => (if *is { "True" } else { "False" }).to_owned(),
+        other => text(other),
+    }
+}
+
+fn files(
+    Configuration { info, cluster, nodes }: &Configuration,
+    instances: &[Value],
+    networks: &[Value],
+) -> Files {
+    let one = |key: &str| vec![word(&cluster[key])];
+    let list = |key: &str| items(&cluster[key]).iter().map(word).collect();
+    let those = |flag: &str, value: bool, key: &str| {
+        nodes.iter().filter(|it| it[flag] == value).map(|it| word(&it[key])).collect()
+    };
+    let pairs = |all: &[Value], [first, between, second]: [&str; 3]| {
+        all.iter().map(|it| [word(&it[first]), word(&it[second])].join(between)).collect()
+    };
+    let names = |all: &[Value]| all.iter().map(|it| word(&it["name"])).collect();
+    let range = |(first, last): &(u32, u32)| match first == last {
+        true => first.to_string(),
+        false => format!("{first}-{last}"),
+    };
+    let family = if cluster["primary_ip_version"] == 6 { "10" } else { "2" };
+    let all: [(&str, Vec<String>); 21] = [
+        ("cluster_name", one("name")),
+        ("cluster_tags", list("tags")),
+        ("master_candidates", those("master_candidate", true, "name")),
+        ("master_candidates_ips", those("master_candidate", true, "pip")),
+        // Only Ganeti's node daemon reads the digests.
+        ("master_candidates_certs", Vec::new()),
+        ("master_node", one("master")),
+        ("node_list", names(nodes)),
+        ("node_primary_ips", pairs(nodes, ["name", " ", "pip"])),
+        ("node_secondary_ips", pairs(nodes, ["name", " ", "sip"])),
+        ("node_vm_capable", pairs(nodes, ["name", "=", "vm_capable"])),
+        ("offline_nodes", those("offline", true, "name")),
+        ("online_nodes", those("offline", false, "name")),
+        ("primary_ip_family", vec![family.to_owned()]),
+        ("instance_list", names(instances)),
+        ("release_version", one("software_version")),
+        ("hypervisor_list", list("enabled_hypervisors")),
+        ("uid_pool", info.cluster.settings.uid_pool.iter().map(range).collect()),
+        ("nodegroups", info.groups.iter().map(|it| format!("{} {}", it.uuid, it.name)).collect()),
+        ("networks", pairs(networks, ["uuid", " ", "name"])),
+        ("ssh_ports", pairs(nodes, ["name", "=", "ndp/ssh_port"])),
+        ("enabled_user_shutdown", one("enabled_user_shutdown")),
+    ];
+    let same = "file_storage_dir shared_file_storage_dir gluster_storage_dir master_ip \
+        master_netdev master_netmask maintain_node_health";
+    let of_hypervisor = |kind: HypervisorKind| {
+        let values = info.cluster.hvparams.values(kind).into_iter();
+        let lines = values.map(|(name, value)| format!("{name}={}", value.to_text()));
+        (format!("hvparams_{kind}"), lines.collect())
+    };
+    let named = all.into_iter().chain(same.split(' ').map(|key| (key, one(key))));
+    let named = named.map(|(name, lines)| (name.to_owned(), lines));
+    named.chain(HypervisorKind::ALL.map(of_hypervisor)).collect()
+}
+
+async fn read(gateway: &Gateway) -> Outcome<Files> {
+    let (configuration, client) = (Configuration::current(gateway).await?, &gateway.client);
+    let instances = rows(client, Resource::Instance, "name", None).await?;
+    let networks = rows(client, Resource::Network, "name uuid", None).await?;
+    Ok(files(&configuration, &instances, &networks))
+}
+
+/// Replaces those that differ, whether the cluster or the file has changed (row S169).
+async fn write(directory: PathBuf, files: Arc<Files>) -> std::io::Result<()> {
+    let writing = move || {
+        files.iter().try_for_each(|(name, lines)| {
+            let path = directory.join(format!("ssconf_{name}"));
+            let lines = lines.iter().filter(|line| !line.is_empty());
+            let content: String = lines.map(|line| format!("{line}\n")).collect();
+            match std::fs::read(&path).is_ok_and(|old| old == content.as_bytes()) {
+                true => Ok(()),
+                false => files::replace(&path, content.as_bytes(), 0o444),
+            }
+        })
+    };
+    tokio::task::spawn_blocking(writing).await?
+}
+
+/// Writes the files; the result keeps them up to date.
+pub(crate) async fn start(
+    gateway: &Arc<Gateway>,
+    directory: &Path,
+) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
+    if directory.join("config.data").exists() {
+        let text =
+            format!("{} belongs to a Ganeti cluster, whose files must stay", directory.display());
+        return Err(GatewayError::Input(text));
+    }
+    files::make_directory(directory, 0o755)?;
+    let mut stamp = gateway.client.stamp().await?;
+    let mut files = Arc::new(read(gateway).await.map_err(|it| GatewayError::Input(it.text))?);
+    write(directory.to_owned(), files.clone()).await.map_err(GatewayError::file(directory))?;
+    let (gateway, directory, mut pause) = (Arc::clone(gateway), directory.to_owned(), LOOK_EVERY);
+    Ok(async move {
+        loop {
+            tokio::time::sleep(pause).await;
+            let began = tokio::time::Instant::now();
+            let updating = async {
+                let now = gateway.client.stamp().await?;
+                if now.revision != stamp.revision {
+                    (files, stamp) = (Arc::new(read(&gateway).await?), now);
+                }
+                write(directory.clone(), files.clone()).await.map_err(Refusal::internal)
+            };
+            if let Err(refusal) = updating.await {
+                tracing::warn!(why = refusal.text, "the ssconf files may be out of date");
+            }
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(LOOK_EVERY, 10 * LOOK_EVERY);
+        }
+    })
+}

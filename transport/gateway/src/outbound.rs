@@ -1,0 +1,31 @@
+//! Requests to other servers: the provider of logins, and the collector of traces.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ureq::Agent;
+use ureq::tls::{PemItem, RootCerts, TlsConfig};
+
+/// Where Debian and Red Hat keep the authorities that they trust.
+const AUTHORITIES: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// Lower fails logins at a slow provider; higher keeps users waiting for one that is down.
+const TIME: Duration = Duration::from_secs(10);
+
+/// Trusts the system's authorities, or those in `SSL_CERT_FILE`. It blocks, and follows no
+/// redirects, which could carry a secret elsewhere.
+pub(crate) fn agent() -> Agent {
+    let own = std::env::var("SSL_CERT_FILE").ok();
+    let mut files = own.as_deref().into_iter().chain(AUTHORITIES);
+    let pem = files.find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
+    let roots = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
+        Ok(PemItem::Certificate(certificate)) => Some(certificate),
+        _ => None,
+    });
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .root_certs(RootCerts::from(roots));
+    let config = Agent::config_builder().tls_config(tls.build()).timeout_global(Some(TIME));
+    config.http_status_as_error(false).max_redirects(0).build().into()
+}

@@ -1,0 +1,257 @@
+//! The table of all requests: what each needs, what it takes, what it does, and its documentation.
+//!
+//! A request that submits one opcode is a row and nothing else: the parameters of its path have
+//! the names of the opcode's fields, and its body has the other fields.
+
+mod v2;
+mod v3;
+
+use std::sync::LazyLock;
+
+use futures_util::future::BoxFuture;
+use serde_json::{Map, Value};
+
+use crate::access::rights::Level;
+use crate::answer::Outcome;
+use crate::call::Call;
+use crate::v3::shapes::Shape;
+
+pub(crate) static ROUTES: LazyLock<Vec<Route>> =
+    LazyLock::new(|| [v2::ALL, v3::ALL].into_iter().flatten().flat_map(|rows| rows()).collect());
+
+/// Who may send a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Anyone: it is how one logs in.
+    Nothing,
+    /// Any user. The answer has only what that user may see.
+    Login,
+    /// This level for the whole cluster.
+    Cluster(Level),
+    /// This level for the instance in the path.
+    Instance(Level),
+}
+
+/// What a query argument is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// 0 or 1; in version 3 also `false` or `true`.
+    Flag,
+    Number,
+    Text,
+    /// Text that may be given several times.
+    Texts,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Argument {
+    pub(crate) name: &'static str,
+    pub(crate) kind: Kind,
+    /// The field of the opcode that it sets, if any.
+    pub(crate) field: Option<&'static str>,
+    pub(crate) doc: &'static str,
+}
+
+const fn argument(name: &'static str, kind: Kind, doc: &'static str) -> Argument {
+    Argument { name, kind, field: None, doc }
+}
+
+impl Argument {
+    const fn sets(self, field: &'static str) -> Self {
+        Self { field: Some(field), ..self }
+    }
+}
+
+const REASON: Argument = argument("reason", Kind::Text, "Why; it is recorded with the job.");
+
+pub(crate) type Fields = Map<String, Value>;
+
+/// How a request becomes an opcode.
+#[derive(Default)]
+pub(crate) struct JobForm {
+    pub(crate) op_id: &'static str,
+    /// Other names that the body and the path may use for fields.
+    pub(crate) renames: &'static [(&'static str, &'static str)],
+    /// Fields with a fixed text.
+    pub(crate) constants: &'static [(&'static str, &'static str)],
+    /// Ganeti ignores the body of some requests, and clients send odd things there.
+    pub(crate) ignores_body: bool,
+    /// The last word on the fields.
+    pub(crate) adjust: Option<fn(&Call, &mut Fields) -> Outcome<()>>,
+}
+
+pub(crate) enum Action {
+    Job(JobForm),
+    Handle(Box<dyn Fn(Call) -> BoxFuture<'static, Outcome> + Send + Sync>),
+}
+
+pub(crate) struct Route {
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) need: Need,
+    pub(crate) arguments: Vec<Argument>,
+    pub(crate) body: Option<Shape>,
+    pub(crate) answer: Shape,
+    pub(crate) action: Action,
+}
+
+/// `"GET /path"`, handled by a function.
+fn row<F: Future<Output = Outcome> + Send + 'static>(
+    request: &'static str,
+    need: Need,
+    summary: &'static str,
+    handle: fn(Call) -> F,
+) -> Route {
+    Route::new(request, need, summary, Action::Handle(Box::new(move |it| Box::pin(handle(it)))))
+}
+
+/// `"PUT /path"`, which submits an opcode and needs the right to write.
+fn job(request: &'static str, op_id: &'static str, summary: &'static str) -> Route {
+    let action = Action::Job(JobForm { op_id, ..JobForm::default() });
+    let route = Route::new(request, Need::Cluster(Level::Write), summary, action);
+    match route.is_version_3() {
+        true => route.with(&[REASON, v3::PLAN]).answers(Shape::Submitted),
+        false => route.with(&[REASON]),
+    }
+}
+
+impl Route {
+    fn new(request: &'static str, need: Need, summary: &'static str, action: Action) -> Self {
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let (arguments, body, answer) = (Vec::new(), None, Shape::Any);
+        Self { method, path, summary, need, arguments, body, answer, action }
+    }
+
+    pub(crate) fn is_version_3(&self) -> bool {
+        is_version_3(self.path)
+    }
+
+    fn with(mut self, arguments: &[Argument]) -> Self {
+        self.arguments.extend_from_slice(arguments);
+        self
+    }
+
+    fn needs(self, need: Need) -> Self {
+        Self { need, ..self }
+    }
+
+    fn takes(self, body: Shape) -> Self {
+        Self { body: Some(body), ..self }
+    }
+
+    fn answers(self, answer: Shape) -> Self {
+        Self { answer, ..self }
+    }
+
+    fn form(mut self, change: impl FnOnce(&mut JobForm)) -> Self {
+        let Action::Job(form) = &mut self.action else { unreachable!("{} is no job", self.path) };
+        change(form);
+        self
+    }
+
+    fn renaming(self, renames: &'static [(&'static str, &'static str)]) -> Self {
+        self.form(|form| form.renames = renames)
+    }
+
+    fn setting(self, constants: &'static [(&'static str, &'static str)]) -> Self {
+        self.form(|form| form.constants = constants)
+    }
+
+    fn without_body(self) -> Self {
+        self.form(|form| form.ignores_body = true)
+    }
+
+    fn adjusted(self, adjust: fn(&Call, &mut Fields) -> Outcome<()>) -> Self {
+        self.form(|form| form.adjust = Some(adjust))
+    }
+
+    /// The names of the parameters in its path.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static str> {
+        self.path.split('/').filter_map(parameter)
+    }
+
+    /// The parameters, if this is its path.
+    pub(crate) fn read(&self, path: &str) -> Option<Vec<(&'static str, String)>> {
+        let (mut given, mut found) = (path.split('/'), Vec::new());
+        for own in self.path.split('/') {
+            let part = given.next()?;
+            match parameter(own).filter(|_| !part.is_empty()) {
+                Some(name) => {
+                    let text = percent_encoding::percent_decode_str(part).decode_utf8().ok()?;
+                    found.push((name, text.into_owned()));
+                }
+                None if own == part => {}
+                None => return None,
+            }
+        }
+        given.next().is_none().then_some(found)
+    }
+}
+
+fn parameter(part: &'static str) -> Option<&'static str> {
+    part.strip_prefix('{')?.strip_suffix('}')
+}
+
+pub(crate) fn is_version_3(path: &str) -> bool {
+    path.starts_with("/3/") || path == "/metrics"
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_model::opcodes::OpCode;
+
+    use super::*;
+
+    fn request(route: &Route) -> String {
+        format!("{} {}", route.method, route.path)
+    }
+
+    #[test]
+    fn no_request_matches_two_routes() {
+        for route in ROUTES.iter() {
+            let same = |it: &&Route| it.method == route.method && it.read(route.path).is_some();
+            assert_eq!(ROUTES.iter().filter(same).count(), 1, "{}", request(route));
+        }
+    }
+
+    #[test]
+    fn each_job_names_an_opcode_and_each_instance_right_an_instance() {
+        for route in ROUTES.iter() {
+            if let Action::Job(form) = &route.action {
+                assert!(OpCode::ALL.iter().any(|it| it.0 == form.op_id), "{}", form.op_id);
+            }
+            let has_instance = route.parameters().any(|it| it == "instance_name");
+            assert!(has_instance || !matches!(route.need, Need::Instance(_)), "{}", route.path);
+        }
+    }
+
+    /// A new row that changes something with fewer rights must be added here, on purpose.
+    // covers: X2
+    #[test]
+    fn only_these_requests_are_no_get_and_need_less_than_write() {
+        let is_open = |it: &&Route| it.method != "GET" && it.need != Need::Cluster(Level::Write);
+        let open = ROUTES.iter().filter(is_open).map(|it| format!("{} {:?}", request(it), it.need));
+        let expected = [
+            "POST /2/instances/{instance_name}/reboot Instance(Operate)",
+            "PUT /2/instances/{instance_name}/startup Instance(Operate)",
+            "PUT /2/instances/{instance_name}/shutdown Instance(Operate)",
+            "PUT /2/query/{resource} Cluster(Read)",
+            "POST /3/session Nothing",
+            "DELETE /3/session Nothing",
+            "POST /3/instances/{instance_name}/start Instance(Operate)",
+            "POST /3/instances/{instance_name}/stop Instance(Operate)",
+            "POST /3/instances/{instance_name}/reboot Instance(Operate)",
+        ];
+        assert_eq!(Vec::from_iter(open), expected);
+    }
+
+    #[test]
+    fn a_path_matches_whole_and_its_parameters_are_decoded() {
+        let route = ROUTES.iter().find(|it| it.path == "/2/nodes/{node_name}").expect("there");
+        assert_eq!(route.read("/2/nodes/a%2Eb"), Some(vec![("node_name", "a.b".to_owned())]));
+        for other in ["/2/nodes/", "/2/nodes/a/", "/2/nodes", "//2/nodes/a", "/2/nodes/%ff"] {
+            assert_eq!(route.read(other), None, "{other}");
+        }
+    }
+}

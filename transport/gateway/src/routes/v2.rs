@@ -1,0 +1,275 @@
+//! Ganeti's remote API (rows R1 to R61).
+
+use gantry_model::query::Resource;
+
+use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
+use crate::access::rights::Level;
+use crate::v2::{adjust, cluster, jobs, objects};
+
+pub(super) const ALL: &[fn() -> Vec<Route>] =
+    &[of_cluster, of_nodes, of_instances, on_instances, of_groups, of_networks, of_jobs, of_tags];
+
+const LIST: Need = Need::Cluster(Level::List);
+const READ: Need = Need::Cluster(Level::Read);
+const WRITE: Need = Need::Cluster(Level::Write);
+const SEE: Need = Need::Instance(Level::List);
+const OPERATE: Need = Need::Instance(Level::Operate);
+
+const fn flag(name: &'static str, field: &'static str) -> Argument {
+    argument(name, Kind::Flag, "").sets(field)
+}
+
+const fn text(name: &'static str) -> Argument {
+    argument(name, Kind::Text, "").sets(name)
+}
+
+const BULK: Argument = argument("bulk", Kind::Flag, "Whole objects instead of their names.");
+const FIELDS: Argument = argument("fields", Kind::Text, "Separated by commas.");
+const DRY_RUN: Argument = flag("dry-run", "dry_run");
+const FORCE: Argument = flag("force", "force");
+const NO_REMEMBER: Argument = flag("no_remember", "no_remember");
+
+fn of_cluster() -> Vec<Route> {
+    vec![
+        row("GET /", Need::Login, "Null; browsers get the web interface", cluster::nothing),
+        row("GET /2", Need::Login, "Null", cluster::nothing),
+        row("GET /version", Need::Login, "The number 2", cluster::version),
+        row("GET /2/features", Need::Login, "The forms of requests that work", cluster::features),
+        row("GET /2/info", LIST, "The settings of the cluster", cluster::info),
+        row("GET /2/os", LIST, "The operating systems", cluster::systems).with(&[BULK]),
+        job("PUT /2/redistribute-config", "OP_CLUSTER_REDIST_CONF", "Run the update hooks"),
+        job("PUT /2/modify", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
+    ]
+}
+
+fn of_nodes() -> Vec<Route> {
+    let storage = [text("storage_type"), text("name")];
+    vec![
+        row("GET /2/nodes", LIST, "List nodes", |it| objects::list(it, Resource::Node))
+            .with(&[BULK]),
+        row("GET /2/nodes/{node_name}", LIST, "Show a node", |it| objects::one(it, Resource::Node)),
+        row("GET /2/nodes/{node_name}/role", LIST, "Show its role", objects::role),
+        job("PUT /2/nodes/{node_name}/role", "OP_NODE_SET_PARAMS", "Set its role")
+            .with(&[FORCE, flag("auto-promote", "auto_promote")])
+            .without_body()
+            .adjusted(adjust::role),
+        job("POST /2/nodes/{node_name}/powercycle", "OP_NODE_POWERCYCLE", "Reset it")
+            .with(&[FORCE]),
+        job("POST /2/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Empty it").with(&[DRY_RUN]),
+        job("POST /2/nodes/{node_name}/migrate", "OP_NODE_MIGRATE", "Migrate its instances")
+            .with(&[flag("live", "live"), text("mode")]),
+        job("POST /2/nodes/{node_name}/modify", "OP_NODE_SET_PARAMS", "Change it"),
+        job("GET /2/nodes/{node_name}/storage", "OP_NODE_QUERY_STORAGE", "List its storage")
+            .with(&[text("storage_type"), text("output_fields")])
+            .without_body()
+            .adjusted(adjust::storage),
+        job("PUT /2/nodes/{node_name}/storage/modify", "OP_NODE_MODIFY_STORAGE", "Change a unit")
+            .with(&storage)
+            .with(&[flag("allocatable", "allocatable")])
+            .without_body()
+            .adjusted(adjust::storage_change),
+        job("PUT /2/nodes/{node_name}/storage/repair", "OP_REPAIR_NODE_STORAGE", "Repair a unit")
+            .with(&storage)
+            .without_body(),
+    ]
+}
+
+fn of_instances() -> Vec<Route> {
+    vec![
+        row("GET /2/instances", Need::Login, "List instances", objects::instances).with(&[BULK]),
+        job("POST /2/instances", "OP_INSTANCE_CREATE", "Create an instance")
+            .with(&[DRY_RUN])
+            .renaming(adjust::OF_CREATION)
+            .adjusted(adjust::creation),
+        job("POST /2/instances-multi-alloc", "OP_INSTANCE_MULTI_ALLOC", "Create several")
+            .with(&[DRY_RUN])
+            .adjusted(adjust::creations),
+        row("GET /2/instances/{instance_name}", SEE, "Show it", |it| {
+            objects::one(it, Resource::Instance)
+        }),
+        job("DELETE /2/instances/{instance_name}", "OP_INSTANCE_REMOVE", "Remove it")
+            .with(&[DRY_RUN]),
+        job("GET /2/instances/{instance_name}/info", "OP_INSTANCE_QUERY_DATA", "Query its details")
+            .needs(Need::Instance(Level::Read))
+            .with(&[flag("static", "static")])
+            .without_body()
+            .adjusted(adjust::details),
+        row(
+            "GET /2/instances/{instance_name}/console",
+            Need::Instance(Level::Read),
+            "Show the way to its console",
+            objects::console,
+        ),
+        job("POST /2/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
+            .needs(OPERATE)
+            .with(&[
+                text("type").sets("reboot_type"),
+                flag("ignore_secondaries", "ignore_secondaries"),
+                DRY_RUN,
+            ])
+            .adjusted(adjust::reboot),
+        job("PUT /2/instances/{instance_name}/startup", "OP_INSTANCE_STARTUP", "Start it")
+            .needs(OPERATE)
+            .with(&[FORCE, NO_REMEMBER, DRY_RUN])
+            .without_body(),
+        job("PUT /2/instances/{instance_name}/shutdown", "OP_INSTANCE_SHUTDOWN", "Stop it")
+            .needs(OPERATE)
+            .with(&[NO_REMEMBER, DRY_RUN]),
+        row(
+            "POST /2/instances/{instance_name}/reinstall",
+            WRITE,
+            "Reinstall it",
+            adjust::reinstall,
+        )
+        .with(&[
+            REASON,
+            argument("os", Kind::Text, ""),
+            argument("nostartup", Kind::Flag, ""),
+        ]),
+    ]
+}
+
+fn on_instances() -> Vec<Route> {
+    vec![
+        job(
+            "POST /2/instances/{instance_name}/replace-disks",
+            "OP_INSTANCE_REPLACE_DISKS",
+            "Replace replicas",
+        )
+        .with(&[text("mode"), text("disks"), text("remote_node"), text("iallocator")])
+        .adjusted(adjust::disk_list),
+        job(
+            "PUT /2/instances/{instance_name}/activate-disks",
+            "OP_INSTANCE_ACTIVATE_DISKS",
+            "Activate its disks",
+        )
+        .with(&[flag("ignore_size", "ignore_size")])
+        .without_body(),
+        job(
+            "PUT /2/instances/{instance_name}/deactivate-disks",
+            "OP_INSTANCE_DEACTIVATE_DISKS",
+            "Deactivate its disks",
+        )
+        .with(&[FORCE])
+        .without_body(),
+        job(
+            "POST /2/instances/{instance_name}/recreate-disks",
+            "OP_INSTANCE_RECREATE_DISKS",
+            "Create lost disks again",
+        ),
+        job(
+            "POST /2/instances/{instance_name}/disk/{disk}/grow",
+            "OP_INSTANCE_GROW_DISK",
+            "Grow a disk",
+        ),
+        row(
+            "PUT /2/instances/{instance_name}/prepare-export",
+            WRITE,
+            "Prepare an export",
+            adjust::prepare_export,
+        )
+        .with(&[REASON, argument("mode", Kind::Text, "")]),
+        job("PUT /2/instances/{instance_name}/export", "OP_BACKUP_EXPORT", "Export it")
+            .renaming(&[("destination", "target_node")]),
+        job("DELETE /2/instances/{instance_name}/export", "OP_BACKUP_REMOVE", "Remove its export"),
+        job("PUT /2/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
+        job("PUT /2/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
+        job("PUT /2/instances/{instance_name}/rename", "OP_INSTANCE_RENAME", "Rename it"),
+        job("PUT /2/instances/{instance_name}/modify", "OP_INSTANCE_SET_PARAMS", "Change it")
+            .renaming(&[("custom_beparams", "beparams"), ("custom_hvparams", "hvparams")])
+            .adjusted(adjust::usb_devices),
+    ]
+}
+
+fn of_groups() -> Vec<Route> {
+    let own = &[
+        ("custom_ndparams", "ndparams"),
+        ("custom_ipolicy", "ipolicy"),
+        ("custom_diskparams", "diskparams"),
+    ];
+    vec![
+        row("GET /2/groups", LIST, "List groups", |it| objects::list(it, Resource::Group))
+            .with(&[BULK]),
+        job("POST /2/groups", "OP_GROUP_ADD", "Create a group")
+            .with(&[DRY_RUN])
+            .renaming(&[("name", "group_name")]),
+        row("GET /2/groups/{group_name}", LIST, "Show it", |it| objects::one(it, Resource::Group)),
+        job("DELETE /2/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it")
+            .with(&[DRY_RUN])
+            .without_body(),
+        job("PUT /2/groups/{group_name}/modify", "OP_GROUP_SET_PARAMS", "Change it").renaming(own),
+        job("PUT /2/groups/{group_name}/rename", "OP_GROUP_RENAME", "Rename it").with(&[DRY_RUN]),
+        job("PUT /2/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it")
+            .with(&[DRY_RUN, FORCE]),
+    ]
+}
+
+fn of_networks() -> Vec<Route> {
+    vec![
+        row("GET /2/networks", LIST, "List networks", |it| objects::list(it, Resource::Network))
+            .with(&[BULK]),
+        job("POST /2/networks", "OP_NETWORK_ADD", "Create a network")
+            .with(&[DRY_RUN])
+            .renaming(&[("name", "network_name")]),
+        row("GET /2/networks/{network_name}", LIST, "Show it", |it| {
+            objects::one(it, Resource::Network)
+        }),
+        job("DELETE /2/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it").with(&[DRY_RUN]),
+        job("PUT /2/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group")
+            .with(&[DRY_RUN]),
+        job("PUT /2/networks/{network_name}/disconnect", "OP_NETWORK_DISCONNECT", "Disconnect it")
+            .with(&[DRY_RUN]),
+        job("PUT /2/networks/{network_name}/rename", "OP_NETWORK_RENAME", "Rename it")
+            .with(&[DRY_RUN]),
+        job("PUT /2/networks/{network_name}/modify", "OP_NETWORK_SET_PARAMS", "Change it"),
+    ]
+}
+
+fn of_jobs() -> Vec<Route> {
+    vec![
+        row("GET /2/jobs", LIST, "List jobs", |it| objects::list(it, Resource::Job)).with(&[BULK]),
+        row("GET /2/jobs/{job_id}", Need::Login, "Show a job", jobs::one),
+        row("DELETE /2/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel),
+        row("GET /2/jobs/{job_id}/wait", Need::Login, "Wait for a change of it", jobs::wait),
+        row("GET /2/filters", LIST, "List job filters", |it| objects::list(it, Resource::Filter))
+            .with(&[BULK]),
+        row("POST /2/filters", WRITE, "Add a filter", jobs::set_filter),
+        row("GET /2/filters/{uuid}", LIST, "Show it", |it| objects::one(it, Resource::Filter)),
+        row("PUT /2/filters/{uuid}", WRITE, "Replace it", jobs::set_filter),
+        row("DELETE /2/filters/{uuid}", WRITE, "Remove it", jobs::remove_filter),
+        row("GET /2/query/{resource}", READ, "Query a table", cluster::query).with(&[FIELDS]),
+        row("PUT /2/query/{resource}", READ, "Query it with a filter", cluster::query)
+            .with(&[FIELDS]),
+        row("GET /2/query/{resource}/fields", LIST, "List its fields", cluster::fields)
+            .with(&[FIELDS]),
+    ]
+}
+
+fn of_tags() -> Vec<Route> {
+    macro_rules! tags {
+        ($path:literal, $kind:literal, $resource:ident, $need:expr) => {{
+            let change = |request, op_id, summary| {
+                job(request, op_id, summary)
+                    .with(&[argument("tag", Kind::Texts, "").sets("tags"), DRY_RUN])
+                    .setting(&[("kind", $kind)])
+                    .renaming(super::v3::OWNERS_OF_TAGS)
+                    .without_body()
+            };
+            [
+                row(concat!("GET ", $path), $need, "List its tags", |it| {
+                    objects::tags(it, Resource::$resource)
+                }),
+                change(concat!("PUT ", $path), "OP_TAGS_SET", "Add tags"),
+                change(concat!("DELETE ", $path), "OP_TAGS_DEL", "Remove tags"),
+            ]
+        }};
+    }
+    let all = [
+        tags!("/2/tags", "cluster", Cluster, LIST),
+        tags!("/2/nodes/{node_name}/tags", "node", Node, LIST),
+        tags!("/2/instances/{instance_name}/tags", "instance", Instance, SEE),
+        tags!("/2/groups/{group_name}/tags", "nodegroup", Group, LIST),
+        tags!("/2/networks/{network_name}/tags", "network", Network, LIST),
+    ];
+    all.into_iter().flatten().collect()
+}

@@ -1,0 +1,229 @@
+//! Version 3 of the remote API.
+
+use gantry_model::query::Resource::{Group, Instance, Network, Node};
+
+use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
+use crate::access::rights::Level;
+use crate::v3::shapes::Shape;
+use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
+
+pub(super) const ALL: &[fn() -> Vec<Route>] =
+    &[of_logins, of_cluster, of_instances, on_instances, of_nodes, of_groups, of_networks, of_jobs];
+
+const READ: Need = Need::Cluster(Level::Read);
+const WRITE: Need = Need::Cluster(Level::Write);
+const SEE: Need = Need::Instance(Level::Read);
+const OPERATE: Need = Need::Instance(Level::Operate);
+
+pub(super) const PLAN: Argument =
+    argument("plan", Kind::Flag, "Answer with what the job would do, and submit nothing.");
+const FIELDS: Argument =
+    argument("fields", Kind::Text, "The fields of the answer, separated by commas.");
+const PERIOD: Argument = argument("period", Kind::Text, "`hour` (the default) or `day`.");
+const PAGE: &[Argument] = &[
+    argument("filter", Kind::Text, r#"A condition in JSON, such as `["==","status","running"]`."#),
+    argument("limit", Kind::Number, "Items on a page, from 1 to 1000; the default is 100."),
+    argument("after", Kind::Text, "The value of `next` on the page before."),
+];
+const LIST: &[Argument] = &[
+    FIELDS,
+    argument(
+        "search",
+        Kind::Text,
+        "A part of a name, or a tag; for instances also a node or address.",
+    ),
+];
+
+/// The opcodes on tags call every object's name `name`.
+pub(super) const OWNERS_OF_TAGS: &[(&str, &str)] = &[
+    ("node_name", "name"),
+    ("instance_name", "name"),
+    ("group_name", "name"),
+    ("network_name", "name"),
+];
+
+fn of_logins() -> Vec<Route> {
+    let returned = ["code", "state", "error", "error_description", "iss", "session_state", "scope"]
+        .map(|name| argument(name, Kind::Text, "From the provider."));
+    vec![
+        row("GET /3/session", Need::Nothing, "Show who is logged in", session::show)
+            .answers(Shape::Session),
+        row("POST /3/session", Need::Nothing, "Log in, and get a cookie", session::open)
+            .takes(Shape::Login)
+            .answers(Shape::Session),
+        row("DELETE /3/session", Need::Nothing, "Log out", session::close).answers(Shape::Nothing),
+        row("GET /3/oidc/start", Need::Nothing, "Go to the provider", session::start)
+            .answers(Shape::Redirect),
+        row("GET /3/oidc/callback", Need::Nothing, "Come back from it", session::callback)
+            .with(&returned)
+            .answers(Shape::Redirect),
+    ]
+}
+
+fn of_cluster() -> Vec<Route> {
+    let streamed = [
+        argument("after", Kind::Text, "An id to resume after, as in the header `Last-Event-ID`."),
+        argument(
+            "types",
+            Kind::Text,
+            "Only these of job, instance, node, group, network, cluster.",
+        ),
+    ];
+    vec![
+        row("GET /3/openapi.json", Need::Login, "This document", openapi::show),
+        row("GET /3/cluster", READ, "Show the cluster", cluster::show).answers(Shape::Cluster),
+        job("PATCH /3/cluster", "OP_CLUSTER_SET_PARAMS", "Change the cluster"),
+        row("GET /3/health", READ, "List problems, with their remedies", cluster::health)
+            .answers(Shape::Health),
+        row("GET /3/os", READ, "List operating systems and images", cluster::systems)
+            .answers(Shape::Names),
+        row("GET /3/usage", READ, "Show how busy each node is", usage::of_nodes)
+            .answers(Shape::Loads),
+        row("GET /3/events", Need::Login, "Follow what happens", events::follow)
+            .with(&streamed)
+            .answers(Shape::Events),
+        row("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
+            .answers(Shape::Text),
+    ]
+}
+
+fn of_instances() -> Vec<Route> {
+    vec![
+        row("GET /3/instances", Need::Login, "List instances", |it| lists::page(it, Instance))
+            .with(LIST)
+            .with(PAGE)
+            .answers(Shape::Page(Instance)),
+        job("POST /3/instances", "OP_INSTANCE_CREATE", "Create an instance"),
+        row("GET /3/instances/{instance_name}", SEE, "Show an instance", |it| {
+            lists::one(it, Instance)
+        })
+        .with(&[FIELDS])
+        .answers(Shape::Object(Instance)),
+        job("PATCH /3/instances/{instance_name}", "OP_INSTANCE_SET_PARAMS", "Change it"),
+        job(
+            "DELETE /3/instances/{instance_name}",
+            "OP_INSTANCE_REMOVE",
+            "Remove it with its disks",
+        ),
+        row(
+            "GET /3/instances/{instance_name}/usage",
+            SEE,
+            "Show what it has used",
+            usage::of_instance,
+        )
+        .with(&[PERIOD])
+        .answers(Shape::Usage),
+        row(
+            "GET /3/instances/{instance_name}/serial",
+            OPERATE,
+            "Use its serial console",
+            console::serial,
+        )
+        .answers(Shape::Socket),
+        row(
+            "GET /3/instances/{instance_name}/display",
+            OPERATE,
+            "Use its VNC display",
+            console::display,
+        )
+        .answers(Shape::Socket),
+    ]
+}
+
+fn on_instances() -> Vec<Route> {
+    let tags = |route: Route| route.setting(&[("kind", "instance")]).renaming(OWNERS_OF_TAGS);
+    vec![
+        job("POST /3/instances/{instance_name}/start", "OP_INSTANCE_STARTUP", "Start it")
+            .needs(OPERATE),
+        job("POST /3/instances/{instance_name}/stop", "OP_INSTANCE_SHUTDOWN", "Stop it")
+            .needs(OPERATE),
+        job("POST /3/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
+            .needs(OPERATE),
+        job("POST /3/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
+        job("POST /3/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
+        job("POST /3/instances/{instance_name}/move", "OP_INSTANCE_MOVE", "Copy it to a node"),
+        job("POST /3/instances/{instance_name}/rename", "OP_INSTANCE_RENAME", "Rename it"),
+        job("POST /3/instances/{instance_name}/reinstall", "OP_INSTANCE_REINSTALL", "Reinstall it"),
+        job("POST /3/instances/{instance_name}/grow-disk", "OP_INSTANCE_GROW_DISK", "Grow a disk"),
+        job(
+            "POST /3/instances/{instance_name}/replace-disks",
+            "OP_INSTANCE_REPLACE_DISKS",
+            "Replace replicas",
+        ),
+        job(
+            "POST /3/instances/{instance_name}/snapshots",
+            "OP_INSTANCE_TAKE_SNAPSHOT",
+            "Take a snapshot",
+        ),
+        tags(job("POST /3/instances/{instance_name}/add-tags", "OP_TAGS_SET", "Add tags")),
+        tags(job("POST /3/instances/{instance_name}/remove-tags", "OP_TAGS_DEL", "Remove tags")),
+    ]
+}
+
+fn of_nodes() -> Vec<Route> {
+    vec![
+        row("GET /3/nodes", READ, "List nodes", |it| lists::page(it, Node))
+            .with(LIST)
+            .with(PAGE)
+            .answers(Shape::Page(Node)),
+        row("GET /3/nodes/{node_name}", READ, "Show a node", |it| lists::one(it, Node))
+            .with(&[FIELDS])
+            .answers(Shape::Object(Node)),
+        job("PATCH /3/nodes/{node_name}", "OP_NODE_SET_PARAMS", "Change it"),
+        job("POST /3/nodes/{node_name}/evacuate", "OP_NODE_EVACUATE", "Move its instances away"),
+        row("GET /3/nodes/{node_name}/usage", READ, "Show what it has used", usage::of_node)
+            .with(&[PERIOD])
+            .answers(Shape::Usage),
+    ]
+}
+
+fn of_groups() -> Vec<Route> {
+    vec![
+        row("GET /3/groups", READ, "List node groups", |it| lists::page(it, Group))
+            .with(LIST)
+            .with(PAGE)
+            .answers(Shape::Page(Group)),
+        job("POST /3/groups", "OP_GROUP_ADD", "Create a node group"),
+        row("GET /3/groups/{group_name}", READ, "Show a node group", |it| lists::one(it, Group))
+            .with(&[FIELDS])
+            .answers(Shape::Object(Group)),
+        job("PATCH /3/groups/{group_name}", "OP_GROUP_SET_PARAMS", "Change it"),
+        job("DELETE /3/groups/{group_name}", "OP_GROUP_REMOVE", "Remove it"),
+        job("POST /3/groups/{group_name}/assign-nodes", "OP_GROUP_ASSIGN_NODES", "Add nodes to it"),
+        row("GET /3/groups/{group_name}/balance", READ, "Propose moves", cluster::balance)
+            .answers(Shape::Balance),
+    ]
+}
+
+fn of_networks() -> Vec<Route> {
+    vec![
+        row("GET /3/networks", READ, "List networks", |it| lists::page(it, Network))
+            .with(LIST)
+            .with(PAGE)
+            .answers(Shape::Page(Network)),
+        job("POST /3/networks", "OP_NETWORK_ADD", "Create a network"),
+        row("GET /3/networks/{network_name}", READ, "Show a network", |it| lists::one(it, Network))
+            .with(&[FIELDS])
+            .answers(Shape::Object(Network)),
+        job("PATCH /3/networks/{network_name}", "OP_NETWORK_SET_PARAMS", "Change it"),
+        job("DELETE /3/networks/{network_name}", "OP_NETWORK_REMOVE", "Remove it"),
+        job("POST /3/networks/{network_name}/connect", "OP_NETWORK_CONNECT", "Connect a group"),
+        job("POST /3/networks/{network_name}/disconnect", "OP_NETWORK_DISCONNECT", "Disconnect it"),
+    ]
+}
+
+fn of_jobs() -> Vec<Route> {
+    vec![
+        row("GET /3/jobs", Need::Login, "List jobs, newest first", jobs::page)
+            .with(PAGE)
+            .answers(Shape::Jobs),
+        row("POST /3/jobs", WRITE, "Submit a job of any opcodes", jobs::submit)
+            .with(&[REASON, PLAN])
+            .takes(Shape::NewJob)
+            .answers(Shape::Submitted),
+        row("GET /3/jobs/{job_id}", Need::Login, "Show a job", jobs::one).answers(Shape::Job),
+        row("DELETE /3/jobs/{job_id}", WRITE, "Cancel it", jobs::cancel).answers(Shape::Canceled),
+        row("GET /3/jobs/{job_id}/events", Need::Login, "Follow it to its end", jobs::follow)
+            .answers(Shape::Events),
+    ]
+}

@@ -1,0 +1,187 @@
+//! Accepts HTTP connections, within limits, and hands their requests on.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+use crate::answer::Answer;
+use crate::tls::Tls;
+use crate::{Gateway, GatewayError, lock};
+
+/// All connections. Each takes about 40 KiB; lower refuses event streams.
+const CONNECTIONS_MAX: usize = 16_384;
+
+/// Connections of one address that have not logged in yet. Lower refuses a busy script, or the
+/// users behind a proxy; higher lets fewer strangers take all places.
+const STRANGERS_MAX: usize = 256;
+
+/// For the TLS handshake, for the head of a request, and between two requests.
+const HEAD_TIME: Duration = Duration::from_secs(20);
+
+/// Longest head of a request. A filter in a URL has a few KiB.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+
+/// A client that takes no data for this long is disconnected.
+const STALL_MS: u32 = 60_000;
+
+/// Pause after a connection could not be accepted, which is when file descriptors are short.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// An IPv6 customer has a whole /64, so limits count that as one address.
+pub(crate) fn site_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        address => address,
+    }
+}
+
+type Strangers = Arc<Mutex<HashMap<IpAddr, usize>>>;
+
+/// The other end of a connection.
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    /// Where it is counted until it logs in.
+    counted: Mutex<Option<Strangers>>,
+}
+
+impl Peer {
+    fn admit(address: IpAddr, strangers: &Strangers) -> Option<Self> {
+        let mut all = lock(strangers);
+        let count = all.entry(site_of(address)).or_default();
+        *count = Some(*count + 1).filter(|count| *count <= STRANGERS_MAX)?;
+        Some(Self { address: address.to_canonical(), counted: Mutex::new(Some(strangers.clone())) })
+    }
+
+    pub(crate) fn has_logged_in(&self) {
+        let Some(strangers) = lock(&self.counted).take() else { return };
+        let (mut all, site) = (lock(&strangers), site_of(self.address));
+        match all.get_mut(&site) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(all.remove(&site)),
+        }
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        self.has_logged_in();
+    }
+}
+
+/// `[::]` also listens for IPv4, and stands for `0.0.0.0` on a machine without IPv6.
+pub(crate) async fn bind<T, F: Future<Output = std::io::Result<T>>>(
+    address: SocketAddr,
+    bind: impl Fn(SocketAddr) -> F,
+) -> Result<T, GatewayError> {
+    let lacks_ipv6 = |error: &std::io::Error| {
+        address.ip().is_unspecified() && error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT)
+    };
+    match bind(address).await {
+        Err(error) if lacks_ipv6(&error) => bind(([0; 4], address.port()).into()).await,
+        bound => bound,
+    }
+    .map_err(|source| GatewayError::Listen { address, source })
+}
+
+/// Listens for the remote API; the result serves it.
+pub(crate) async fn start(
+    gateway: &Arc<Gateway>,
+    address: SocketAddr,
+) -> Result<impl Future<Output = ()> + use<>, GatewayError> {
+    let listener = bind(address, TcpListener::bind).await?;
+    let tls = if gateway.options.uses_tls { Some(Tls::open(gateway).await?) } else { None };
+    let (address, is_tls) = (listener.local_addr().unwrap_or(address), tls.is_some());
+    tracing::info!("serving http{}://{address}", if is_tls { "s" } else { "" });
+    let gateway = Arc::clone(gateway);
+    let respond = move |request, peer| crate::dispatch::respond(gateway.clone(), request, peer);
+    Ok(serve((listener, CONNECTIONS_MAX), tls, respond))
+}
+
+/// Answers the requests of at most `n_max` connections at a time.
+pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
+    (listener, n_max): (TcpListener, usize),
+    tls: Option<Tls>,
+    respond: impl Fn(Request<Incoming>, Arc<Peer>) -> F + Clone + Send + Sync + 'static,
+) {
+    let (seats, strangers) = (Arc::new(Semaphore::new(n_max)), Strangers::default());
+    loop {
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let admitted = Peer::admit(address.ip(), &strangers);
+        let (Some(peer), Ok(seat)) = (admitted, seats.clone().try_acquire_owned()) else {
+            continue;
+        };
+        let acceptor = tls.as_ref().map(Tls::acceptor);
+        let (peer, respond) = (Arc::new(peer), respond.clone());
+        tokio::spawn(async move {
+            let _seat = seat;
+            if let Err(error) =
+                connection(stream, acceptor, move |it| respond(it, peer.clone())).await
+            {
+                tracing::debug!(%address, %error, "a connection has ended");
+            }
+        });
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn connection<F: Future<Output = Answer> + Send + 'static>(
+    stream: TcpStream,
+    acceptor: Option<Result<tokio_rustls::TlsAcceptor, String>>,
+    respond: impl Fn(Request<Incoming>) -> F + Send + Sync + 'static,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    stream.set_nodelay(true)?;
+    setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_MS)?;
+    let stream: Box<dyn Stream> = match acceptor.transpose()? {
+        Some(tls) => {
+            Box::new(tokio::time::timeout(HEAD_TIME, Box::pin(tls.accept(stream))).await??)
+        }
+        None => Box::new(stream),
+    };
+    let service = hyper::service::service_fn(move |request| {
+        let answering = Box::pin(respond(request));
+        async { Ok::<_, Infallible>(answering.await) }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_BYTES_MAX);
+    // Scripts look for `Content-Type:`, as Ganeti writes it.
+    builder.title_case_headers(true);
+    Ok(builder.serve_connection(TokioIo::new(stream), service).with_upgrades().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_network_cannot_take_all_places_without_logging_in() {
+        let strangers = Strangers::default();
+        let admit = |address: String| Peer::admit(address.parse().expect("valid"), &strangers);
+        let crowd = Vec::from_iter((0..1_000).filter_map(|n| admit(format!("2001:db8::{n}"))));
+        assert_eq!(crowd.len(), STRANGERS_MAX);
+        assert!(admit("2001:db8:1::1".into()).is_some());
+        crowd[0].has_logged_in();
+        assert!(admit("2001:db8::1".into()).is_some());
+        drop(crowd);
+        assert!(lock(&strangers).is_empty());
+    }
+}

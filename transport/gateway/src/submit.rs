@@ -1,0 +1,222 @@
+//! From a request to a job (rows X6 to X8).
+
+use std::sync::Arc;
+
+use gantry_client::Client;
+use gantry_model::ids::JobId;
+use gantry_model::messages::{NewJob, USER_SOURCE};
+use gantry_model::opcodes::{Expected, OpCode, OpRequest, Reason};
+use hyper::StatusCode;
+use hyper::header::{IF_MATCH, LOCATION};
+use serde_json::{Value, json};
+
+use crate::access::rights::Level;
+use crate::answer::{self, Outcome, Refusal, With as _};
+use crate::call::Call;
+use crate::routes::{Fields, JobForm};
+
+/// What a user who may not write can say in a body or an argument. Parameters of the hypervisor
+/// would give that user the node, and `force` could lose data.
+const HARMLESS: [&str; 8] = [
+    "timeout",
+    "shutdown_timeout",
+    "reboot_type",
+    "no_remember",
+    "dry_run",
+    "static",
+    "comment",
+    "instance_name",
+];
+
+/// For such a user. A guest that ignores its shutdown keeps jobs on the whole cluster waiting.
+const TIMEOUT_MAX_S: f64 = 300.0;
+
+/// Longest `reason` and `comment`, which the log keeps with the job.
+const REASON_BYTES_MAX: usize = 1_024;
+
+pub(crate) fn rename(fields: &mut Fields, renames: &[(&str, &str)]) -> Outcome<()> {
+    for (old, new) in renames {
+        if let Some(value) = fields.remove(*old)
+            && fields.insert((*new).to_owned(), value).is_some()
+        {
+            let text = format!("Parameter '{old}' was renamed to '{new}', but both are specified");
+            return Err(Refusal::bad(text));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn fields_of(body: &Value) -> Outcome<Fields> {
+    match body {
+        Value::Null => Ok(Fields::new()),
+        Value::Object(fields) => Ok(fields.clone()),
+        _ => Err(Refusal::bad("Body contents: it must be a JSON object")),
+    }
+}
+
+/// The fields from the body, the path and the arguments. No two of them may set the same one.
+fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
+    let mut fields = if form.ignores_body { Fields::new() } else { fields_of(&call.body)? };
+    rename(&mut fields, form.renames)?;
+    let of_path = call.parameters.iter().map(|(name, text)| {
+        let value = text.parse::<u32>().ok().filter(|_| *name == "disk");
+        ((*name).to_owned(), value.map_or_else(|| json!(text), Value::from))
+    });
+    let mut fixed = Fields::from_iter(of_path);
+    rename(&mut fixed, form.renames)?;
+    fixed.extend(form.constants.iter().map(|(name, text)| ((*name).to_owned(), json!(text))));
+    for argument in &call.route.arguments {
+        let pair = argument.field.zip(call.arguments.get(argument.name));
+        fixed.extend(pair.map(|(field, value)| (field.to_owned(), value.clone())));
+    }
+    for (name, value) in fixed {
+        if fields.insert(name.clone(), value).is_some() {
+            return Err(Refusal::bad(format!("Can't overwrite static parameters: {name}")));
+        }
+    }
+    // Clients spell out the defaults.
+    let says = |(name, value): &(&String, &Value)| {
+        !HARMLESS.contains(&name.as_str()) && !value.is_null() && **value != false
+    };
+    if let Some((name, _)) =
+        fields.iter().find(says).filter(|_| !call.caller.rights.has(Level::Write))
+    {
+        return Err(Refusal::forbidden(format!("{name:?} needs the right write")));
+    }
+    let is_long = |name: &&str| fields.get(*name).and_then(Value::as_f64) > Some(TIMEOUT_MAX_S);
+    if let Some(name) = ["timeout", "shutdown_timeout"].into_iter().find(is_long)
+        && !call.caller.rights.has(Level::Write)
+    {
+        let text = format!("{name:?} above {TIMEOUT_MAX_S} needs the right write");
+        return Err(Refusal::forbidden(text));
+    }
+    form.adjust.map_or(Ok(()), |adjust| adjust(call, &mut fields))?;
+    Ok(fields)
+}
+
+/// An opcode of Ganeti 3.1 or 3.0.
+pub(crate) fn read(mut fields: Fields) -> Outcome<OpRequest> {
+    // In 3.1, `hotplug` has this meaning.
+    if fields.remove("hotplug_if_possible") == Some(json!(true)) {
+        fields.insert("hotplug".into(), json!(true));
+    }
+    let read = OpRequest::from_ganeti(&fields.into());
+    read.map_err(|why| Refusal::bad(format!("Invalid body parameters: {why}")))
+}
+
+/// An opcode with the user's name in its reason trail.
+pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<OpRequest> {
+    if fields.contains_key("reason") || fields.insert("OP_ID".into(), op_id.into()).is_some() {
+        return Err(Refusal::bad("Can't overwrite static parameters: OP_ID, reason"));
+    }
+    let mut request = read(fields)?;
+    // Row R57: nodes would run what it names.
+    if matches!(&request.op, OpCode::ClusterSetParams(op) if op.compression_tools.is_some()) {
+        return Err(Refusal::forbidden("The parameter compression_tools cannot be set via RAPI"));
+    }
+    let why = call.text("reason").filter(|text| !text.is_empty());
+    if why
+        .into_iter()
+        .chain(request.common.comment.as_deref())
+        .any(|it| it.len() > REASON_BYTES_MAX)
+    {
+        return Err(Refusal::bad(format!(
+            "reason and comment must not have more than {REASON_BYTES_MAX} bytes"
+        )));
+    }
+    let parts =
+        call.route.path.split('/').skip(2).map(|it| if it.starts_with('{') { "name" } else { it });
+    let library = if call.route.is_version_3() { "gantry:api" } else { "gnt:library:rlib2" };
+    let source = format!("{library}:{}", Vec::from_iter(parts).join("_").replace('-', "_"));
+    let trail =
+        [("gnt:user", why), (&source, Some("")), (USER_SOURCE, Some(&call.caller.author()))]
+            .map(|(source, text)| Some(reason(source, text?)));
+    request.common.reason = trail.into_iter().flatten().collect();
+    Ok(request)
+}
+
+pub(crate) fn reason(source: &str, text: &str) -> Reason {
+    let at_ns = crate::now().0.saturating_mul(1_000);
+    Reason { source: source.to_owned(), text: text.to_owned(), at_ns }
+}
+
+/// What must still hold when the job has its locks.
+fn expected(call: &Call) -> Outcome<Vec<Expected>> {
+    let name = || call.name().parse().map_err(Refusal::bad);
+    let mut all = Vec::new();
+    if let Some(subject) = &call.subject {
+        let uuid = subject.uuid.parse().map_err(Refusal::internal)?;
+        all.push(Expected::Instance { name: name()?, uuid });
+    }
+    if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
+        let is_instance = call.parameters.first().is_some_and(|it| it.0 == "instance_name");
+        let version = crate::v3::lists::version_in(tag).filter(|_| is_instance);
+        let refused = || Refusal::bad("If-Match must be one ETag of the instance in the path");
+        let (uuid, serial) = version.ok_or_else(refused)?;
+        all.push(Expected::Instance { name: name()?, uuid });
+        all.push(Expected::Serial { instance: name()?, serial });
+    }
+    Ok(all)
+}
+
+/// The master makes one job for each request id, so a repeated request gets the first one's job.
+pub(crate) fn use_idempotency_key(call: &mut Call) {
+    let Some(key) = call.header("idempotency-key") else { return };
+    let request = json!([call.route.method, call.path, call.arguments, call.body]).to_string();
+    let hash = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes(), request.as_bytes()]);
+    let base = uuid::Uuid::from_slice(&hash[..16]).expect("16 bytes");
+    call.client = call.client.clone().with_request_ids(Arc::new(move || base));
+}
+
+pub(crate) async fn submit_one(client: &Client, ops: Vec<OpRequest>) -> Outcome<JobId> {
+    let answers = client.submit(vec![NewJob { ops }]).await?;
+    Ok(answers.into_iter().next().expect("the client has counted them")?)
+}
+
+/// Submits a job, or with `?plan` says what it would do.
+pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
+    if let Some(first) = ops.first_mut() {
+        first.common.expected.extend(expected(call)?);
+    }
+    let is_stale = |refusal: Refusal| match call.headers.contains_key(IF_MATCH) {
+        true if refusal.text.contains("has changed since") || refusal.text.contains("UUID") => {
+            Refusal { status: StatusCode::PRECONDITION_FAILED, ..refusal }
+        }
+        _ => refusal,
+    };
+    if call.flag("plan") {
+        call.gateway.access.count_change(&call.caller)?;
+        let plan = call.client.plan(NewJob { ops }).await.map_err(|it| is_stale(it.into()))?;
+        return Ok(crate::v3::json(call, &crate::v3::jobs::plan(plan)));
+    }
+    let what = ops.iter().map(OpRequest::input_fields).collect();
+    let submitting = async { Ok(json!(submit_one(&call.client, ops).await?)) };
+    let job = call.change(what, submitting).await.map_err(is_stale)?;
+    if !call.route.is_version_3() {
+        return Ok(answer::python(&job));
+    }
+    let answer = answer::bytes(answer::JSON, format!("{}\n", json!({ "job": job })));
+    Ok(answer.with_status(StatusCode::ACCEPTED).with(LOCATION, &format!("/3/jobs/{job}")))
+}
+
+pub(crate) async fn handle(call: &Call, form: &JobForm) -> Outcome {
+    match fields(call, form).and_then(|fields| opcode(call, form.op_id, fields)) {
+        Ok(op) => submit(call, vec![op]).await,
+        Err(refusal) => Err(crate::dispatch::recorded(call, refusal).await),
+    }
+}
+
+/// Runs an opcode that only reads, and takes its job out of the list again.
+pub(crate) async fn ask(client: &Client, op: impl Into<OpRequest>) -> Outcome<Value> {
+    let mut op = op.into();
+    op.common.reason.push(reason("gantry:api", ""));
+    let job = submit_one(client, vec![op]).await?;
+    let (mut watch, mut last) = (client.watch(job), None);
+    while let Some(change) = watch.next(gantry_model::messages::WAIT_MAX).await? {
+        last = Some(change);
+    }
+    let _stays_listed = client.archive(vec![job]).await;
+    let last = last.expect("a watch ends with a change");
+    let result = last.fault.map_or(Ok(last.results.into_iter().next()), Err)?;
+    result.ok_or_else(|| Refusal::unavailable(format!("job {job} was canceled")))
+}

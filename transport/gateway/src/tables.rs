@@ -1,0 +1,267 @@
+//! Questions to the master that all protocols of the gateway share.
+
+use std::time::Duration;
+
+use gantry_client::Client;
+use gantry_model::ids::{FilterUuid, JobId};
+use gantry_model::in_ganeti;
+use gantry_model::job_filters::JobFilter;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::{ChangeQueue, Fields, QueryTable, WaitJob, cluster_path};
+use gantry_model::opcodes::BackupQuery;
+use gantry_model::query::{
+    Cell, Comparison, FieldDef, FieldKind, Filter, FilterValue, Resource, Table,
+};
+use gantry_model::units::{Millis, Timestamp};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::access::rights::Subject;
+use crate::answer::{Outcome, Refusal};
+
+/// RFC 3339, in UTC.
+pub(crate) fn time(at: Timestamp) -> Value {
+    let at = i64::try_from(at.0).ok().and_then(|it| jiff::Timestamp::from_microsecond(it).ok());
+    json!(at.map(|at| at.to_string()))
+}
+
+pub(crate) fn question<T: ToString>(
+    resource: Resource,
+    fields: &[T],
+    names: Vec<String>,
+    filter: Option<Filter>,
+) -> QueryTable {
+    let fields = fields.iter().map(T::to_string).collect();
+    QueryTable { resource, fields, names, archived: false, filter, from: None, at: None }
+}
+
+pub(crate) fn equals(field: &str, text: &str) -> Filter {
+    let value = FilterValue::Text(text.to_owned());
+    Filter::Compare { field: field.to_owned(), comparison: Comparison::Equal, value }
+}
+
+/// Each row as an object with Ganeti's values; null where there is none.
+pub(crate) fn objects(Table { fields, rows, .. }: Table) -> impl Iterator<Item = Value> {
+    rows.into_iter().map(move |row| {
+        let pair = |(cell, field): (_, &FieldDef)| {
+            (field.name.clone(), in_ganeti::value(cell, field.kind))
+        };
+        row.into_iter().zip(&fields).map(pair).collect()
+    })
+}
+
+pub(crate) fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// What rights depend on.
+pub(crate) const SUBJECT_FIELDS: [&str; 4] = ["name", "uuid", "tags", "pnode.group"];
+
+pub(crate) fn subject(instance: &Value) -> Subject {
+    Subject {
+        name: text(&instance["name"]),
+        uuid: text(&instance["uuid"]),
+        tags: items(&instance["tags"]).iter().map(text).collect(),
+        group: text(&instance["pnode.group"]),
+    }
+}
+
+/// The instances that a question selects.
+pub(crate) async fn subjects_in(client: &Client, asked: &QueryTable) -> Outcome<Vec<Subject>> {
+    let asked = QueryTable { fields: SUBJECT_FIELDS.map(str::to_owned).into(), ..asked.clone() };
+    Ok(objects(client.table(&asked).await?).map(|it| subject(&it)).collect())
+}
+
+/// These instances, or all.
+pub(crate) async fn subjects(
+    client: &Client,
+    names: Vec<String>,
+    filter: Option<Filter>,
+) -> Outcome<Vec<Subject>> {
+    subjects_in(client, &question(Resource::Instance, &SUBJECT_FIELDS, names, filter)).await
+}
+
+/// A filter in which a name that does not exist matches nothing, instead of being an error.
+pub(crate) fn lenient(filter: Filter) -> Filter {
+    Filter::Not(Box::new(Filter::Not(Box::new(filter))))
+}
+
+pub(crate) fn filter(given: &Value) -> Outcome<Option<Filter>> {
+    serde::Deserialize::deserialize(given).map_err(|why| Refusal::bad(format!("filter: {why}")))
+}
+
+/// A table as Ganeti has it: it knows one kind of line in the log of a job.
+pub(crate) async fn table(client: &Client, asked: &QueryTable) -> Outcome<Table> {
+    let mut table = client.table(asked).await?;
+    let logs = table.fields.iter().enumerate().filter(|(_, field)| field.name == "oplog");
+    for place in Vec::from_iter(logs.map(|(place, _)| place)) {
+        for row in &mut table.rows {
+            let Cell::Value(Value::Array(logs)) = &mut row[place] else { continue };
+            for line in logs.iter_mut().filter_map(Value::as_array_mut).flatten() {
+                if let Some(kind @ ("info" | "warning")) = line[2].as_str() {
+                    line[3] = json!(format!(" - {}: {}", kind.to_uppercase(), text(&line[3])));
+                    line[2] = json!("message");
+                }
+            }
+        }
+    }
+    Ok(table)
+}
+
+fn resource(word: &str) -> Outcome<Resource> {
+    let text = || format!("Query '{word}' not supported; use the opcode for it");
+    Resource::from_word(word).ok_or_else(|| Refusal::bad(text()))
+}
+
+fn export_fields(names: &[String]) -> Fields {
+    let all = ["export".to_owned(), "node".to_owned()];
+    let names = if names.is_empty() { &all } else { names };
+    let field = |name: &String| {
+        let (title, doc) = match name.as_str() {
+            "node" => ("Node", "Node name"),
+            "export" => ("Export", "Export name"),
+            _ => return FieldDef::unknown(name),
+        };
+        FieldDef { name: name.clone(), title: title.into(), kind: FieldKind::Text, doc: doc.into() }
+    };
+    let unknown_fields = names.iter().filter(|name| !all.contains(name)).cloned().collect();
+    Fields { fields: names.iter().map(field).collect(), unknown_fields }
+}
+
+/// Nodes must be asked for their exports (row X57), so this is a job.
+pub(crate) async fn exports(
+    client: &Client,
+    fields: &[String],
+    nodes: Vec<String>,
+) -> Outcome<Table> {
+    let nodes = nodes.iter().map(|name| name.parse()).collect::<Result<_, _>>();
+    let found =
+        crate::submit::ask(client, BackupQuery { nodes: nodes.map_err(Refusal::bad)? }).await?;
+    let Fields { fields, unknown_fields } = export_fields(fields);
+    let row = |pair: &Value| {
+        let cell = |field: &FieldDef| match field.name.as_str() {
+            "node" => Cell::Value(pair[0].clone()),
+            "export" => Cell::Value(pair[1].clone()),
+            _ => Cell::Unknown,
+        };
+        fields.iter().map(cell).collect()
+    };
+    let rows = items(&found).iter().map(row).collect();
+    Ok(Table { fields, rows, unknown_fields, ..Table::default() })
+}
+
+/// Ganeti's `Query` (row X46).
+pub(crate) async fn query(
+    client: &Client,
+    what: &str,
+    fields: Vec<String>,
+    filter: Option<Filter>,
+) -> Outcome<Value> {
+    if what != "export" {
+        let asked = question(resource(what)?, &fields, Vec::new(), filter);
+        return Ok(in_ganeti::table(table(client, &asked).await?));
+    }
+    let nodes = filter.as_ref().map(|filter| filter.asks_only_for("node"));
+    let nodes = nodes.unwrap_or(Some(Vec::new()));
+    let nodes = nodes.ok_or_else(|| Refusal::bad("exports can only be filtered by node"))?;
+    let nodes = nodes.into_iter().map(|node| text(&json!(node))).collect();
+    Ok(in_ganeti::table(exports(client, &fields, nodes).await?))
+}
+
+/// Ganeti's `QueryFields`.
+pub(crate) async fn fields(client: &Client, what: &str, names: Vec<String>) -> Outcome<Value> {
+    Ok(in_ganeti::fields(&match what {
+        "export" => export_fields(&names),
+        _ => client.fields(resource(what)?, &names).await?,
+    }))
+}
+
+/// The values of these fields of a job, followed by its status and its log.
+async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<Value>> {
+    let fields = Vec::from_iter(fields.iter().map(String::as_str).chain(["status", "oplog"]));
+    let found =
+        table(client, &question(Resource::Job, &fields, vec![job.to_string()], None)).await?;
+    let cells = found.rows.into_iter().flatten().zip(found.fields);
+    let row = Vec::from_iter(cells.map(|(cell, field)| in_ganeti::value(cell, field.kind)));
+    match row.last() {
+        Some(Value::Array(_)) => Ok(row),
+        _ => Err(Refusal::not_found(format!("job {job} does not exist"))),
+    }
+}
+
+/// Ganeti's `WaitForJobChange` (row X45): the values of the fields and the new lines of the log,
+/// or `None` if nothing has changed within `time`.
+pub(crate) async fn wait_for_job(
+    client: &Client,
+    (job, fields): (JobId, &[String]),
+    (known, log_after): (&Value, u64),
+    time: Duration,
+) -> Outcome<Option<[Value; 2]>> {
+    let until = Instant::now() + time;
+    loop {
+        let mut values = job_row(client, job, fields).await?;
+        let (logs, status) = (values.pop().unwrap_or_default(), values.pop().unwrap_or_default());
+        let lines = items(&logs).iter().flat_map(items);
+        let lines =
+            Vec::from_iter(lines.filter(|line| line[0].as_u64() > Some(log_after)).cloned());
+        let status: JobStatus = serde_json::from_value(status).map_err(Refusal::internal)?;
+        if status.is_final() || !lines.is_empty() || known.as_array() != Some(&values) {
+            return Ok(Some([values.into(), lines.into()]));
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        if left < Duration::from_millis(10) {
+            return Ok(None);
+        }
+        await_job(client, (job, status, log_after), left).await;
+    }
+}
+
+/// Returns when a job has another status or a later line in its log, or after `time`.
+pub(crate) async fn await_job(
+    client: &Client,
+    (job, status, log_after): (JobId, JobStatus, u64),
+    time: Duration,
+) {
+    let wait = Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let message = WaitJob { job, known: Some(status), log_after, wait };
+    let waited = client.ask(&cluster_path(), &message, time + gantry_client::ATTEMPT_TIMEOUT).await;
+    if !matches!(waited, Ok(Ok(_))) {
+        // The master may be changing. The next query waits for the new one, or says why not.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Ganeti's `ReplaceFilter`, from its priority, predicates, action and reason trail.
+pub(crate) fn job_filter(
+    uuid: Option<&str>,
+    [priority, predicates, action, trail]: [&Value; 4],
+    author: &str,
+) -> Outcome<(FilterUuid, ChangeQueue)> {
+    let uuid = uuid.map_or(Ok(FilterUuid(uuid::Uuid::new_v4())), str::parse);
+    let uuid = uuid.map_err(|_| Refusal::bad("Unable to parse UUID"))?;
+    let or = |value: &Value, default: &str| {
+        if value.is_null() { default.to_owned() } else { text(value) }
+    };
+    let trail: Option<Vec<(String, String, u64)>> = serde::Deserialize::deserialize(trail)
+        .map_err(|_| Refusal::bad("reason must be a list of [source, text, nanoseconds]"))?;
+    let trail = trail.into_iter().flatten();
+    let trail =
+        trail.map(|(source, text, at_ns)| gantry_model::opcodes::Reason { source, text, at_ns });
+    let own = crate::submit::reason(gantry_model::messages::USER_SOURCE, author);
+    let filter = JobFilter {
+        uuid,
+        priority: or(priority, "0")
+            .parse()
+            .map_err(|_| Refusal::bad("priority must be 0 or more"))?,
+        // The master sets it.
+        watermark: JobId(0),
+        predicates: or(predicates, "[]").parse().map_err(Refusal::bad)?,
+        action: or(action, "CONTINUE").parse().map_err(Refusal::bad)?,
+        reason: trail.chain([own]).collect(),
+    };
+    Ok((uuid, ChangeQueue::SetFilter(Box::new(filter))))
+}

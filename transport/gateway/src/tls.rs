@@ -1,0 +1,74 @@
+//! The certificate of the remote API (row P65): `rapi.pem`, with the key and the whole chain.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use gantry_model::messages::ClusterInfo;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::TlsAcceptor;
+
+use crate::GatewayError;
+use crate::files::{self, Watched};
+
+const FILE: &str = "rapi.pem";
+
+/// As in Ganeti. Clients pin a self-signed certificate, so a shorter life breaks them more often.
+const VALID_YEARS: i32 = 5;
+
+pub(crate) struct Tls(Watched<Result<TlsAcceptor, String>>);
+
+impl Tls {
+    /// Creates a self-signed certificate if there is none.
+    pub(crate) async fn open(gateway: &crate::Gateway) -> Result<Self, GatewayError> {
+        let path = gateway.options.directory.join(FILE);
+        if !path.exists() {
+            let pem = self_signed(&gateway.client.cluster().await?).map_err(io::Error::other);
+            pem.and_then(|pem| files::replace(&path, pem.as_bytes(), 0o600))
+                .map_err(GatewayError::file(&path))?;
+            tracing::info!(path = %path.display(), "created a self-signed certificate");
+        }
+        let tls = Self(Watched::new(path));
+        tls.acceptor().map_err(GatewayError::Input)?;
+        Ok(tls)
+    }
+
+    /// A file that has become unusable leaves the last certificate in use.
+    pub(crate) fn acceptor(&self) -> Result<TlsAcceptor, String> {
+        let read = |path: &Path, pem: io::Result<Vec<u8>>, last: Option<&Result<_, _>>| {
+            pem.map_err(Into::into).and_then(|pem| acceptor(&pem)).or_else(|why| {
+                let text = format!("{} must have a key and its certificate: {why}", path.display());
+                last.inspect(|_| tracing::error!("{text}")).cloned().unwrap_or(Err(text))
+            })
+        };
+        Result::clone(&self.0.get(read))
+    }
+}
+
+fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
+    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(pem)?)?;
+    config.send_tls13_tickets = 1;
+    Ok(Arc::new(config).into())
+}
+
+fn self_signed(info: &ClusterInfo) -> Result<String, rcgen::Error> {
+    let mut names = vec![info.cluster.name.to_string(), "localhost".into(), "127.0.0.1".into()];
+    names.extend(nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()));
+    names.extend(info.cluster.settings.master_ip.map(|ip| ip.to_string()));
+    names.retain(|name| name.is_ascii() && !name.is_empty());
+    let mut params = rcgen::CertificateParams::new(names)?;
+    params.distinguished_name.push(rcgen::DnType::CommonName, info.cluster.name.as_str());
+    let today = jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now());
+    let (year, month) = (i32::from(today.year()), today.month().unsigned_abs());
+    params.not_before = rcgen::date_time_ymd(year - 1, month, 1);
+    params.not_after = rcgen::date_time_ymd(year + VALID_YEARS, month, 1);
+    let key = rcgen::KeyPair::generate()?;
+    Ok(key.serialize_pem() + &params.self_signed(&key)?.pem())
+}

@@ -1,0 +1,180 @@
+//! Sends traces to an OpenTelemetry collector, as OTLP in JSON over HTTP.
+//!
+//! A span is exported if it has the field `trace`, or lies inside one that has. Parents in other
+//! processes follow from what each process knows anyway: a request's span id is the beginning of
+//! its trace id, and a job's is its number. The official crates would add a hundred dependencies.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing_subscriber::Layer;
+use tracing_subscriber::layer::Context;
+use tracing_subscriber::registry::LookupSpan;
+
+/// The target of the spans that exist only for export. They have the level `debug`.
+pub const TARGET: &str = "gantry_trace";
+
+/// Spans that wait for the collector; more are dropped. Each has about 1 KiB.
+const WAITING_MAX: usize = 4_096;
+
+/// How long spans are collected for one request.
+const BATCH_TIME: Duration = Duration::from_millis(500);
+
+/// A layer of `tracing` that exports spans from a thread of its own.
+pub struct TraceExport(SyncSender<Value>);
+
+#[derive(Default)]
+struct Fields(BTreeMap<&'static str, String>);
+
+impl Visit for Fields {
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        self.0.insert(field.name(), format!("{value:?}"));
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.insert(field.name(), value.to_owned());
+    }
+}
+
+/// A span that has begun. Ids are hexadecimal.
+struct Open {
+    trace: String,
+    id: String,
+    parent: Option<String>,
+    began_us: u64,
+    fields: Fields,
+}
+
+fn attributes<'a>(pairs: impl IntoIterator<Item = (String, &'a str)>) -> Value {
+    let one = |(key, value)| json!({ "key": key, "value": { "stringValue": value } });
+    pairs.into_iter().map(one).collect()
+}
+
+impl TraceExport {
+    /// `None` unless `OTEL_EXPORTER_OTLP_ENDPOINT` or `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT` is set.
+    /// `OTEL_EXPORTER_OTLP_HEADERS` and `OTEL_SERVICE_NAME` have their usual meaning.
+    #[must_use]
+    pub fn from_environment(service: &str) -> Option<Self> {
+        let var =
+            |name: &str| std::env::var(format!("OTEL_{name}")).ok().filter(|it| !it.is_empty());
+        let below = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
+        let url =
+            var("EXPORTER_OTLP_TRACES_ENDPOINT").or(var("EXPORTER_OTLP_ENDPOINT").map(below))?;
+        let headers = var("EXPORTER_OTLP_HEADERS").unwrap_or_default();
+        let host = nix::unistd::gethostname().unwrap_or_default();
+        let service = var("SERVICE_NAME").unwrap_or(service.to_owned());
+        let about = [("service.name", &*service), ("host.name", &host.to_string_lossy())];
+        let resource = json!({ "attributes": attributes(about.map(|(a, b)| (a.to_owned(), b))) });
+        let (sender, spans) = sync_channel(WAITING_MAX);
+        let thread = std::thread::Builder::new().name("traces".into());
+        thread.spawn(move || send(&spans, (&url, &headers), &resource)).ok()?;
+        Some(Self(sender))
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "this thread does nothing else")]
+fn send(spans: &Receiver<Value>, (url, headers): (&str, &str), resource: &Value) {
+    let (agent, mut has_failed) = (crate::outbound::agent(), false);
+    while let Ok(first) = spans.recv() {
+        std::thread::sleep(BATCH_TIME);
+        let all = Value::from_iter([first].into_iter().chain(spans.try_iter().take(WAITING_MAX)));
+        let scopes = json!([{ "scope": { "name": "gantry" }, "spans": all }]);
+        let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scopes }] });
+        let mut request = agent.post(url).content_type(crate::answer::JSON);
+        for (name, value) in headers.split(',').filter_map(|pair| pair.split_once('=')) {
+            let value = percent_encoding::percent_decode_str(value.trim()).decode_utf8_lossy();
+            request = request.header(name.trim(), &*value);
+        }
+        let failure = match request.send(body.to_string()) {
+            Ok(answer) => {
+                Some(answer.status()).filter(|it| !it.is_success()).map(|it| it.to_string())
+            }
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = failure.as_ref().filter(|_| !has_failed) {
+            tracing::warn!(why, "the collector does not take traces; they are dropped");
+        }
+        has_failed = failure.is_some();
+    }
+}
+
+/// The ids of the trace, the span and its parent, for a span that names its trace itself.
+fn place(kind: &str, Fields(fields): &Fields) -> Option<(String, Option<String>, Option<String>)> {
+    let trace = fields.get("trace")?.parse::<uuid::Uuid>().ok()?.simple().to_string();
+    let request = trace[..16].to_owned();
+    let job = |text: &str| Some(format!("{:016x}", text.split('.').next()?.parse::<u64>().ok()?));
+    Some(match kind {
+        "request" => (trace, Some(request), None),
+        "job" => (trace, job(fields.get("job")?), Some(request)),
+        _ => (trace, None, job(fields.get("step")?)),
+    })
+}
+
+impl<S: tracing::Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceExport {
+    fn on_new_span(&self, given: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        let (Some(span), mut fields) = (context.span(id), Fields::default()) else { return };
+        given.record(&mut fields);
+        let inherited = || {
+            span.scope().skip(1).find_map(|outer| {
+                let extensions = outer.extensions();
+                let outer = extensions.get::<Open>()?;
+                Some((outer.trace.clone(), None, Some(outer.id.clone())))
+            })
+        };
+        let Some((trace, id, parent)) = place(span.name(), &fields).or_else(inherited) else {
+            return;
+        };
+        let id = id.unwrap_or_else(|| crate::secret().split_off(48));
+        let began_us = fields.0.remove("began_us").and_then(|it| it.parse().ok());
+        let began_us = began_us.unwrap_or(crate::now().0);
+        span.extensions_mut().insert(Open { trace, id, parent, began_us, fields });
+    }
+
+    fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
+        if let Some(span) = context.span(id)
+            && let Some(open) = span.extensions_mut().get_mut::<Open>()
+        {
+            values.record(&mut open.fields);
+        }
+    }
+
+    fn on_close(&self, id: Id, context: Context<'_, S>) {
+        let Some(span) = context.span(&id) else { return };
+        if let Some(open) = span.extensions_mut().remove::<Open>() {
+            let _dropped_if_full = self.0.try_send(finished(span.name(), open));
+        }
+    }
+}
+
+fn finished(
+    kind: &str,
+    Open { trace, id, parent, began_us, fields: Fields(mut fields) }: Open,
+) -> Value {
+    let name = fields.remove("name").or(fields.remove("call")).unwrap_or_default();
+    // The caller's trace is linked and not continued, because our trace ids also name requests.
+    let link = fields.remove("traceparent").and_then(|header| {
+        let [_, trace, span, _] = Vec::from_iter(header.split('-'))[..] else { return None };
+        let is_id =
+            |id: &str, length| id.len() == length && id.bytes().all(|it| it.is_ascii_hexdigit());
+        (is_id(trace, 32) && is_id(span, 16)).then(|| json!({ "traceId": trace, "spanId": span }))
+    });
+    fields.remove("trace");
+    let has_failed = fields.get("status").is_some_and(|it| it == "error" || it.starts_with('5'));
+    let fields = fields.iter().map(|(key, value)| (format!("gantry.{key}"), &**value));
+    json!({
+        "traceId": trace,
+        "spanId": id,
+        "parentSpanId": parent.unwrap_or_default(),
+        "name": if kind == "request" { name } else { format!("{kind} {name}") },
+        "kind": if kind == "request" { 2 } else { 1 },
+        "startTimeUnixNano": format!("{began_us}000"),
+        "endTimeUnixNano": format!("{}000", crate::now().0.max(began_us)),
+        "attributes": attributes(fields),
+        "links": Value::from_iter(link),
+        "status": { "code": if has_failed { 2 } else { 0 } },
+    })
+}

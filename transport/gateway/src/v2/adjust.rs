@@ -1,0 +1,122 @@
+//! Requests whose form differs from their opcode's by more than names.
+
+use serde_json::{Value, json};
+
+use crate::answer::{Outcome, Refusal};
+use crate::call::Call;
+use crate::routes::Fields;
+use crate::submit::{fields_of, opcode, rename, submit};
+use crate::tables::text;
+
+pub(crate) const OF_CREATION: &[(&str, &str)] = &[("os", "os_type"), ("name", "instance_name")];
+
+/// Row R8: the body is a text.
+pub(crate) fn role(call: &Call, fields: &mut Fields) -> Outcome<()> {
+    let (flags, value): (&[&str], bool) = match call.body.as_str() {
+        Some("regular") => (&["master_candidate", "offline", "drained"], false),
+        Some("master-candidate") => (&["master_candidate"], true),
+        Some("drained") => (&["drained"], true),
+        Some("offline") => (&["offline"], true),
+        _ => return Err(Refusal::bad(format!("Can't set '{}' role", text(&call.body)))),
+    };
+    fields.extend(flags.iter().map(|flag| ((*flag).to_owned(), json!(value))));
+    Ok(())
+}
+
+/// The name in the path becomes the only one of a list.
+fn into_list(fields: &mut Fields, name: &str, list: &str) {
+    let name = fields.remove(name);
+    fields.insert(list.to_owned(), json!([name]));
+}
+
+pub(crate) fn storage(call: &Call, fields: &mut Fields) -> Outcome<()> {
+    let missing = || Refusal::bad("Missing the required 'output_fields' parameter");
+    fields.insert("output_fields".into(), call.words("output_fields").ok_or_else(missing)?.into());
+    into_list(fields, "node_name", "nodes");
+    Ok(())
+}
+
+pub(crate) fn storage_change(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    let changes = fields.remove_entry("allocatable").into_iter().collect();
+    fields.insert("changes".into(), changes);
+    Ok(())
+}
+
+pub(crate) fn details(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    into_list(fields, "instance_name", "instances");
+    Ok(())
+}
+
+pub(crate) fn reboot(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    fields.entry("reboot_type").or_insert(json!("hard"));
+    Ok(())
+}
+
+/// Row X27.
+pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    let devices = fields.get_mut("hvparams").and_then(|all| all.get_mut("usb_devices"));
+    if let Some(Value::String(devices)) = devices {
+        *devices = devices.replace(' ', ",");
+    }
+    Ok(())
+}
+
+pub(crate) fn creation(call: &Call, fields: &mut Fields) -> Outcome<()> {
+    match fields.remove("__version__").unwrap_or(json!(0)) {
+        version if version == 1 => usb_devices(call, fields),
+        version => Err(Refusal::bad(format!("Unsupported request data version {version}"))),
+    }
+}
+
+pub(crate) fn creations(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    let missing = || Refusal::bad("Request is missing required 'instances' field in body");
+    let all = fields.get_mut("instances").and_then(Value::as_array_mut).ok_or_else(missing)?;
+    all.iter_mut().filter_map(Value::as_object_mut).try_for_each(|it| rename(it, OF_CREATION))
+}
+
+/// Row R21: old clients send `0,1`.
+pub(crate) fn disk_list(_: &Call, fields: &mut Fields) -> Outcome<()> {
+    if let Some(Value::String(list)) = fields.get("disks") {
+        let parts = list.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let disks = parts.map(str::parse::<u32>).collect::<Result<Value, _>>();
+        let disks =
+            disks.map_err(|_| Refusal::bad(format!("Invalid disk index passed: {list}")))?;
+        fields.insert("disks".into(), disks);
+    }
+    Ok(())
+}
+
+/// Row R20: one job that stops, installs and starts.
+pub(crate) async fn reinstall(call: Call) -> Outcome {
+    let mut fields = fields_of(&call.body)?;
+    if fields.is_empty() {
+        fields.insert("os".into(), json!(call.text("os")));
+        fields.insert("start".into(), json!(!call.flag("nostartup")));
+    } else if call.arguments.keys().any(|name| name != "reason") {
+        return Err(Refusal::bad("Can't combine query and body parameters"));
+    }
+    let start = fields.remove("start").map_or(Some(true), |start| start.as_bool());
+    let start = start.ok_or_else(|| Refusal::bad("'start' must be true or false"))?;
+    let name = Fields::from_iter([("instance_name".to_owned(), json!(call.name()))]);
+    rename(&mut fields, &[("os", "os_type")])?;
+    fields.extend(name.clone());
+    let mut ops = vec![
+        opcode(&call, "OP_INSTANCE_SHUTDOWN", name.clone())?,
+        opcode(&call, "OP_INSTANCE_REINSTALL", fields)?,
+    ];
+    ops.extend(start.then(|| opcode(&call, "OP_INSTANCE_STARTUP", name)).transpose()?);
+    // A dry run must not stop the instance.
+    let is_dry = ops[1].common.dry_run;
+    ops.iter_mut().for_each(|op| op.common.dry_run = is_dry);
+    submit(&call, ops).await
+}
+
+/// Row R27. A local export needs no preparation, so its job is one that does nothing.
+pub(crate) async fn prepare_export(call: Call) -> Outcome {
+    if call.text("mode") != Some("local") {
+        let text = "mode must be local; move an instance to another cluster with `gnt-backup move`";
+        return Err(Refusal::bad(text));
+    }
+    let fields = json!({ "instance_name": call.name(), "preview": true, "dry_run": true });
+    submit(&call, vec![opcode(&call, "OP_BACKUP_PREPARE", fields_of(&fields)?)?]).await
+}

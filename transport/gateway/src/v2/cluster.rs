@@ -1,0 +1,104 @@
+//! The cluster as a whole, and queries of any table.
+
+use std::time::Duration;
+
+use gantry_model::in_ganeti;
+use gantry_model::opcodes::OsDiagnose;
+use serde_json::{Value, json};
+
+use crate::answer::{Outcome, Refusal, python};
+use crate::call::Call;
+use crate::tables::{self, items, text};
+
+/// The list is a job that asks all nodes, and anyone may ask for it. Higher is late to show a
+/// definition that was just installed.
+const SYSTEMS_AGE: Duration = Duration::from_secs(2);
+
+const OS_FIELDS: [&str; 8] =
+    ["name", "valid", "variants", "parameters", "api_versions", "blacklisted", "hidden", "trusted"];
+
+pub(crate) async fn nothing(_: Call) -> Outcome {
+    Ok(python(&Value::Null))
+}
+
+pub(crate) async fn version(_: Call) -> Outcome {
+    Ok(python(&json!(2)))
+}
+
+/// Row X31.
+pub(crate) async fn features(_: Call) -> Outcome {
+    let all = [
+        "instance-create-reqv1",
+        "instance-reinstall-reqv1",
+        "node-migrate-reqv1",
+        "node-evac-res1",
+    ];
+    Ok(python(&json!(all)))
+}
+
+/// Rows R53, X25.
+pub(crate) async fn info(call: Call) -> Outcome {
+    let info = call.client.cluster().await?;
+    let mut all = in_ganeti::cluster(&info.cluster, &info.master);
+    all["vg_name"] = all["volume_group_name"].clone();
+    all["drbd_helper"] = all["drbd_usermode_helper"].clone();
+    Ok(python(&all))
+}
+
+/// All OS definitions, as objects.
+async fn definitions(call: &Call) -> Outcome<Value> {
+    let asking = async {
+        let op =
+            OsDiagnose { output_fields: OS_FIELDS.map(str::to_owned).into(), names: Vec::new() };
+        let rows = crate::submit::ask(&call.client, op).await?;
+        let object = |row: &Value| {
+            let mut os = Value::from_iter(OS_FIELDS.into_iter().zip(items(row).iter().cloned()));
+            let parameter = |pair: &Value| json!({ "name": pair[0], "description": pair[1] });
+            os["parameters"] = items(&os["parameters"]).iter().map(parameter).collect();
+            os
+        };
+        Ok(items(&rows).iter().map(object).collect())
+    };
+    call.gateway.caches.systems.recent(SYSTEMS_AGE, asking).await
+}
+
+/// What a new instance can have, with each variant.
+pub(crate) async fn system_names(call: &Call) -> Outcome<Vec<String>> {
+    let (all, mut names) = (definitions(call).await?, Vec::new());
+    let is_offered =
+        |os: &&Value| os["valid"] == true && os["hidden"] != true && os["blacklisted"] != true;
+    for os in items(&all).iter().filter(is_offered) {
+        let (name, variants) = (text(&os["name"]), items(&os["variants"]));
+        names.extend(variants.iter().map(|variant| format!("{name}+{}", text(variant))));
+        names.extend(variants.is_empty().then_some(name));
+    }
+    Ok(names)
+}
+
+/// Row R54.
+pub(crate) async fn systems(call: Call) -> Outcome {
+    Ok(python(&match call.flag("bulk") {
+        true => definitions(&call).await?,
+        false => system_names(&call).await?.into(),
+    }))
+}
+
+/// Rows R58, X13.
+pub(crate) async fn query(call: Call) -> Outcome {
+    let body = Value::Object(crate::submit::fields_of(&call.body)?);
+    let given: Option<Vec<String>> = serde::Deserialize::deserialize(&body["fields"])
+        .map_err(|_| Refusal::bad("'fields' must be a list of names"))?;
+    let fields = given.or_else(|| call.words("fields"));
+    let fields = fields.ok_or_else(|| Refusal::bad("Missing 'fields' query argument"))?;
+    let filter = tables::filter(&body["qfilter"])?.or(tables::filter(&body["filter"])?);
+    if call.name() == "export" {
+        call.gateway.access.count_change(&call.caller)?;
+    }
+    Ok(python(&tables::query(&call.client, call.name(), fields, filter).await?))
+}
+
+/// Row R59.
+pub(crate) async fn fields(call: Call) -> Outcome {
+    let names = call.words("fields").unwrap_or_default();
+    Ok(python(&tables::fields(&call.client, call.name(), names).await?))
+}

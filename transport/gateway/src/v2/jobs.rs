@@ -1,0 +1,82 @@
+//! Jobs and job filters (rows R48 to R50, R60, R61).
+
+use std::time::Duration;
+
+use gantry_model::messages::ChangeQueue;
+use gantry_model::query::Resource;
+use serde_json::{Value, json};
+
+use super::objects::{keys, write_object};
+use crate::access::rights::Level;
+use crate::answer::{self, JSON, Outcome, Refusal, python};
+use crate::call::Call;
+use crate::submit::fields_of;
+use crate::tables;
+use crate::v3::jobs::visible;
+
+/// As in Ganeti.
+const WAIT_TIME: Duration = Duration::from_secs(10);
+
+pub(crate) async fn one(call: Call) -> Outcome {
+    let job = visible(&call, Level::List).await?.id;
+    let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
+    let asked = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
+    let mut out = Vec::new();
+    for object in tables::objects(tables::table(&call.client, &asked).await?) {
+        write_object(&mut out, &keys, &object);
+    }
+    out.push(b'\n');
+    Ok(answer::bytes(JSON, out))
+}
+
+/// Whether it was canceled, and Ganeti's words.
+pub(crate) async fn canceled(call: &Call) -> Outcome<Value> {
+    let job = call.job_id()?;
+    let canceling = async {
+        let canceled = call.client.cancel_job(job, false).await?;
+        Ok(json!([canceled.is_success(), canceled.text(job)]))
+    };
+    call.change(json!("cancel"), canceling).await
+}
+
+pub(crate) async fn cancel(call: Call) -> Outcome {
+    Ok(python(&match canceled(&call).await {
+        Err(refusal) if refusal.code == "unknown_entity" => json!([false, refusal.text]),
+        canceled => canceled?,
+    }))
+}
+
+/// Ganeti allows this only with `write`, because each call occupies a process there.
+pub(crate) async fn wait(call: Call) -> Outcome {
+    #[derive(serde::Deserialize)]
+    struct Asked {
+        fields: Vec<String>,
+        previous_job_info: Option<Vec<Value>>,
+        previous_log_serial: Option<u64>,
+    }
+    let _place = call.gateway.access.stream(&call.caller)?;
+    let job = visible(&call, Level::Read).await?.id;
+    let asked: Asked = serde::Deserialize::deserialize(&call.body).map_err(Refusal::bad)?;
+    let known = (&json!(asked.previous_job_info), asked.previous_log_serial.unwrap_or_default());
+    let change = tables::wait_for_job(&call.client, (job, &asked.fields), known, WAIT_TIME).await?;
+    Ok(python(&json!(change.map(|[info, log]| json!({ "job_info": info, "log_entries": log })))))
+}
+
+pub(crate) async fn set_filter(call: Call) -> Outcome {
+    const KEYS: [&str; 4] = ["priority", "predicates", "action", "reason"];
+    if let Some(key) = fields_of(&call.body)?.keys().find(|key| !KEYS.contains(&key.as_str())) {
+        return Err(Refusal::bad(format!("Invalid body parameters: a filter has no '{key}'")));
+    }
+    let uuid = call.parameters.first().map(|_| call.name());
+    let (uuid, change) =
+        tables::job_filter(uuid, KEYS.map(|it| &call.body[it]), &call.caller.author())?;
+    let changing = async { Ok(call.client.change_queue(&change).await.map(|()| json!(uuid))?) };
+    Ok(python(&call.change(json!(change), changing).await?))
+}
+
+pub(crate) async fn remove_filter(call: Call) -> Outcome {
+    let uuid = call.name().parse().map_err(|_| Refusal::not_found("Unable to parse UUID"))?;
+    let change = ChangeQueue::RemoveFilter(uuid);
+    let changing = async { Ok(call.client.change_queue(&change).await.map(|()| Value::Null)?) };
+    Ok(python(&call.change(json!(change), changing).await?))
+}

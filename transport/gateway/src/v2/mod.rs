@@ -1,0 +1,6 @@
+//! The handlers of version 2, which is Ganeti's remote API. `docs/api.md` lists the differences.
+
+pub(crate) mod adjust;
+pub(crate) mod cluster;
+pub(crate) mod jobs;
+pub(crate) mod objects;

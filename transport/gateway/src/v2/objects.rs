@@ -1,0 +1,213 @@
+//! Lists and single objects, with Ganeti's keys in Ganeti's order (rows X12, X20 to X25).
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use gantry_client::Client;
+use gantry_model::messages::QueryTable;
+use gantry_model::objects::DiskTemplate;
+use gantry_model::query::Resource;
+use serde_json::{Value, json};
+
+use crate::access::rights::Level;
+use crate::answer::{self, JSON, Outcome, Refusal, python, write_python};
+use crate::call::Call;
+use crate::tables::{self, question, text};
+
+const INSTANCE: &str = "name admin_state os pnode snodes disk_template nic.ips nic.macs nic.modes \
+    nic.uuids nic.names nic.links nic.networks nic.networks.names nic.bridges network_port \
+    disk.sizes disk.spindles disk_usage disk.uuids disk.names beparams hvparams oper_state \
+    oper_ram oper_vcpus status custom_hvparams custom_beparams custom_nicparams custom_osparams \
+    ctime mtime uuid serial_no tags";
+const NODE: &str = "name offline master_candidate drained dtotal dfree sptotal spfree mtotal mnode \
+    mfree pinst_cnt sinst_cnt ctotal cnos cnodes csockets pip sip role pinst_list sinst_list \
+    master_capable vm_capable ndparams group.uuid ctime mtime uuid serial_no tags";
+const GROUP: &str = "alloc_policy name node_cnt node_list ipolicy custom_ipolicy diskparams \
+    custom_diskparams ndparams custom_ndparams ctime mtime uuid serial_no tags";
+const NETWORK: &str = "name network gateway network6 gateway6 mac_prefix free_count \
+    reserved_count map group_list inst_list external_reservations ctime mtime uuid serial_no tags";
+const FILTER: &str = "watermark priority predicates action reason_trail uuid";
+const JOB: &str = "id ops status summary opstatus received_ts start_ts end_ts";
+
+pub(super) fn keys(resource: Resource) -> Vec<&'static str> {
+    let all = match resource {
+        Resource::Instance => INSTANCE,
+        Resource::Node => NODE,
+        Resource::Group => GROUP,
+        Resource::Network => NETWORK,
+        Resource::Filter => FILTER,
+        Resource::Job | Resource::Lock | Resource::Cluster => JOB,
+    };
+    all.split(' ').collect()
+}
+
+/// The keys, and what [`complete`] needs.
+fn fields(resource: Resource) -> Vec<&'static str> {
+    keys(resource)
+        .into_iter()
+        .chain((resource == Resource::Node).then_some("last_totals"))
+        .collect()
+}
+
+/// With a null where a node does not answer, `hbal` refuses the cluster and the Prometheus exporter
+/// fails. Such a node gets its last totals and nothing free, so that no tool puts anything there.
+fn complete(resource: Resource, object: &mut Value) {
+    if resource == Resource::Instance {
+        object["beparams"]["memory"] = object["beparams"]["maxmem"].clone();
+        // htools refuse a template that Ganeti does not have.
+        if let Some(template) = object["disk_template"].as_str().and_then(DiskTemplate::from_word) {
+            object["disk_template"] = json!(template.in_ganeti());
+        }
+        // Only the lists of the command line show where an image has come from.
+        if object["os"].is_null() {
+            object["os"] = json!("");
+        }
+    }
+    if resource == Resource::Node && object["offline"] == false {
+        // Nothing is known of a node that has been down since before the master's election. With
+        // totals of 0, the tools would divide by zero.
+        for (key, least) in [
+            ("mtotal", 1),
+            ("dtotal", 1),
+            ("ctotal", 1),
+            ("mnode", 0),
+            ("mfree", 0),
+            ("dfree", 0),
+            ("cnos", 0),
+        ] {
+            if object[key].is_null() {
+                object[key] = json!(object["last_totals"][key].as_u64().unwrap_or(least));
+            }
+        }
+    }
+}
+
+pub(super) fn write_object(out: &mut Vec<u8>, keys: &[&str], object: &Value) {
+    for (place, key) in keys.iter().enumerate() {
+        out.extend([if place == 0 { "{\"" } else { ", \"" }, key, "\": "].concat().bytes());
+        write_python(out, &object[key]);
+    }
+    out.push(b'}');
+}
+
+/// All objects, or those with these ids. Only one part of a long table is in memory at a time.
+async fn bulk(
+    client: &Client,
+    resource: Resource,
+    only: Option<BTreeSet<String>>,
+) -> Outcome<Bytes> {
+    let (mut asked, mut out) =
+        (question(resource, &fields(resource), Vec::new(), None), vec![b'[']);
+    let only = std::sync::Arc::new(only);
+    loop {
+        let mut part = client.part(&asked).await?;
+        let (from, only) = (part.rest.take(), only.clone());
+        let writing = move || {
+            let keys = keys(resource);
+            let is_wanted = |it: &Value| only.iter().all(|only| only.contains(&text(&it["uuid"])));
+            for mut object in tables::objects(part).filter(is_wanted) {
+                out.extend_from_slice(if out.len() > 1 { b", " } else { b"" });
+                complete(resource, &mut object);
+                write_object(&mut out, &keys, &object);
+            }
+            out
+        };
+        out = tokio::task::spawn_blocking(writing).await.map_err(Refusal::internal)?;
+        if from.is_none() {
+            out.extend_from_slice(b"]\n");
+            return Ok(out.into());
+        }
+        asked = QueryTable { from, ..asked };
+    }
+}
+
+fn links(resource: Resource, mut ids: Vec<Value>) -> Outcome {
+    let key = match resource {
+        Resource::Group | Resource::Network => "name",
+        Resource::Filter => "uuid",
+        _ => "id",
+    };
+    ids.sort_by(|a, b| (a.as_u64(), a.as_str()).cmp(&(b.as_u64(), b.as_str())));
+    let uri = |id: &Value| format!("/2/{}s/{}", resource.as_str(), text(id));
+    Ok(python(&ids.iter().map(|id| json!({ key: id, "uri": uri(id) })).collect()))
+}
+
+pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
+    if call.flag("bulk") {
+        return Ok(answer::bytes(JSON, bulk(&call.client, resource, None).await?));
+    }
+    let key = match resource {
+        Resource::Job => "id",
+        Resource::Filter => "uuid",
+        _ => "name",
+    };
+    let all = tables::objects(call.client.query(resource, &[key], &[]).await?);
+    links(resource, all.map(|mut it| it[key].take()).collect())
+}
+
+pub(crate) async fn instances(call: Call) -> Outcome {
+    let (client, resource) = (&call.client, Resource::Instance);
+    if !call.caller.rights.has(Level::List) {
+        let all = tables::subjects(client, Vec::new(), None).await?.into_iter();
+        let own = all.filter(|it| call.caller.rights.on(it).is_some());
+        if !call.flag("bulk") {
+            return links(resource, own.map(|it| it.name.into()).collect());
+        }
+        let only = Some(own.map(|it| it.uuid).collect());
+        return Ok(answer::bytes(JSON, bulk(client, resource, only).await?));
+    }
+    if !call.flag("bulk") {
+        return list(call, resource).await;
+    }
+    let all = call.gateway.caches.instances.current(client, bulk(client, resource, None)).await?;
+    Ok(answer::bytes(JSON, all))
+}
+
+pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
+    let (mut object, mut keys) = (call.object(resource, &fields(resource)).await?, keys(resource));
+    complete(resource, &mut object);
+    if resource == Resource::Node {
+        object["secondary_ip"] = object["sip"].clone();
+        keys.push("secondary_ip");
+    }
+    let mut out = Vec::new();
+    write_object(&mut out, &keys, &object);
+    out.push(b'\n');
+    Ok(answer::bytes(JSON, out))
+}
+
+pub(crate) async fn tags(call: Call, resource: Resource) -> Outcome {
+    Ok(python(&call.object(resource, &["tags"]).await?["tags"]))
+}
+
+/// Row R8.
+pub(crate) async fn role(call: Call) -> Outcome {
+    Ok(python(&json!(match call.object(Resource::Node, &["role"]).await?["role"].as_str() {
+        Some("M") => "master",
+        Some("C") => "master-candidate",
+        Some("D") => "drained",
+        Some("O") => "offline",
+        _ => "regular",
+    })))
+}
+
+/// Row R34.
+pub(crate) async fn console(call: Call) -> Outcome {
+    match &call.object(Resource::Instance, &["console"]).await?["console"] {
+        Value::Null => Err(Refusal::unavailable("Instance console unavailable")),
+        console => Ok(python(console)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_does_not_answer_has_its_last_totals_and_nothing_free() {
+        let mut node = json!({ "offline": false, "last_totals": { "mtotal": 4096, "ctotal": 8 } });
+        complete(Resource::Node, &mut node);
+        let numbers = ["mtotal", "mfree", "ctotal", "dfree"].map(|key| node[key].as_u64());
+        assert_eq!(numbers, [4096, 0, 8, 0].map(Some));
+    }
+}

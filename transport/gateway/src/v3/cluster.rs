@@ -1,0 +1,79 @@
+//! The cluster as a whole: its settings, its health and its balance.
+
+use std::collections::BTreeMap;
+
+use gantry_model::images::IMAGE_OS;
+use gantry_model::query::Resource;
+use gantry_model::verify::{Finding, VerdictPart};
+use serde_json::{Value, json};
+
+use crate::answer::{Outcome, Refusal};
+use crate::call::Call;
+use crate::tables::{self, text, time};
+
+pub(crate) async fn show(call: Call) -> Outcome {
+    let counting = async {
+        let mut counts = BTreeMap::<String, u64>::new();
+        for it in tables::objects(call.client.query(Resource::Instance, &["status"], &[]).await?) {
+            *counts.entry(it["status"].as_str().unwrap_or("unknown").to_owned()).or_default() += 1;
+        }
+        Ok(json!(counts))
+    };
+    let counts = call.gateway.caches.counts.current(&call.client, counting).await?;
+    let info = call.client.cluster().await?;
+    let cluster = &info.cluster;
+    let document = json!({
+        "name": cluster.name,
+        "uuid": cluster.uuid,
+        "version": info.software_version,
+        "master": info.master.name,
+        "voters": info.holders.voters,
+        "is_queue_drained": cluster.settings.queue_drained,
+        "hypervisors": cluster.enabled_hypervisors,
+        "disk_templates": cluster.enabled_disk_templates,
+        "groups": Value::from_iter(info.groups.iter().map(|it| it.name.as_str())),
+        "instances": counts,
+        "settings": gantry_model::in_ganeti::cluster(cluster, &info.master),
+    });
+    Ok(super::json(&call, &document))
+}
+
+pub(crate) async fn health(call: Call) -> Outcome {
+    let verdict = call.client.health(None).await?;
+    let findings = |part: &VerdictPart| {
+        let finding = |Finding { object, problem, since, cause }: &Finding| {
+            json!({
+                "code": problem.code.as_str(),
+                "severity": if problem.is_error { "error" } else { "warning" },
+                "type": problem.code.object_type(),
+                "object": object,
+                "text": problem.text,
+                "fix": problem.fix,
+                "since": since.map(time),
+                "cause": cause,
+            })
+        };
+        Vec::from_iter(part.findings.iter().map(finding))
+    };
+    let mut all = Vec::from_iter(verdict.parts.iter().flat_map(findings));
+    all.sort_by_key(|it| it["severity"] != "error");
+    Ok(super::json(&call, &json!({ "findings": all })))
+}
+
+pub(crate) async fn systems(call: Call) -> Outcome {
+    let mut names = crate::v2::cluster::system_names(&call).await?;
+    let images = call.client.cluster().await?.cluster.images;
+    names.extend(images.iter().map(|image| format!("{IMAGE_OS}{}", image.name)));
+    names.sort();
+    names.dedup();
+    Ok(super::json(&call, &json!({ "items": names })))
+}
+
+pub(crate) async fn balance(call: Call) -> Outcome {
+    let group = text(&call.object(Resource::Group, &["name"]).await?["name"]);
+    let turn = call.gateway.caches.balancing.clone().acquire_owned().await;
+    let searching = (call.gateway.options.balancer)(call.client.clone(), group);
+    // The search cannot be abandoned, so it keeps its turn if the client hangs up.
+    let searching = tokio::spawn(async move { (searching.await, turn) });
+    Ok(super::json(&call, &searching.await.map_err(Refusal::internal)?.0?))
+}

@@ -1,0 +1,159 @@
+//! Consoles over WebSocket. Binary frames carry the bytes. The first frame is text: an object with
+//! `error`, or for a display with `one_time_password` one with `password`.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use futures_util::{SinkExt as _, StreamExt as _};
+use gantry_client::{ATTEMPT_TIMEOUT, Client};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{ConnectDisplay, ConsoleChunk, ReadDisplay, WriteDisplay};
+use gantry_model::node_calls::instance_path;
+use gantry_model::units::Millis;
+use hyper::StatusCode;
+use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::access::RECHECK;
+use crate::access::rights::Level;
+use crate::answer::{self, Outcome, Refusal, With as _};
+use crate::call::{Call, authorize};
+
+/// From RFC 6455.
+const HANDSHAKE: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// After this long without output, a ping keeps proxies from closing the connection.
+const WAIT_MS: u64 = 20_000;
+
+/// Largest frame from a client, which is a paste, and the most that a node takes at once.
+const FRAME_BYTES_MAX: usize = 256 * 1024;
+const INPUT_BYTES_MAX: usize = 16 * 1024;
+
+type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
+
+/// A serial console, or a connection to a display.
+struct Line {
+    client: Client,
+    instance: InstanceUuid,
+    display: Option<u64>,
+}
+
+impl Line {
+    async fn read(&self, offset: u64) -> Outcome<ConsoleChunk> {
+        let (Self { client, instance, .. }, wait) = (self, Duration::from_millis(WAIT_MS));
+        let Some(line) = self.display else {
+            return Ok(client.read_console(*instance, offset, wait).await?);
+        };
+        let message = ReadDisplay { line, wait: Millis(WAIT_MS) };
+        Ok(client.ask(&instance_path(*instance), &message, wait + ATTEMPT_TIMEOUT).await??)
+    }
+
+    async fn write(&self, bytes: Vec<u8>) -> Outcome<()> {
+        let Self { client, instance, .. } = self;
+        let Some(line) = self.display else {
+            return Ok(client.write_console(*instance, bytes).await?);
+        };
+        let message = WriteDisplay { line, bytes };
+        Ok(client.ask(&instance_path(*instance), &message, ATTEMPT_TIMEOUT).await??)
+    }
+}
+
+pub(crate) async fn serial(call: Call) -> Outcome {
+    open(call, false).await
+}
+
+pub(crate) async fn display(call: Call) -> Outcome {
+    open(call, true).await
+}
+
+async fn open(mut call: Call, is_display: bool) -> Outcome {
+    let (upgrade, key) = (call.upgrade.take(), call.header(SEC_WEBSOCKET_KEY));
+    let (upgrade, key) = upgrade.zip(key).ok_or_else(|| Refusal::bad("this needs a WebSocket"))?;
+    let algorithm = &ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
+    let proof = ring::digest::digest(algorithm, format!("{key}{HANDSHAKE}").as_bytes());
+    let place = call.gateway.access.stream(&call.caller)?;
+    let instance = call.client.instance_uuid(call.key()).await?;
+    call.change(json!("console"), async { Ok(json!("opened")) }).await?;
+    tokio::spawn(async move {
+        let (_place, Ok(upgraded)) = (place, upgrade.await) else { return };
+        let limit = Some(FRAME_BYTES_MAX);
+        let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
+        let io = TokioIo::new(upgraded);
+        let mut socket = Socket::from_raw_socket(io, Role::Server, Some(config)).await;
+        let mut line = Line { client: call.client.clone(), instance, display: None };
+        let ended = carry(&call, &mut line, is_display, &mut socket).await;
+        if line.display.is_some() {
+            let _closed_later = line.write(Vec::new()).await;
+        }
+        let goodbye = async {
+            if let Err(refusal) = ended {
+                socket.send(notice(&json!({ "error": refusal.text }))).await?;
+            }
+            socket.close(None).await
+        };
+        let _gone = tokio::time::timeout(RECHECK, goodbye).await;
+    });
+    Ok(answer::empty(StatusCode::SWITCHING_PROTOCOLS)
+        .with(CONNECTION, "Upgrade")
+        .with(UPGRADE, "websocket")
+        .with(SEC_WEBSOCKET_ACCEPT, &base64::engine::general_purpose::STANDARD.encode(proof)))
+}
+
+fn notice(value: &Value) -> Message {
+    Message::text(value.to_string())
+}
+
+/// Ends when the guest or the client does, or when the user loses the right to it.
+async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Socket) -> Outcome<()> {
+    let mut hello = json!({});
+    if is_display {
+        let path = instance_path(line.instance);
+        let opened = line.client.ask(&path, &ConnectDisplay {}, ATTEMPT_TIMEOUT).await??;
+        (line.display, hello["password"]) =
+            (Some(opened.line), json!(opened.ticket.map(|it| it.password)));
+    }
+    let (line, (mut sink, mut source)) = (&*line, socket.split());
+    let output = async {
+        let (mut offset, mut message) = (0, notice(&hello));
+        while sink.send(message).await.is_ok() {
+            let chunk = line.read(offset).await?;
+            offset = chunk.offset + chunk.bytes.len() as u64;
+            message = match chunk.bytes.is_empty() {
+                true if chunk.closed => return Err(Refusal::unavailable("the guest has ended")),
+                true => Message::Ping(Default::default()),
+                false => Message::binary(chunk.bytes),
+            };
+        }
+        Ok(())
+    };
+    let input = async {
+        while let Some(Ok(message)) = source.next().await {
+            if message.is_binary() || message.is_text() {
+                for bytes in message.into_data().chunks(INPUT_BYTES_MAX) {
+                    line.write(bytes.to_vec()).await?;
+                }
+            }
+        }
+        Ok(())
+    };
+    let guard = async {
+        loop {
+            tokio::time::sleep(RECHECK).await;
+            let caller = call.gateway.access.again(&call.caller).await?;
+            if !caller.rights.has(Level::Operate) {
+                authorize(&call.client, &caller, &line.instance.to_string(), Level::Operate)
+                    .await?;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = guard => ended,
+        ended = input => ended,
+        ended = output => ended,
+    }
+}

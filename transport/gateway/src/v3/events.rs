@@ -1,0 +1,388 @@
+//! The stream of what happens in the cluster.
+//!
+//! One task asks the master, and all streams share its batches. The id after a batch is the
+//! master's cursor, so a client can resume at any gateway, also after a restart of either.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gantry_client::Client;
+use gantry_model::ids::JobId;
+use gantry_model::messages::{Event, EventCursor, Happening, News, Stamp};
+use gantry_model::query::{FILTER_NODES_MAX, Filter, Resource};
+use serde_json::{Value, json};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::access::rights::{Level, Subject};
+use crate::access::{Caller, RECHECK};
+use crate::answer::{self, Outcome, Refusal};
+use crate::call::Call;
+use crate::tables::{self, equals, lenient, text, time};
+use crate::{Gateway, lock};
+
+/// Between two questions. Lower wakes every stream more often while the cluster is busy.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// Events that are kept for streams which are behind. Those that are further behind ask the master.
+const KEPT_MAX: usize = 10_000;
+
+/// Most jobs in a cursor, and most ranges of them in an id. Beyond that, an id has one range, and
+/// the ends of some jobs come twice.
+const UNFINISHED_MAX: usize = 20_000;
+const RANGES_MAX: usize = 64;
+
+const TYPES: [&str; 6] = ["job", "instance", "node", "group", "network", "cluster"];
+
+/// A comment, which keeps proxies from closing a quiet stream.
+pub(super) const KEEP_ALIVE: &[u8] = b":\n\n";
+
+pub(super) fn frame(kind: &str, data: &Value) -> String {
+    format!("event: {kind}\ndata: {data}\n\n")
+}
+
+/// Who sees an event besides those who may read everything.
+enum Audience {
+    Nobody,
+    Author(String),
+    /// Those with rights on this instance.
+    Instance(Subject),
+    Everybody,
+}
+
+struct Item {
+    kind: &'static str,
+    audience: Audience,
+    frame: String,
+}
+
+/// What has happened between two cursors.
+struct Batch {
+    items: Vec<Item>,
+    cursor: EventCursor,
+}
+
+#[derive(Default)]
+struct Kept {
+    /// The number of the first one.
+    first: u64,
+    batches: VecDeque<Arc<Batch>>,
+    n_items: usize,
+    /// Whether each node answers.
+    nodes: BTreeMap<String, &'static str>,
+}
+
+pub(crate) struct Hub {
+    kept: Mutex<Kept>,
+    /// Tells streams that there is another batch.
+    news: watch::Sender<()>,
+    started: OnceCell<()>,
+    /// Streams that catch up take turns, because each makes the master read its history.
+    catching_up: Semaphore,
+}
+
+impl Default for Hub {
+    fn default() -> Self {
+        let (kept, news, started) = Default::default();
+        Self { kept, news, started, catching_up: Semaphore::new(1) }
+    }
+}
+
+fn id_of(cursor: &EventCursor) -> String {
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    for JobId(job) in &cursor.unfinished {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == *job => *last = *job,
+            _ => ranges.push((*job, *job)),
+        }
+    }
+    if ranges.len() > RANGES_MAX {
+        ranges = vec![(ranges[0].0, ranges[ranges.len() - 1].1)];
+    }
+    let ranges: String = ranges.iter().map(|(first, last)| format!(".{first}-{last}")).collect();
+    format!("{}.{}{ranges}", cursor.position, cursor.last_job)
+}
+
+fn cursor_in(id: &str) -> Option<EventCursor> {
+    let mut parts = id.split('.');
+    let (position, last_job) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let mut unfinished = Vec::new();
+    for (first, last) in parts.map(|range| range.split_once('-').unwrap_or_default()) {
+        let jobs = (first.parse().ok()?..=last.parse().ok()?).map(JobId);
+        unfinished.extend(jobs.take(UNFINISHED_MAX - unfinished.len()));
+    }
+    Some(EventCursor { position, last_job, unfinished })
+}
+
+/// The type and the data of each event that a happening becomes.
+fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
+    let time = time(at);
+    match what {
+        Happening::Job { author, status, error } => {
+            let (id, summary, user) = (author.job, author.summary, author.user);
+            let data = json!({
+                "time": time, "id": id, "status": status, "summary": summary, "user": user,
+                "error": error,
+            });
+            vec![("job", data)]
+        }
+        Happening::Guest { instance, node, cause, .. } => {
+            vec![(
+                "instance",
+                json!({ "time": time, "name": instance, "event": cause, "node": node }),
+            )]
+        }
+        Happening::Change { author, changes, .. } => {
+            let mut by_object = BTreeMap::<String, Vec<Value>>::new();
+            for it in changes {
+                let change = json!({ "field": it.field, "before": it.before, "after": it.after });
+                by_object.entry(it.object).or_default().push(change);
+            }
+            let event = |(object, mut changes): (String, Vec<Value>)| {
+                let (kind, name) = object.rsplit_once(' ').unwrap_or_default();
+                let kind = TYPES.into_iter().find(|it| kind.ends_with(it)).unwrap_or("cluster");
+                let whole = changes.iter().find(|it| it["field"] == "");
+                let event = whole.map(|it| if it["after"].is_null() { "removed" } else { "added" });
+                changes.retain(|it| it["field"] != "");
+                let event = event.unwrap_or("changed");
+                let data = json!({
+                    "time": time, "name": name, "event": event, "job": author.job,
+                    "changes": changes,
+                });
+                (kind, data)
+            };
+            by_object.into_iter().map(event).collect()
+        }
+    }
+}
+
+async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcome<Batch> {
+    let all = Vec::from_iter(events.into_iter().flat_map(described));
+    let instances = all.iter().filter(|(kind, _)| *kind == "instance");
+    let names = Vec::from_iter(BTreeSet::from_iter(instances.map(|(_, it)| text(&it["name"]))));
+    let mut subjects = BTreeMap::new();
+    for part in names.chunks(FILTER_NODES_MAX / 2) {
+        // By name, the master does not look at the other instances; but each must still exist.
+        let found = match tables::subjects(client, part.to_vec(), None).await {
+            Err(refusal) if refusal.status.is_client_error() => {
+                let any = Filter::Any(part.iter().map(|name| equals("name", name)).collect());
+                tables::subjects(client, Vec::new(), Some(lenient(any))).await?
+            }
+            found => found?,
+        };
+        subjects.extend(found.into_iter().map(|it| (it.name.clone(), it)));
+    }
+    let item = |(kind, data): (&'static str, Value)| {
+        let name = text(&data["name"]);
+        let audience = match kind {
+            "job" => Audience::Author(text(&data["user"])),
+            // Of one that was removed, only the name is known.
+            "instance" => {
+                let known = subjects.get(&name).cloned();
+                // What is earlier than this was another instance of the same name.
+                if data["event"] == "added" {
+                    subjects.remove(&name);
+                }
+                for change in
+                    tables::items(&data["changes"]).iter().filter(|it| it["field"] == "name")
+                {
+                    subjects.remove(&text(&change["after"]));
+                }
+                Audience::Instance(known.unwrap_or(Subject { name, ..Subject::default() }))
+            }
+            _ => Audience::Nobody,
+        };
+        Item { kind, audience, frame: frame(kind, &data) }
+    };
+    let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
+    let mut items = Vec::from_iter(all.into_iter().rev().map(item).chain(is_cut.then_some(gap)));
+    items.reverse();
+    Ok(Batch { items, cursor })
+}
+
+fn node_item((name, event): (&String, &&str)) -> Item {
+    let data = json!({ "time": time(crate::now()), "name": name, "event": event });
+    Item { kind: "node", audience: Audience::Nobody, frame: frame("node", &data) }
+}
+
+impl Hub {
+    fn latest(&self) -> Option<EventCursor> {
+        lock(&self.kept).batches.back().map(|batch| batch.cursor.clone())
+    }
+
+    /// Asks the master once, unless nothing has changed since `known`.
+    async fn ask(&self, client: &Client, known: Option<Stamp>) -> Outcome<Stamp> {
+        let stamp = client.stamp().await?;
+        if Some(stamp) == known {
+            return Ok(stamp);
+        }
+        let mut batch = batch(client, client.news(self.latest()).await?).await?;
+        let rows = tables::objects(client.query(Resource::Node, &["name", "mtotal"], &[]).await?);
+        let event = |it: &Value| if it["mtotal"].is_null() { "disconnected" } else { "connected" };
+        let nodes = BTreeMap::from_iter(rows.map(|it| (text(&it["name"]), event(&it))));
+        let mut kept = lock(&self.kept);
+        let differs =
+            |(name, now): &(&String, &&str)| kept.nodes.get(*name).is_some_and(|it| it != *now);
+        batch.items.extend(nodes.iter().filter(differs).map(node_item));
+        kept.nodes = nodes;
+        if batch.items.is_empty() && kept.batches.back().is_some_and(|it| it.cursor == batch.cursor)
+        {
+            return Ok(stamp);
+        }
+        kept.n_items += batch.items.len() + 1;
+        kept.batches.push_back(Arc::new(batch));
+        while kept.n_items > KEPT_MAX && kept.batches.len() > 1 {
+            kept.n_items -= kept.batches.pop_front().map_or(0, |it| it.items.len() + 1);
+            kept.first += 1;
+        }
+        self.news.send_replace(());
+        Ok(stamp)
+    }
+
+    /// Starts with the first stream, and then keeps up, so that a new stream needs no catching up.
+    async fn start(gateway: &Arc<Gateway>) -> Outcome<()> {
+        let start = || async {
+            let mut known = gateway.events.ask(&gateway.client, None).await?;
+            let gateway = Arc::clone(gateway);
+            tokio::spawn(async move {
+                loop {
+                    sleep(ASK_EVERY).await;
+                    match gateway.events.ask(&gateway.client, Some(known)).await {
+                        Ok(stamp) => known = stamp,
+                        Err(refusal) => tracing::debug!(why = refusal.text, "events are delayed"),
+                    }
+                }
+            });
+            Ok(())
+        };
+        gateway.events.started.get_or_try_init(start).await.copied()
+    }
+}
+
+/// One client's stream.
+struct Reader {
+    gateway: Arc<Gateway>,
+    caller: Caller,
+    types: Option<Vec<String>>,
+    cursor: EventCursor,
+    /// The number of the next batch, once it has caught up with the hub.
+    next: Option<u64>,
+    news: watch::Receiver<()>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Reader {
+    fn write<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
+        let (rights, author) = (&self.caller.rights, self.caller.author());
+        let is_wanted = |item: &&Item| {
+            let is_chosen =
+                self.types.as_ref().is_none_or(|all| all.iter().any(|it| it == item.kind));
+            match &item.audience {
+                Audience::Everybody => true,
+                _ if !is_chosen || rights.has(Level::Read) => is_chosen,
+                Audience::Author(user) => *user == author,
+                Audience::Instance(subject) => rights.on(subject) >= Some(Level::Read),
+                Audience::Nobody => false,
+            }
+        };
+        let frames: String = items.filter(is_wanted).map(|item| item.frame.as_str()).collect();
+        format!("{frames}id: {}\n\n", id_of(&self.cursor)).into()
+    }
+
+    /// The next batch of the hub; `Err` if this stream is not at one of its cursors.
+    fn take(&mut self) -> Result<Option<Arc<Batch>>, ()> {
+        let kept = lock(&self.gateway.events.kept);
+        let found = || kept.batches.iter().position(|it| it.cursor == self.cursor).map(|it| it + 1);
+        let known = self.next.and_then(|next| usize::try_from(next.checked_sub(kept.first)?).ok());
+        let place = known.or_else(found).ok_or(())?;
+        let batch = kept.batches.get(place).cloned();
+        self.next = Some(kept.first + place as u64 + u64::from(batch.is_some()));
+        Ok(batch)
+    }
+
+    async fn catch_up(&self) -> Option<Arc<Batch>> {
+        let (hub, client) = (&self.gateway.events, &self.gateway.client);
+        sleep(ASK_EVERY).await;
+        let _turn = hub.catching_up.acquire().await;
+        let news = client.news(Some(self.cursor.clone())).await.ok()?;
+        batch(client, news).await.ok().map(Arc::new)
+    }
+
+    /// `None` ends the stream; the client then reconnects, and learns why.
+    async fn piece(&mut self) -> Option<Bytes> {
+        let batch = loop {
+            self.news.mark_unchanged();
+            match self.take() {
+                Ok(Some(batch)) => break Some(batch),
+                Ok(None) if timeout(RECHECK, self.news.changed()).await.is_ok() => {}
+                Ok(None) => break None,
+                Err(()) => break Some(Box::pin(self.catch_up()).await?),
+            }
+        };
+        self.caller = Box::pin(self.gateway.access.again(&self.caller)).await.ok()?;
+        let Some(batch) = batch else { return Some(Bytes::from_static(KEEP_ALIVE)) };
+        self.cursor.clone_from(&batch.cursor);
+        Some(self.write(batch.items.iter()))
+    }
+}
+
+pub(crate) async fn follow(call: Call) -> Outcome {
+    let types = call.words("types");
+    if let Some(kind) = types.iter().flatten().find(|it| !TYPES.contains(&it.as_str())) {
+        return Err(Refusal::bad(format!("types: {kind:?} is not one of {}", TYPES.join(", "))));
+    }
+    let given = call.header("last-event-id").or(call.text("after"));
+    let given =
+        given.map(|id| cursor_in(id).ok_or_else(|| Refusal::bad("that is no id of an event")));
+    let (given, place) = (given.transpose()?, call.gateway.access.stream(&call.caller)?);
+    Hub::start(&call.gateway).await?;
+    let hub = &call.gateway.events;
+    // Connections are not in the master's history, so a client that was away gets them all.
+    let (cursor, next, nodes) = {
+        let kept = lock(&hub.kept);
+        let latest = kept.batches.back().map(|it| it.cursor.clone()).unwrap_or_default();
+        match given {
+            Some(cursor) => (cursor, None, Vec::from_iter(kept.nodes.iter().map(node_item))),
+            None => (latest, Some(kept.first + kept.batches.len() as u64), Vec::new()),
+        }
+    };
+    let news = hub.news.subscribe();
+    let Call { gateway, caller, .. } = call;
+    let reader = Reader { gateway, caller, types, cursor, next, news, _place: place };
+    let first = futures_util::stream::iter([reader.write(nodes.iter())]);
+    let rest =
+        futures_util::stream::unfold(reader, |mut it| async { Some((it.piece().await?, it)) });
+    Ok(answer::events(futures_util::StreamExt::chain(first, rest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cursor(unfinished: impl IntoIterator<Item = u64>) -> EventCursor {
+        let unfinished = unfinished.into_iter().map(JobId).collect();
+        EventCursor { position: 7, last_job: JobId(9_000), unfinished }
+    }
+
+    #[test]
+    fn an_id_gives_its_cursor_back() {
+        for own in [cursor([]), cursor([3, 4, 5, 9]), cursor(1..5_000)] {
+            assert_eq!(cursor_in(&id_of(&own)), Some(own));
+        }
+    }
+
+    #[test]
+    fn a_short_id_forgets_no_unfinished_job() {
+        let id = id_of(&cursor((1..=999).step_by(2)));
+        assert_eq!((id.as_str(), cursor_in(&id)), ("7.9000.1-999", Some(cursor(1..=999))));
+    }
+
+    #[test]
+    fn no_id_makes_a_large_cursor() {
+        let huge = cursor_in(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
+        assert_eq!(huge.unfinished.len(), UNFINISHED_MAX);
+        bolero::check!().with_type::<String>().for_each(|id| drop(cursor_in(id)));
+    }
+}

@@ -1,0 +1,245 @@
+//! Jobs. A user without rights for the whole cluster sees only the jobs that it has submitted.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gantry_model::ids::JobId;
+use gantry_model::jobs::{JobRecord, OpRecord};
+use gantry_model::messages::USER_SOURCE;
+use gantry_model::plan::JobPlan;
+use gantry_model::query::{Cell, Resource};
+use gantry_model::steps::{StepRecord, StepResult};
+use gantry_model::units::Timestamp;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::events::{KEEP_ALIVE, frame};
+use crate::access::RECHECK;
+use crate::access::rights::Level;
+use crate::answer::{self, Outcome, Refusal};
+use crate::call::Call;
+use crate::tables::{self, items, question, text, time};
+use crate::{Gateway, lock, submit};
+
+/// The master does not announce steps, so a job that is followed is read this often.
+const STEPS_EVERY: Duration = Duration::from_millis(500);
+
+/// Jobs that are followed at the same time. Each is a question that waits at the master.
+const FOLLOWED_MAX: usize = 256;
+
+fn user_of(job: &JobRecord) -> Option<&str> {
+    let trail = &job.ops.first()?.input.common.reason;
+    trail.iter().find(|it| it.source == USER_SOURCE).map(|it| it.text.as_str())
+}
+
+/// The job in the path, if the user has `level` or has submitted it.
+pub(crate) async fn visible(call: &Call, level: Level) -> Outcome<JobRecord> {
+    let id = call.job_id()?;
+    let found = match call.client.jobs(vec![id]).await.map_err(Refusal::from) {
+        Err(refusal) if refusal.code == "unknown_entity" => None,
+        found => found?.pop(),
+    };
+    let is_own = |job: &JobRecord| user_of(job) == Some(&call.caller.author());
+    let found = found.filter(|job| call.caller.rights.has(level) || is_own(job));
+    found.ok_or_else(|| Refusal::not_found(format!("job {id} does not exist")))
+}
+
+fn step(record: &StepRecord) -> Value {
+    let status = match (&record.result, &record.undone) {
+        (_, Some(_)) => "undone",
+        (None, _) => "running",
+        (Some(StepResult::Done(_)), _) => "done",
+        (Some(StepResult::Failed(_)), _) => "failed",
+    };
+    json!({ "name": record.step.name, "status": status })
+}
+
+fn document(job: &JobRecord) -> Value {
+    let op = |op: &OpRecord| {
+        let log = op.log.iter().map(|line| {
+            let (time, kind) = (time(line.at), line.kind.as_str());
+            json!({ "serial": line.serial, "time": time, "kind": kind, "text": line.text })
+        });
+        let error = op
+            .fault
+            .as_ref()
+            .map(|it| json!({ "code": it.code.as_str(), "detail": it.one_line() }));
+        json!({
+            "summary": op.input.op.summary(),
+            "status": op.status,
+            "input": op.input.input_fields(),
+            "result": op.result,
+            "error": error,
+            "steps": Value::from_iter(op.steps.iter().map(step)),
+            "log": Value::from_iter(log),
+        })
+    };
+    json!({
+        "id": job.id,
+        "status": job.status(),
+        "summary": job.summary(),
+        "user": user_of(job),
+        "received": time(job.received),
+        "started": job.start.map(time),
+        "ended": job.end.map(time),
+        "ops": Value::from_iter(job.ops.iter().map(op)),
+    })
+}
+
+pub(crate) fn plan(plan: JobPlan) -> Value {
+    let mut document = json!({ "ops": plan.ops });
+    for (place, op) in plan.ops.iter().enumerate() {
+        let summaries = op.submits.iter().flat_map(|job| &job.ops).map(|it| it.op.summary());
+        document["ops"][place]["submits"] = summaries.collect();
+    }
+    document
+}
+
+pub(crate) async fn one(call: Call) -> Outcome {
+    Ok(super::json(&call, &document(&visible(&call, Level::Read).await?)))
+}
+
+/// A job's row as an item of a page.
+fn item(row: &Value) -> Value {
+    let moment = |key: &str| {
+        let (seconds, micros) = (row[key][0].as_u64()?, row[key][1].as_u64()?);
+        Some(time(Timestamp(seconds * 1_000_000 + micros)))
+    };
+    let user = items(&row["ops"][0]["reason"]).iter().find(|entry| entry[0] == USER_SOURCE);
+    json!({
+        "id": row["id"],
+        "status": row["status"],
+        "summary": Vec::from_iter(items(&row["summary"]).iter().map(text)).join(","),
+        "user": user.map(|entry| &entry[1]),
+        "received": moment("received_ts"),
+        "started": moment("start_ts"),
+        "ended": moment("end_ts"),
+    })
+}
+
+pub(crate) async fn page(call: Call) -> Outcome {
+    let (limit, sees_all) = (super::lists::limit(&call)?, call.caller.rights.has(Level::Read));
+    let after = call.text("after").map(str::parse::<u64>).transpose();
+    let after = after.map_err(|_| Refusal::bad("after must be the number of a job"))?;
+    let fields: &[&str] = if sees_all { &["id"] } else { &["id", "ops"] };
+    let asked =
+        question(Resource::Job, fields, Vec::new(), super::lists::filter(&call, Resource::Job)?);
+    let own = json!(call.caller.author());
+    let id = |row: Vec<Cell>| match &row[..] {
+        [Cell::Value(id)] => id.as_u64(),
+        [Cell::Value(id), Cell::Value(ops)] if item(&json!({ "ops": ops }))["user"] == own => {
+            id.as_u64()
+        }
+        _ => None,
+    };
+    let mut ids =
+        Vec::from_iter(call.client.table(&asked).await?.rows.into_iter().rev().filter_map(id));
+    let total = ids.len();
+    ids.retain(|id| after.is_none_or(|after| *id < after));
+    let next = ids.get(limit).map(|_| ids[limit - 1].to_string());
+    let (names, mut all) = (Vec::from_iter(ids.iter().take(limit).map(u64::to_string)), Vec::new());
+    if !names.is_empty() {
+        let fields = ["id", "status", "summary", "ops", "received_ts", "start_ts", "end_ts"];
+        let rows = tables::objects(call.client.query(Resource::Job, &fields, &names).await?);
+        all.extend(rows.filter(|row| !row["status"].is_null()).map(|row| item(&row)));
+    }
+    Ok(super::json(&call, &json!({ "items": all, "total": total, "next": next })))
+}
+
+pub(crate) async fn submit(call: Call) -> Outcome {
+    let ops = items(&call.body["ops"]);
+    if ops.is_empty() || call.body.as_object().is_some_and(|body| body.len() > 1) {
+        return Err(Refusal::bad("the body must be {\"ops\": [...]}, with at least one opcode"));
+    }
+    let read = |op: &Value| {
+        let mut fields = submit::fields_of(op)?;
+        let op_id =
+            fields.remove("OP_ID").ok_or_else(|| Refusal::bad("an opcode needs an OP_ID"))?;
+        submit::opcode(&call, &text(&op_id), fields)
+    };
+    submit::submit(&call, ops.iter().map(read).collect::<Outcome<_>>()?).await
+}
+
+pub(crate) async fn cancel(call: Call) -> Outcome {
+    let pair = crate::v2::jobs::canceled(&call).await?;
+    Ok(super::json(&call, &json!({ "is_canceled": pair[0], "text": pair[1] })))
+}
+
+/// The jobs that are followed, each with its latest event. All its streams share one reader.
+#[derive(Default)]
+pub(crate) struct Followed(Mutex<HashMap<JobId, watch::Sender<Bytes>>>);
+
+fn event(job: &JobRecord) -> Bytes {
+    let id = if job.status().is_final() { "end".to_owned() } else { job.log_serial().to_string() };
+    format!("id: {id}\n{}", frame("job", &document(job))).into()
+}
+
+impl Followed {
+    fn subscribe(gateway: &Arc<Gateway>, job: JobRecord) -> Outcome<watch::Receiver<Bytes>> {
+        if job.status().is_final() {
+            return Ok(watch::channel(event(&job)).1);
+        }
+        let mut all = lock(&gateway.jobs.0);
+        if all.len() >= FOLLOWED_MAX && !all.contains_key(&job.id) {
+            return Err(Refusal::too_many("too many jobs are being followed; use /3/events"));
+        }
+        let sender = all.entry(job.id).or_insert_with(|| {
+            let sender = watch::Sender::new(event(&job));
+            tokio::spawn(read_while_followed(Arc::clone(gateway), job, sender.clone()));
+            sender
+        });
+        Ok(sender.subscribe())
+    }
+}
+
+async fn read_while_followed(
+    gateway: Arc<Gateway>,
+    mut job: JobRecord,
+    sender: watch::Sender<Bytes>,
+) {
+    loop {
+        tables::await_job(&gateway.client, (job.id, job.status(), job.log_serial()), STEPS_EVERY)
+            .await;
+        let read = gateway.client.jobs(vec![job.id]).await.ok().and_then(|mut all| all.pop());
+        let is_over = read.as_ref().is_none_or(|read| read.status().is_final());
+        if let Some(read) = read.filter(|read| *read != job) {
+            job = read;
+            sender.send_replace(event(&job));
+        }
+        {
+            let mut all = lock(&gateway.jobs.0);
+            if is_over || sender.is_closed() {
+                all.remove(&job.id);
+                return;
+            }
+        }
+        // A job with many short steps would otherwise be read after each.
+        tokio::time::sleep(STEPS_EVERY / 10).await;
+    }
+}
+
+/// Each event is the whole job, so a client that reconnects has missed nothing.
+pub(crate) async fn follow(call: Call) -> Outcome {
+    let job = visible(&call, Level::Read).await?;
+    // This tells a browser to stop reconnecting.
+    if call.header("last-event-id") == Some("end") {
+        return Ok(answer::empty(hyper::StatusCode::NO_CONTENT));
+    }
+    let is_own = user_of(&job) == Some(&call.caller.author());
+    let place = call.gateway.access.stream(&call.caller)?;
+    let mut latest = Followed::subscribe(&call.gateway, job)?;
+    let first = latest.borrow_and_update().clone();
+    let state = (latest, call.gateway, call.caller, place);
+    let rest = futures_util::stream::unfold(state, move |mut state| async move {
+        let (latest, gateway, caller, _) = &mut state;
+        let piece = match tokio::time::timeout(RECHECK, latest.changed()).await {
+            Ok(changed) => changed.ok().map(|()| latest.borrow_and_update().clone())?,
+            Err(_) => Bytes::from_static(KEEP_ALIVE),
+        };
+        let caller = gateway.access.again(caller).await.ok()?;
+        (is_own || caller.rights.has(Level::Read)).then_some((piece, state))
+    });
+    Ok(answer::events(futures_util::StreamExt::chain(futures_util::stream::iter([first]), rest)))
+}

@@ -1,0 +1,197 @@
+//! Pages of instances, nodes, groups and networks, and single ones.
+
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::QueryTable;
+use gantry_model::query::{
+    Cell, FieldDef, FieldKind, Filter, FilterValue, Pattern, Resource, Table, TablePlace,
+};
+use gantry_model::units::Timestamp;
+use serde_json::{Value, json};
+
+use crate::access::rights::Level;
+use crate::answer::{Outcome, Refusal};
+use crate::call::Call;
+use crate::tables::{self, equals, lenient, question, text};
+
+/// Higher makes pages of several megabytes.
+const LIMIT_MAX: u64 = 1_000;
+
+/// Of a search. Each is a pattern that the master compiles.
+const WORDS_MAX: usize = 8;
+
+/// The fields of an answer without `fields`.
+pub(super) fn usual(resource: Resource) -> Vec<String> {
+    let own = match resource {
+        Resource::Instance => {
+            "status admin_state pnode snodes pnode.group os hypervisor be/maxmem be/vcpus oper_ram \
+             disk_template disk.sizes disk_health nic.ips nic.macs nic.links"
+        }
+        Resource::Node => {
+            "role master offline drained vm_capable group address mtotal mnode mfree dtotal dfree \
+             ctotal pinst_cnt sinst_cnt"
+        }
+        Resource::Group => "alloc_policy node_cnt node_list pinst_cnt",
+        _ => "network gateway network6 gateway6 free_count reserved_count group_list inst_cnt",
+    };
+    let all = format!("name uuid {own} tags serial_no ctime mtime");
+    all.split_whitespace().map(str::to_owned).collect()
+}
+
+fn objects(Table { fields, rows, unknown_fields, .. }: Table) -> Outcome<Vec<Value>> {
+    if let Some(field) = unknown_fields.first() {
+        return Err(Refusal::bad(format!("fields: there is no field {field:?}")));
+    }
+    let pair = |(cell, field): (Cell, &FieldDef)| {
+        let value = match cell {
+            Cell::Value(value) if field.kind == FieldKind::Timestamp => {
+                value.as_u64().map_or(Value::Null, |it| tables::time(Timestamp(it)))
+            }
+            Cell::Value(value) => value,
+            _ => Value::Null,
+        };
+        (field.name.clone(), value)
+    };
+    Ok(rows.into_iter().map(|row| row.into_iter().zip(&fields).map(pair).collect()).collect())
+}
+
+fn search(resource: Resource, word: &str) -> Outcome<Filter> {
+    let escaped = |c: char| {
+        if c.is_ascii_punctuation() { format!("\\x{:02x}", u32::from(c)) } else { c.into() }
+    };
+    let pattern = Pattern::new(&format!("(?i){}", word.chars().map(escaped).collect::<String>()));
+    let pattern = pattern.map_err(|why| Refusal::bad(format!("search: {why}")))?;
+    let matches = |field: &str| Filter::Matches { field: field.into(), pattern: pattern.clone() };
+    let has = |field: &str| Filter::Contains {
+        field: field.into(),
+        value: FilterValue::Text(word.into()),
+    };
+    let mut any = vec![matches("name"), has("tags")];
+    if resource == Resource::Instance {
+        any.extend([matches("pnode"), has("nic.ips"), has("nic.macs")]);
+    }
+    Ok(Filter::Any(any))
+}
+
+/// The master applies a filter to all rows. One that fails on a row would tell of that row.
+fn cannot_fail(filter: &Value) -> bool {
+    match tables::items(filter) {
+        [word, Value::String(field), Value::String(_)] if word == "==" => {
+            ["name", "pnode", "status"].contains(&field.as_str())
+        }
+        [word, parts @ ..] if word == "&" || word == "|" || word == "!" => {
+            parts.iter().all(cannot_fail)
+        }
+        _ => false,
+    }
+}
+
+/// The arguments `filter` and `search`.
+pub(super) fn filter(call: &Call, resource: Resource) -> Outcome<Option<Filter>> {
+    let given = call.text("filter").map(serde_json::from_str).transpose();
+    let given = given.map_err(|why| Refusal::bad(format!("filter: {why}")))?;
+    if !call.caller.rights.has(Level::Read) && !given.iter().all(cannot_fail) {
+        let text = "filter: without the right read for the cluster, it can only compare name, \
+            pnode and status with a text";
+        return Err(Refusal::forbidden(text));
+    }
+    let given = tables::filter(&given.unwrap_or_default())?;
+    let words = call.text("search").unwrap_or_default().split_whitespace();
+    if words.clone().count() > WORDS_MAX {
+        return Err(Refusal::bad(format!("search must not have more than {WORDS_MAX} words")));
+    }
+    let all = words.map(|word| search(resource, word)).chain(given.map(Ok));
+    let all = all.collect::<Outcome<Vec<_>>>()?;
+    let filter = Some(all).filter(|all| !all.is_empty()).map(|all| lenient(Filter::All(all)));
+    // Only reading a filter checks its limits.
+    tables::filter(&json!(filter))
+}
+
+pub(super) fn limit(call: &Call) -> Outcome<usize> {
+    match call.arguments.get("limit").and_then(Value::as_u64).unwrap_or(100) {
+        limit @ 1..=LIMIT_MAX => Ok(limit as usize),
+        _ => Err(Refusal::bad(format!("limit must be from 1 to {LIMIT_MAX}"))),
+    }
+}
+
+/// The names that match and that the user may see, in order.
+async fn names(call: &Call, asked: &QueryTable) -> Outcome<Vec<String>> {
+    let rights = &call.caller.rights;
+    if rights.has(Level::Read) {
+        let rows = call.client.table(asked).await?.rows.into_iter().flatten();
+        return Ok(rows
+            .filter_map(|cell| if let Cell::Value(name) = cell { Some(text(&name)) } else { None })
+            .collect());
+    }
+    let all = tables::subjects_in(&call.client, asked).await?.into_iter();
+    Ok(all.filter(|it| rights.on(it) >= Some(Level::Read)).map(|it| it.name).collect())
+}
+
+pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
+    let (limit, fields) = (limit(&call)?, call.words("fields").unwrap_or_else(|| usual(resource)));
+    let asked = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
+    let mut all = names(&call, &asked).await?;
+    let total = all.len();
+    if let Some(after) = call.text("after") {
+        let from = Some(TablePlace::After(after.to_owned()));
+        all = match all.iter().position(|name| name == after) {
+            Some(place) => all.split_off(place + 1),
+            // It has gone since the last page.
+            None => names(&call, &QueryTable { from, ..asked }).await?,
+        };
+    }
+    let next = all.get(limit).map(|_| all[limit - 1].clone());
+    all.truncate(limit);
+    let items = rows(&call, resource, &fields, all).await?;
+    Ok(super::json(&call, &json!({ "items": items, "total": total, "next": next })))
+}
+
+/// Those that still exist. The rights are checked again, on the very rows that are shown.
+async fn rows(
+    call: &Call,
+    resource: Resource,
+    fields: &[String],
+    names: Vec<String>,
+) -> Outcome<Vec<Value>> {
+    let is_limited = !call.caller.rights.has(Level::Read);
+    let more =
+        tables::SUBJECT_FIELDS.iter().filter(|it| is_limited && !fields.contains(&it.to_string()));
+    let all = Vec::from_iter(fields.iter().map(String::as_str).chain(more.clone().copied()));
+    let ask = async |names, filter| {
+        Ok::<_, Refusal>(call.client.table(&question(resource, &all, names, filter)).await?)
+    };
+    let nothing = names.is_empty().then(|| Filter::Any(Vec::new()));
+    let mut found = match ask(names.clone(), nothing).await {
+        Ok(table) => objects(table)?,
+        Err(refusal) if refusal.status.is_client_error() => {
+            let mut found = Vec::new();
+            for part in names.chunks(gantry_model::query::FILTER_NODES_MAX / 2) {
+                let any = Filter::Any(part.iter().map(|name| equals("name", name)).collect());
+                found.extend(objects(ask(Vec::new(), Some(lenient(any))).await?)?);
+            }
+            found
+        }
+        Err(refusal) => return Err(refusal),
+    };
+    found.retain(|it| {
+        !is_limited || call.caller.rights.on(&tables::subject(it)) >= Some(Level::Read)
+    });
+    for object in found.iter_mut().filter_map(Value::as_object_mut) {
+        more.clone().for_each(|field| drop(object.remove(*field)));
+    }
+    Ok(found)
+}
+
+pub(crate) async fn one(call: Call, resource: Resource) -> Outcome {
+    let mut fields = call.words("fields").unwrap_or_else(|| usual(resource));
+    fields.extend(["uuid", "serial_no"].map(str::to_owned));
+    let asked = question(resource, &fields, vec![call.key().to_owned()], None);
+    let object = objects(call.client.table(&asked).await?)?.pop().unwrap_or_default();
+    let version = format!("{}.{}.", text(&object["uuid"]), object["serial_no"]);
+    Ok(super::tagged(&call, &version, &object))
+}
+
+/// The id and the serial number in the ETag of an object.
+pub(crate) fn version_in(tag: &str) -> Option<(InstanceUuid, u64)> {
+    let mut parts = tag.trim().trim_start_matches("W/").strip_prefix('"')?.split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}

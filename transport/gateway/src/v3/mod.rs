@@ -1,0 +1,45 @@
+//! The handlers of version 3. Times are RFC 3339, sizes MiB unless a name says bytes, and a value
+//! that is not known is null.
+
+pub(crate) mod cluster;
+pub(crate) mod console;
+pub(crate) mod events;
+pub(crate) mod jobs;
+pub(crate) mod lists;
+pub(crate) mod openapi;
+pub(crate) mod session;
+pub(crate) mod shapes;
+pub(crate) mod usage;
+
+use hyper::header::{ETAG, IF_NONE_MATCH};
+use hyper::{HeaderMap, StatusCode};
+use serde_json::Value;
+
+use crate::answer::{self, Answer, JSON, With as _};
+use crate::call::Call;
+
+pub(crate) fn json(call: &Call, value: &Value) -> Answer {
+    tagged(call, "", value)
+}
+
+/// The ETag is `prefix` and a hash of the body.
+fn tagged(call: &Call, prefix: &str, value: &Value) -> Answer {
+    let body = format!("{value}\n");
+    if call.route.method != "GET" {
+        return answer::bytes(JSON, body);
+    }
+    let tag = format!("\"{prefix}{}\"", crate::hex(&crate::sha256(&[body.as_bytes()])[..12]));
+    unless_known(&call.headers, &tag, || answer::bytes(JSON, body))
+}
+
+pub(crate) fn unless_known(
+    headers: &HeaderMap,
+    tag: &str,
+    answer: impl FnOnce() -> Answer,
+) -> Answer {
+    let known = headers.get(IF_NONE_MATCH).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    match known.split(',').any(|it| it.trim().trim_start_matches("W/") == tag) {
+        true => answer::empty(StatusCode::NOT_MODIFIED).with(ETAG, tag),
+        false => answer().with(ETAG, tag),
+    }
+}

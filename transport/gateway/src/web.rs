@@ -1,0 +1,82 @@
+//! The files of the web interface, which is built from `web/src` into `web/dist`.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use hyper::header::{self, HeaderName};
+use hyper::{Method, Request, StatusCode};
+
+use crate::answer::{self, Answer, With as _};
+
+/// Nothing is loaded from elsewhere, and no other site may frame the page. The terminal writes
+/// style elements, and the VNC viewer draws images from data URLs.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
+    img-src 'self' data:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
+    frame-ancestors 'none'";
+
+struct File {
+    name: &'static str,
+    content: &'static [u8],
+    /// Its ETag, and its content in gzip.
+    prepared: OnceLock<(String, Bytes)>,
+}
+
+macro_rules! files {
+    ($($name:literal)*) => {
+        [$(File {
+            name: $name,
+            content: include_bytes!(concat!("../web/dist/", $name)),
+            prepared: OnceLock::new(),
+        }),*]
+    };
+}
+
+static FILES: [File; 8] = files!(
+    "index.html" "index.js" "index.css" "graphs.js" "serial.js" "display.js" "icon.svg"
+    "licenses.txt"
+);
+
+fn gzip(content: &[u8]) -> Bytes {
+    let (head, length) = ([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3], content.len() as u32);
+    let tail = [crc32fast::hash(content), length].map(u32::to_le_bytes).concat();
+    [&head[..], &miniz_oxide::deflate::compress_to_vec(content, 6), &tail].concat().into()
+}
+
+/// The answer, if the request is for the web interface. Its files are no secret.
+pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
+    let (path, headers) = (request.uri().path(), request.headers());
+    let accepts = |name: HeaderName, word| {
+        headers.get(name).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(word))
+    };
+    if request.method() != Method::GET {
+        return None;
+    }
+    // Programs get Ganeti's answer for `/`.
+    if path == "/ui" || (path == "/" && accepts(header::ACCEPT, "text/html")) {
+        return Some(answer::empty(StatusCode::SEE_OTHER).with(header::LOCATION, "/ui/"));
+    }
+    let name = Some(path.strip_prefix("/ui/")?).filter(|it| !it.is_empty()).unwrap_or("index.html");
+    let File { content, prepared, .. } = FILES.iter().find(|file| file.name == name)?;
+    let media_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    };
+    let tag = || format!("\"{}\"", crate::hex(&crate::sha256(&[content])[..12]));
+    let (tag, packed) = prepared.get_or_init(|| (tag(), gzip(content)));
+    let answer =
+        crate::v3::unless_known(headers, tag, || match accepts(header::ACCEPT_ENCODING, "gzip") {
+            true => {
+                answer::bytes(media_type, packed.clone()).with(header::CONTENT_ENCODING, "gzip")
+            }
+            false => answer::bytes(media_type, *content),
+        });
+    Some(
+        answer
+            .with(header::VARY, "Accept-Encoding")
+            .with(header::CONTENT_SECURITY_POLICY, POLICY)
+            .with(header::REFERRER_POLICY, "same-origin"),
+    )
+}
