@@ -27,8 +27,8 @@ class Access(Rig):
             for method, about in methods.items():
                 yield f"{method.upper()} {path}", about["x-right"]
 
-    def add_user(self, name, rights, password=PASSWORD):
-        self.gantry("gateway", "add-user", name, "--rights", rights, "--directory", self.api.directory, input=password)
+    def add_user(self, name, rights):
+        self.gantry("gateway", "add-user", name, "--rights", rights, "--directory", self.api.directory, input=PASSWORD)
 
     def test_every_route_needs_a_login(self):
         open_to_all = {request for request, _ in self.routes("own") if self.api.call(request, user=None).status != 401}
@@ -103,13 +103,14 @@ class Access(Rig):
         self.assertEqual(status(), 401)
 
     def test_a_new_password_ends_the_old_one_and_its_streams(self):
-        self.add_user("bob", "read")
+        self.add_user("bob", "operate")
         with self.api.open("GET /3/events", user="bob") as stream:
             self.assertEqual(stream.status, 200)
-            self.add_user("bob", "read", "another-one")
+            self.gantry("gateway", "add-user", "bob", "--directory", self.api.directory, input="another-one")
             stream.read()
         statuses = [self.api.call("GET /3/nodes", user="bob", password=it).status for it in [PASSWORD, "another-one"]]
         self.assertEqual(statuses, [401, 200])
+        self.assertEqual(self.api.get("/3/session", user="bob", password="another-one")["cluster"], "operate")
         self.gantry("gateway", "remove-user", "-f", "bob", "--directory", self.api.directory)
         self.assertEqual(self.api.call("GET /3/nodes", user="bob", password="another-one").status, 401)
 

@@ -5,7 +5,7 @@ import urllib.parse
 
 import jsonschema
 import openapi_spec_validator
-from rig import Gateway, Rig, events, run
+from rig import Gateway, Rig, events, run, until
 
 
 class Api(Rig):
@@ -66,6 +66,10 @@ class Api(Rig):
             answer = self.api.call(request, body)
             self.assertEqual((answer.status, word in answer.json["detail"]), (400, True), answer.text)
 
+    def test_no_job_is_made_for_an_object_that_does_not_exist(self):
+        for request in ["POST /3/instances/none/reboot", "DELETE /3/groups/none", "PATCH /3/nodes/none"]:
+            self.assertEqual(self.api.call(request).status, 404, request)
+
     def test_an_etag_saves_the_body_and_guards_a_change(self):
         tag = self.api.call("GET /3/instances/web2").headers["ETag"]
         self.assertEqual(self.api.call("GET /3/instances/web2", headers={"If-None-Match": tag}).status, 304)
@@ -125,6 +129,10 @@ class Api(Rig):
 
     def test_the_gateway_outlives_all_daemons(self):
         run(self.nodes / "stop-all")
-        run(self.nodes / "start-all")
+        try:
+            self.assertIn("cannot reach the master", self.api.call("GET /metrics").json["detail"])
+        finally:
+            run(self.nodes / "start-all")
+        until("the outage is over", lambda: self.api.call("GET /3/nodes").status == 200)
         self.await_nodes()
         self.api.do("POST /3/instances/web7/stop")

@@ -143,6 +143,12 @@ test("an instance is created, stopped, started, rebooted and migrated", async (t
   await confirm(page, "Migrate");
   assert.notEqual(field("pnode", "new"), before);
   await see(page, field("pnode", "new"));
+  gantry("instance stop new");
+  await click(page, "Fail over");
+  await page.getByLabel("Target node").selectOption(before);
+  await click(page, "Show the plan");
+  await confirm(page, "Fail over");
+  assert.equal(field("pnode", "new"), before);
 });
 
 test("the keyboard reaches an action, and Escape takes it back", async (t) => {

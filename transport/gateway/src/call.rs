@@ -47,7 +47,9 @@ pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<S
             }
             continue;
         };
-        let wrong = || Refusal::bad(format!("Invalid value for the '{name}' parameter"));
+        let form = if matches!(argument.kind, Kind::Flag) { "0 or 1" } else { "a number" };
+        let wrong =
+            || Refusal::bad(format!("Invalid value for the '{name}' parameter: it must be {form}"));
         let value = match (argument.kind, &*text) {
             (Kind::Flag, "true" | "false") if route.is_version_3() => json!(text == "true"),
             (Kind::Flag, _) => json!(text.parse::<i64>().map_err(|_| wrong())? != 0),
@@ -70,7 +72,12 @@ pub(crate) async fn authorize(
     level: Level,
 ) -> Outcome<Subject> {
     let unknown = || Refusal::not_found(format!("Instance '{name}' not known"));
-    let lacks = || Refusal::forbidden(format!("this request needs the right {}", level.as_str()));
+    let lacks = || {
+        Refusal::forbidden(format!(
+            "this request needs the right {} for this instance",
+            level.as_str()
+        ))
+    };
     if caller.rights.highest() < Some(level) {
         return Err(lacks());
     }

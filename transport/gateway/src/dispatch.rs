@@ -102,7 +102,7 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     let (head, body) = request.into_parts();
     let mut call = Call {
         client: gateway.client.clone().with_request_ids(Arc::new(Uuid::new_v4)),
-        gateway,
+        gateway: Arc::clone(&gateway),
         route,
         caller: Caller::nobody(),
         from: peer.address,
@@ -149,7 +149,11 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     };
     // A change and its record are finished even if the client hangs up.
     let outcome = match (route.method, &route.action) {
-        ("GET", Action::Handle(_)) => handling.instrument(span).await,
+        ("GET", Action::Handle(_)) => tokio::select! {
+            biased;
+            outcome = handling.instrument(span) => outcome,
+            refusal = gateway.outage.begun(), if route.need != Need::Nothing => Err(refusal),
+        },
         _ => tokio::spawn(handling.instrument(span)).await.map_err(Refusal::internal)?,
     };
     Ok(outcome?.with(HeaderName::from_static("gantry-trace"), &trace))
@@ -162,6 +166,7 @@ async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePer
         return Ok(None);
     }
     call.caller = access.identify(&call.headers, call.from).await?;
+    call.gateway.outage.check()?;
     let turn = access.turn(&call.caller).await?;
     match need {
         Need::Nothing | Need::Login => {}

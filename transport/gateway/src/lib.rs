@@ -18,6 +18,7 @@ mod error;
 mod files;
 mod ganeti;
 mod metrics;
+mod outage;
 mod outbound;
 mod routes;
 mod server;
@@ -82,6 +83,7 @@ struct Gateway {
     caches: cache::Caches,
     events: v3::events::Hub,
     jobs: v3::jobs::Followed,
+    outage: outage::Outage,
 }
 
 /// Serves until `stop` ends. It sets the process's umask and raises its limit of open files.
@@ -100,6 +102,7 @@ pub async fn run(
         caches: cache::Caches::default(),
         events: v3::events::Hub::default(),
         jobs: v3::jobs::Followed::default(),
+        outage: outage::Outage::default(),
         client,
         options,
     });
@@ -108,6 +111,7 @@ pub async fn run(
     let options = &gateway.options;
     if let Some(address) = options.listen {
         services.spawn(server::start(&gateway, address).await?);
+        services.spawn(outage::watch(Arc::clone(&gateway)));
     }
     if let Some(address) = options.mond {
         services.spawn(ganeti::mond::start(&gateway, address).await?);

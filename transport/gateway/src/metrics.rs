@@ -46,7 +46,9 @@ const OF_NODES: [Metric<Value>; 8] = [
 ];
 
 const OF_GUESTS: [Metric<Value>; 5] = [
-    ("running", "Whether it runs", Gauge, |it| flag(it["oper_state"] == true)),
+    ("running", "Whether it runs, if its node answers", Gauge, |it| {
+        flag(it["oper_state"].as_bool()?)
+    }),
     ("wanted", "Whether it should run", Gauge, |it| flag(it["admin_state"] == "up")),
     ("vcpus", "Its virtual processors", Gauge, |it| it["be/vcpus"].as_f64()),
     ("memory_size_bytes", "The most memory it may have", Gauge, |it| bytes(&it["be/maxmem"])),

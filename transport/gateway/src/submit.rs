@@ -6,6 +6,7 @@ use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{NewJob, USER_SOURCE};
 use gantry_model::opcodes::{Expected, OpCode, OpRequest, Reason};
+use gantry_model::query::Resource;
 use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
@@ -200,6 +201,11 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
 }
 
 pub(crate) async fn handle(call: &Call, form: &JobForm) -> Outcome {
+    // Ganeti answers with a job that fails.
+    let named = call.parameters.first().filter(|_| call.route.is_version_3());
+    if let Some(resource) = named.and_then(|it| Resource::from_word(it.0.strip_suffix("_name")?)) {
+        call.object(resource, &["uuid"]).await?;
+    }
     match fields(call, form).and_then(|fields| opcode(call, form.op_id, fields)) {
         Ok(op) => submit(call, vec![op]).await,
         Err(refusal) => Err(crate::dispatch::recorded(call, refusal).await),

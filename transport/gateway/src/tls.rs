@@ -4,7 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use gantry_model::messages::ClusterInfo;
+use gantry_client::ATTEMPT_TIMEOUT;
+use gantry_model::messages::{ClusterInfo, QueryThisNode, local_path};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -25,7 +26,10 @@ impl Tls {
     pub(crate) async fn open(gateway: &crate::Gateway) -> Result<Self, GatewayError> {
         let path = gateway.options.directory.join(FILE);
         if !path.exists() {
-            let pem = self_signed(&gateway.client.cluster().await?).map_err(io::Error::other);
+            // A gateway with --endpoint is on no node.
+            let node = gateway.client.ask(&local_path(), &QueryThisNode {}, ATTEMPT_TIMEOUT).await;
+            let node = node.ok().and_then(Result::ok).map(|(_, name)| name.to_string());
+            let pem = self_signed(&gateway.client.cluster().await?, node).map_err(io::Error::other);
             pem.and_then(|pem| files::replace(&path, pem.as_bytes(), 0o600))
                 .map_err(GatewayError::file(&path))?;
             tracing::info!(path = %path.display(), "created a self-signed certificate");
@@ -58,10 +62,11 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
     Ok(Arc::new(config).into())
 }
 
-fn self_signed(info: &ClusterInfo) -> Result<String, rcgen::Error> {
+fn self_signed(info: &ClusterInfo, node: Option<String>) -> Result<String, rcgen::Error> {
     let mut names = vec![info.cluster.name.to_string(), "localhost".into(), "127.0.0.1".into()];
     names.extend(nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()));
     names.extend(info.cluster.settings.master_ip.map(|ip| ip.to_string()));
+    names.extend(node);
     names.retain(|name| name.is_ascii() && !name.is_empty());
     let mut params = rcgen::CertificateParams::new(names)?;
     params.distinguished_name.push(rcgen::DnType::CommonName, info.cluster.name.as_str());

@@ -1,5 +1,6 @@
 //! `gantry gateway add-user`
 
+use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
@@ -25,9 +26,9 @@ const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
 pub(crate) struct Args {
     /// Name of the user; with --oidc also @GROUP
     name: String,
-    /// Rights, separated by commas
-    #[arg(long, value_name = "RIGHT,...", default_value = "read")]
-    rights: String,
+    /// Rights, separated by commas; by default a user keeps its rights, and a new one gets `read`
+    #[arg(long, value_name = "RIGHT,...", value_parser = NonEmptyStringValueParser::new())]
+    rights: Option<String>,
     /// The user logs in at the OpenID Connect provider, and has no password here
     #[arg(long)]
     oidc: bool,
@@ -65,6 +66,8 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
+    let known = ctx.machine.gateway_users(&directory)?.into_iter().rfind(|[it, ..]| *it == name);
+    let rights = rights.or(known.map(|[.., rights]| rights)).unwrap_or_else(|| "read".to_owned());
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
     if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
         return Err(CommandError::argument("the passwords differ"));

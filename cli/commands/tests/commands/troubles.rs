@@ -27,6 +27,9 @@ const LINES_MAX: usize = 6;
 /// What does without a daemon: it reads the files of the state directory.
 const ALONE: [&str; 3] = ["gantry state export", "gantry state sanitize", "gantry state shell"];
 
+/// What only connects, and leaves its questions to the machine.
+const HANDED_OVER: [&str; 2] = ["gantry gateway run", "gantry gateway collect"];
+
 /// What cron runs on machines that are in no cluster too.
 const CRON: &str = "gantry local watcher";
 
@@ -59,6 +62,7 @@ async fn whoever_needs_the_cluster_says_what_is_wrong_with_it() {
             }
             let is_as_expected = match sample.name().as_str() {
                 name if ALONE.contains(&name) && trouble.is_err() => ran.code.0 == 0,
+                name if HANDED_OVER.contains(&name) && trouble.is_ok() => ran.code.0 == 0,
                 CRON if matches!(trouble, Err("/nowhere")) => ran.code.0 == 0,
                 QUIET => ran.code.0 == 1 && ran.stderr.is_empty(),
                 _ => {

@@ -205,7 +205,7 @@ impl Access {
                 }
                 rights
             }
-            _ => return Err(Refusal::unauthorized("No permission -- see authorization schemes")),
+            _ => return Err(Refusal::unauthorized("this request needs a login")),
         };
         Ok(Caller { rights, ..caller.clone() })
     }
@@ -219,7 +219,7 @@ impl Access {
         if !(is_free && self.guesses.take(&key)) {
             is_free.then(|| self.all_guesses.give_back(&key.0));
             return Err(Refusal::too_many(
-                "too many failed logins from this address; wait a minute",
+                "too many failed logins from this address; wait a few seconds",
             ));
         }
         Ok(move || {

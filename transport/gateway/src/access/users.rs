@@ -93,8 +93,11 @@ impl Users {
             return Ok(());
         }
         self.local.remove(name);
-        if password.is_empty() || name.contains(':') {
-            return Err("it needs a name without a colon, and a password".to_owned());
+        if password.is_empty() {
+            return Err("the password is missing".to_owned());
+        }
+        if name.contains(':') || name.starts_with('@') {
+            return Err("only a name of the OIDC provider can have a colon, or begin with @".into());
         }
         self.local.insert(name.to_owned(), (Password::read(password)?, options.parse()?));
         Ok(())

@@ -138,7 +138,8 @@ fn on_instances() -> Vec<Route> {
         job("POST /3/instances/{instance_name}/stop", "OP_INSTANCE_SHUTDOWN", "Stop it")
             .needs(OPERATE),
         job("POST /3/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
-            .needs(OPERATE),
+            .needs(OPERATE)
+            .adjusted(crate::v2::adjust::reboot),
         job("POST /3/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
         job("POST /3/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
         job("POST /3/instances/{instance_name}/move", "OP_INSTANCE_MOVE", "Copy it to a node"),

@@ -321,6 +321,7 @@ impl Reader {
                 Err(()) => break Some(Box::pin(self.catch_up()).await?),
             }
         };
+        self.gateway.outage.check().ok()?;
         self.caller = Box::pin(self.gateway.access.again(&self.caller)).await.ok()?;
         let Some(batch) = batch else { return Some(Bytes::from_static(KEEP_ALIVE)) };
         self.cursor.clone_from(&batch.cursor);

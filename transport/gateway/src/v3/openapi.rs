@@ -44,7 +44,9 @@ fn of_opcode(route: &Route, form: &JobForm) -> Value {
     properties["comment"] = of_type("string");
     properties["depends"] =
         json!({ "type": "array", "items": {}, "description": "[job, [states]]" });
-    let required = Value::from_iter(fields.iter().filter(|it| it.is_required).map(|it| it.name));
+    // The routes have a default for it.
+    let is_required = |it: &&FieldDescription| it.is_required && it.name != "reboot_type";
+    let required = Value::from_iter(fields.iter().filter(is_required).map(|it| it.name));
     json!({ "type": "object", "title": form.op_id, "properties": properties, "required": required })
 }
 

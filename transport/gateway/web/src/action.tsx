@@ -58,12 +58,15 @@ const PlanView = ({ plan }: { plan: Plan }) => (
         <ol class="steps">
           {op.steps.map((step) => (
             <li>
-              {step.name} {step.node && <span class="quiet">on {step.node}</span>}
+              {step.name}{" "}
+              {step.node && !step.name.includes(" node ") && (
+                <span class="quiet">on {step.node}</span>
+              )}
             </li>
           ))}
         </ol>
         {op.changes.length > 0 && <p class="quiet">Changes of the configuration:</p>}
-        <ul class="steps">{op.changes.map(Change)}</ul>
+        <ul class="steps">{op.changes.filter((it) => it.field !== "run_epoch").map(Change)}</ul>
       </section>
     ))}
   </>

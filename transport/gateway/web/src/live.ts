@@ -41,7 +41,8 @@ export function useEvents(): boolean {
     return stream("events", (source) => {
       for (const kind of KINDS) source.addEventListener(kind, () => tell(kind));
       source.onopen = () => (setConnected(true), KINDS.forEach(tell));
-      source.onerror = () => setConnected(false);
+      // The views then learn why, and say so.
+      source.onerror = () => (setConnected(false), KINDS.forEach(tell));
     });
   }, []);
   return isConnected;

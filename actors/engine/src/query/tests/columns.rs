@@ -225,6 +225,7 @@ fn columns_of_a_node() {
     });
     // One more would be too much for the macro.
     expected["witness"] = json!(false);
+    expected["last_totals"] = json!({"ctotal": 4, "dtotal": 10_000, "mnode": 512, "mtotal": 4096});
     check(&with_instance(), Resource::Node, "node1", &expected);
 }
 

@@ -9,7 +9,7 @@ import { NodeOptions } from "./nodes";
 const action = (path: string, it: Instance, verb: string, more?: Partial<Action>): Action => ({
   verb,
   title: `${verb} ${it.name}`,
-  path: `${path}/${verb.toLowerCase()}`,
+  path: `${path}/${verb.toLowerCase().replace(" ", "")}`,
   ...more,
 });
 
@@ -44,7 +44,7 @@ export function InstancePage({ name }: { name: string }) {
       it.status !== "ADMIN_down" && button(action(path, it, "Stop", { warning })),
       runs &&
         button(action(path, it, "Reboot", { warning, body: () => ({ reboot_type: "hard" }) })),
-      runs && mayWrite && button(action(path, it, "Migrate", migration(it))),
+      mayWrite && button(action(path, it, runs ? "Migrate" : "Fail over", migration(it))),
       runs && (
         <a class="button" href={link("instances", name, "serial")}>
           Serial console

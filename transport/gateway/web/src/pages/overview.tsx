@@ -56,7 +56,7 @@ function Health({ findings }: { findings: Finding[] }) {
 }
 
 export function Overview() {
-  const cluster = useLive<Cluster>("cluster", ["cluster", "instance", "job"]);
+  const cluster = useLive<Cluster>("cluster", ["cluster", "node", "instance", "job"]);
   const health = useLive<{ findings: Finding[] }>("health", ["cluster", "node", "instance", "job"]);
   const jobs = useLive<Page<JobItem>>("jobs?limit=5", ["job"]);
   return (
