@@ -14,15 +14,16 @@ use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
     CertificateRenew, CertificateRevoke, ChangeJobPriority, ChangeQueue, ClusterKeyFetch,
-    ConfirmMaster, Depart, ExportState, FollowMaster, GatherFacts, HandOver, HastenStop,
-    HoldMasterIp, InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged, Merge,
-    MoveToCluster, OpenDisplay, PauseWatcher, PlanJob, PutFile, QueryActors, QueryCertificates,
-    QueryCluster, QueryDistrust, QueryFields, QueryFlight, QueryGuestAddresses, QueryHealth,
-    QueryHistory, QueryHoldings, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks, QueryNews,
-    QueryTable, QueryTrust, ReadConsole, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp, Report,
-    ReportLocal, RunOnce, RunShell, SearchTags, StandDown, StartLocally, StopLocally, SubmitJobs,
-    TokenIssue, WaitJob, WriteConsole, WriteLocalConsole, cluster_path, job_path, local_path,
-    locks_path, master_ip_path,
+    ConfirmMaster, ConnectDisplay, Depart, ExportState, FollowMaster, GatherFacts, HandOver,
+    HastenStop, HoldMasterIp, InstallReign, JobTouched, Join, MasterFailover, MasterHasChanged,
+    Merge, MoveToCluster, OpenDisplay, PauseWatcher, PlanJob, PutFile, QueryActors,
+    QueryCertificates, QueryCluster, QueryDistrust, QueryFields, QueryFlight, QueryGuestAddresses,
+    QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks,
+    QueryNews, QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory,
+    QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp,
+    Report, ReportLocal, RunOnce, RunShell, SearchTags, StandDown, StartLocally, StopLocally,
+    SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path,
+    job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -123,7 +124,20 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<WriteLocalConsole>(&local_path()),
     ];
     let more = messages_to_a_machine(cluster).into_iter().chain(messages_of_a_merge(cluster));
-    all.into_iter().chain(more).collect()
+    all.into_iter().chain(more).chain(messages_of_the_gateway(&node, &guest)).collect()
+}
+
+fn messages_of_the_gateway(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
+    [
+        entry::<QueryStamp>(&cluster_path()),
+        entry::<QueryUsage>(node),
+        entry::<QueryUsageHistory>(node),
+        entry::<QueryThisNode>(&local_path()),
+        entry::<QueryVolumeDetails>(&local_path()),
+        entry::<ConnectDisplay>(guest),
+        entry::<ReadDisplay>(guest),
+        entry::<WriteDisplay>(guest),
+    ]
 }
 
 fn messages_of_a_merge(cluster: &SimCluster) -> [Entry; 4] {
