@@ -73,12 +73,13 @@ class Access(Rig):
         self.assertEqual(status("/3/jobs", ["=~", "ops", "a"]), 403)
         self.assertEqual([status("/3/instances", ["==", "name", it]) for it in ["foreign", "missing"]], [200, 200])
 
-    def test_a_tenant_does_not_hear_of_an_earlier_instance_of_its_name(self):
+    def test_a_tenant_cannot_replay_the_time_before_it_had_an_instance(self):
         with self.api.open("GET /3/events") as stream:
             _, _, last = next(events(stream))
         self.api.create("reused")
         self.api.do("DELETE /3/instances/reused")
-        job = self.api.create("reused", tags=["owner:ann"])["id"]
+        self.api.create("reused", tags=["owner:bob"])
+        job = self.api.do("POST /3/instances/reused/add-tags", {"tags": ["owner:ann"]})["id"]
         other = Gateway(self.work)
         self.addCleanup(other.stop)
         with other.open("GET /3/events", user="tenant", headers={"Last-Event-ID": last}) as stream:
@@ -89,6 +90,12 @@ class Access(Rig):
             if right.endswith(":instance"):
                 self.assertIn(self.api.call(request, user="tenant").status, [200, 202, 400, 503], request)
         self.api.do("POST /3/instances/own/start")
+
+    def test_results_and_events_need_more_than_list(self):
+        job = self.api.ended(self.api.get("/2/instances/foreign/info"))["id"]
+        results = [self.api.get(f"/2/jobs/{job}", user=it)["opresult"] for it in ["lister", "reader"]]
+        self.assertEqual((results[0], list(results[1][0])), ([None], ["foreign"]))
+        self.assertEqual(self.api.call("GET /3/events", user="lister").status, 403)
 
     def test_an_operator_cannot_pass_parameters(self):
         for body in [{"hvparams": {"kernel_path": "/x"}}, {"force": True}, {"priority": -10}, {"shutdown_timeout": 301}]:

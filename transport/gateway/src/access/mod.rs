@@ -98,7 +98,8 @@ pub(crate) struct Access {
     sessions: Mutex<HashMap<[u8; 32], (Instant, Caller)>>,
     /// By the hash of the credentials.
     verified: Mutex<HashMap<[u8; 32], Caller>>,
-    verifying: Arc<Semaphore>,
+    /// Of passwords, and of tokens: a provider that hangs must not hold up the others.
+    verifying: [Arc<Semaphore>; 2],
     /// Credentials that wait for their verification, and are counted as a guess already.
     waiting: Mutex<HashSet<[u8; 32]>>,
     /// Failed logins from one address: for one name, and for all.
@@ -145,7 +146,7 @@ impl Access {
             allows_anonymous: options.allows_anonymous,
             sessions: Mutex::default(),
             verified: Mutex::default(),
-            verifying: Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)),
+            verifying: [(); 2].map(|()| Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE))),
             waiting: Mutex::default(),
             guesses: Throttle::new(10, Duration::from_secs(6)),
             all_guesses: Throttle::new(100, Duration::from_secs(1)),
@@ -260,7 +261,8 @@ impl Access {
                 None
             }
         };
-        let turn = self.verifying.clone().acquire_owned().await.map_err(Refusal::internal)?;
+        let turns = Arc::clone(&self.verifying[usize::from(name.starts_with(':'))]);
+        let turn = turns.acquire_owned().await.map_err(Refusal::internal)?;
         if let Some(caller) = known().await? {
             counted.into_iter().for_each(|has_succeeded| has_succeeded());
             return Ok(caller);
@@ -284,16 +286,23 @@ impl Access {
         given: &str,
         from: IpAddr,
     ) -> Outcome<Caller> {
+        if name.contains(':') {
+            return Err(wrong_login());
+        }
         let check = async |turn: OwnedSemaphorePermit| {
             let users = self.users.get(Users::read);
             let own = users.local.get(name).map(|(password, _)| password);
-            // An unknown name takes as long as a known one.
+            // Each name takes as long as the slowest, whether it is known or not.
             let any =
                 users.local.values().map(|(it, _)| it).find(|it| matches!(it, Password::Argon2(_)));
             let password = own.or(any).ok_or_else(wrong_login)?.clone();
             let words = (name.to_owned(), given.to_owned());
+            let slow = any.filter(|_| !matches!(password, Password::Argon2(_))).cloned();
             // The hashing cannot be abandoned, so it keeps its turn if the client hangs up.
-            let checking = move || (password.is(&words.0, &words.1), turn);
+            let checking = move || {
+                std::hint::black_box(slow.map(|it| it.is(&words.0, &words.1)));
+                (password.is(&words.0, &words.1), turn)
+            };
             let is_right = tokio::task::spawn_blocking(checking).await.is_ok_and(|it| it.0);
             let password = own.filter(|_| is_right).ok_or_else(wrong_login)?;
             Ok(Caller::new(name.to_owned(), Proof::Password(password.clone())))
@@ -305,7 +314,7 @@ impl Access {
         let absent = || Refusal::unauthorized("this gateway has no OIDC provider");
         let oidc = self.oidc.as_ref().ok_or_else(absent)?;
         let check = async |_turn| Ok(Self::of_grant(oidc.accept(token).await?));
-        // No user has such a name, so no password is taken for a token.
+        // `by_password` refuses such a name, so no password is taken for a token.
         self.verify(([&format!(":{token}"), ""], from), check).await
     }
 

@@ -22,7 +22,14 @@ pub(crate) async fn one(call: Call) -> Outcome {
     let keys = [keys(Resource::Job), vec!["oplog", "opresult"]].concat();
     let asked = tables::question(Resource::Job, &keys, vec![job.to_string()], None);
     let mut out = Vec::new();
-    for object in tables::objects(tables::table(&call.client, &asked).await?) {
+    // Results and logs are those of requests that `list` does not allow.
+    let sees_all = call.caller.rights.has(Level::Read) || visible(&call, Level::Read).await.is_ok();
+    for mut object in tables::objects(tables::table(&call.client, &asked).await?) {
+        for (key, nothing) in [("opresult", Value::Null), ("oplog", json!([]))] {
+            if let Some(each) = object[key].as_array_mut().filter(|_| !sees_all) {
+                each.fill(nothing);
+            }
+        }
         write_object(&mut out, &keys, &object);
     }
     out.push(b'\n');

@@ -158,6 +158,24 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
     }
 }
 
+/// Keeps only what was certainly true of an instance before this event too, so that its new owner
+/// cannot replay the time of the last one.
+fn go_back(subject: &mut Subject, event: &Value) {
+    let mut is_another = event["event"] == "added";
+    for change in tables::items(&event["changes"]) {
+        match change["field"].as_str() {
+            Some("tags") => {
+                subject.tags.retain(|it| tables::items(&change["before"]).contains(&json!(it)))
+            }
+            Some("primary") => subject.group.clear(),
+            field => is_another |= field == Some("name"),
+        }
+    }
+    if is_another {
+        (subject.tags, subject.group) = Default::default();
+    }
+}
+
 async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcome<Batch> {
     let all = Vec::from_iter(events.into_iter().flat_map(described));
     let instances = all.iter().filter(|(kind, _)| *kind == "instance");
@@ -181,15 +199,7 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
             // Of one that was removed, only the name is known.
             "instance" => {
                 let known = subjects.get(&name).cloned();
-                // What is earlier than this was another instance of the same name.
-                if data["event"] == "added" {
-                    subjects.remove(&name);
-                }
-                for change in
-                    tables::items(&data["changes"]).iter().filter(|it| it["field"] == "name")
-                {
-                    subjects.remove(&text(&change["after"]));
-                }
+                subjects.entry(name.clone()).and_modify(|subject| go_back(subject, &data));
                 Audience::Instance(known.unwrap_or(Subject { name, ..Subject::default() }))
             }
             _ => Audience::Nobody,
@@ -330,6 +340,9 @@ impl Reader {
 }
 
 pub(crate) async fn follow(call: Call) -> Outcome {
+    if call.caller.rights.highest() < Some(Level::Read) {
+        return Err(Refusal::forbidden("this request needs the right read"));
+    }
     let types = call.words("types");
     if let Some(kind) = types.iter().flatten().find(|it| !TYPES.contains(&it.as_str())) {
         return Err(Refusal::bad(format!("types: {kind:?} is not one of {}", TYPES.join(", "))));
