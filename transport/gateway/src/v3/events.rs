@@ -165,7 +165,7 @@ fn go_back(subject: &mut Subject, event: &Value) {
     for change in tables::items(&event["changes"]) {
         match change["field"].as_str() {
             Some("tags") => {
-                subject.tags.retain(|it| tables::items(&change["before"]).contains(&json!(it)))
+                subject.tags.retain(|it| tables::items(&change["before"]).contains(&json!(it)));
             }
             Some("primary") => subject.group.clear(),
             field => is_another |= field == Some("name"),
