@@ -85,6 +85,17 @@ class Access(Rig):
         with other.open("GET /3/events", user="tenant", headers={"Last-Event-ID": last}) as stream:
             self.assertEqual(next(data["job"] for _, data, _ in events(stream) if "job" in (data or {})), job)
 
+    def test_nor_the_time_before_its_node_came_into_the_group(self):
+        self.add_user("developer", "read:group=dev")
+        self.api.create("joined", "node3.demo")
+        self.gantry("group", "add", "dev")
+        self.gantry("group", "assign-nodes", "dev", "node3.demo")
+        job = self.api.do("POST /3/instances/joined/add-tags", {"tags": ["new"]})["id"]
+        other = Gateway(self.work)
+        self.addCleanup(other.stop)
+        with other.open("GET /3/events?after=0.0", user="developer") as stream:
+            self.assertEqual(next(data["job"] for _, data, _ in events(stream) if "job" in (data or {})), job)
+
     def test_a_tenant_can_use_each_route_that_it_has_the_right_to(self):
         for request, right in self.routes("own"):
             if right.endswith(":instance"):

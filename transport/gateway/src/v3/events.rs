@@ -202,7 +202,14 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
                 subjects.entry(name.clone()).and_modify(|subject| go_back(subject, &data));
                 Audience::Instance(known.unwrap_or(Subject { name, ..Subject::default() }))
             }
-            _ => Audience::Nobody,
+            _ => {
+                // Before this, an instance may have been in another group.
+                let regroups = |it: &Value| it["field"] == "group" || it["field"] == "name";
+                if tables::items(&data["changes"]).iter().any(regroups) {
+                    subjects.values_mut().for_each(|subject| subject.group.clear());
+                }
+                Audience::Nobody
+            }
         };
         Item { kind, audience, frame: frame(kind, &data) }
     };
