@@ -9,9 +9,9 @@ use gantry_model::objects::{MirrorRole, MirrorState, ReplicaTrouble};
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 
-use super::DrbdStorage;
 use super::resource::{NO_CURRENT_DATA, REFUSED, Resource};
-use super::status::{Connection, DiskState, Status};
+use super::status::{Connection, DiskState, Network, Status};
+use super::{DrbdStorage, options};
 use crate::error::StorageError;
 
 /// How often the kernel is asked whether a change has happened.
@@ -164,13 +164,30 @@ async fn connect_once(
     let network = resource.network().await?;
     let shared = shared.unwrap_or(status.is_primary && network.allows_two_primaries);
     if network.ends == ends {
-        return resource.set_network(&ends, shared).await;
+        return set_network(resource, &network, shared).await;
     }
 
     if network.ends.iter().all(|end| !end.is_empty()) {
         resource.disconnect(&network.ends).await?;
     }
     resource.connect(&ends, shared).await
+}
+
+/// The kernel does not protect a handshake against a change of options. So a replica that waits for
+/// its peer is left alone, or connects anew.
+async fn set_network(
+    resource: &Resource<'_>,
+    network: &Network,
+    shared: bool,
+) -> Result<(), StorageError> {
+    if running(resource).await?.connection != Connection::Connecting {
+        return resource.set_network(&network.ends, shared).await;
+    }
+    if options::of_network(resource.link, shared).iter().all(|option| network.has(option)) {
+        return Ok(());
+    }
+    resource.disconnect(&network.ends).await?;
+    resource.connect(&network.ends, shared).await
 }
 
 /// Makes a running replica secondary. Replicas that disagree about two primaries refuse each other
@@ -188,7 +205,7 @@ pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
             Ok(()) => {
                 let network = resource.network().await?;
                 if network.allows_two_primaries {
-                    resource.set_network(&network.ends, false).await?;
+                    set_network(resource, &network, false).await?;
                 }
                 return Ok(());
             }

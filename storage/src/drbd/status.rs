@@ -2,7 +2,7 @@
 //!
 //! Unknown lines and keys are ignored: other versions of the tools have more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::disks::DiskTrouble;
 use gantry_model::ids::DiskUuid;
@@ -139,13 +139,16 @@ pub(super) struct Network {
     pub(super) allows_two_primaries: bool,
     /// Whether DRBD 9 knows a peer, which it keeps while it stands alone.
     pub(super) has_peer: bool,
+    /// The settings that differ from DRBD's defaults, as `--name=value`.
+    options: BTreeSet<String>,
 }
 
 impl Network {
     pub(super) fn read(shown: &str) -> Self {
         let (mut network, mut side) = (Self::default(), 0);
         for line in shown.lines() {
-            let words: Vec<&str> = line.trim_end_matches(';').split_whitespace().collect();
+            let words: Vec<&str> =
+                line.split(';').next().unwrap_or(line).split_whitespace().collect();
             match words[..] {
                 ["_peer_node_id", _] => network.has_peer = true,
                 [host @ ("_this_host" | "_remote_host"), family, address] => {
@@ -155,11 +158,23 @@ impl Network {
                 ["_this_host", ..] => side = 0,
                 ["_remote_host", ..] => side = 1,
                 ["address", family, address] => network.ends[side] = format!("{family}:{address}"),
-                ["allow-two-primaries", value] => network.allows_two_primaries = value == "yes",
+                [name, value] if value != "{" && name != "node-id" => {
+                    network.options.insert(format!("--{name}={}", value.trim_matches('"')));
+                }
                 _ => {}
             }
         }
+        network.allows_two_primaries = network.options.contains("--allow-two-primaries=yes");
         network
+    }
+
+    /// False also for an option that is written in another way than DRBD shows it.
+    pub(super) fn has(&self, option: &str) -> bool {
+        match option {
+            "--allow-two-primaries=no" => !self.allows_two_primaries,
+            "--protocol=C" => !self.options.iter().any(|it| it.starts_with("--protocol=")),
+            _ => self.options.contains(option),
+        }
     }
 }
 
@@ -205,12 +220,30 @@ mod tests {
         let shown = "resource r {\n net {\n allow-two-primaries\tyes;\n }\n _remote_host {\n \
             address\t\tipv6 [fd00::2]:11000;\n }\n _this_host {\n address ipv6 [fd00::1]:11000;\n";
         let ends = ["ipv6:[fd00::1]:11000", "ipv6:[fd00::2]:11000"].map(String::from);
-        let expected = Network { ends, allows_two_primaries: true, has_peer: false };
+        let options = ["--allow-two-primaries=yes".to_owned()].into();
+        let expected = Network { ends, allows_two_primaries: true, has_peer: false, options };
         assert_eq!(Network::read(shown), expected);
         let of_9 = "_this_host {\n node-id 0;\n }\n connection {\n _peer_node_id 1;\n path {\n \
             _this_host ipv6 [fd00::1]:11000;\n _remote_host ipv6 [fd00::2]:11000;\n }\n net {\n \
             allow-two-primaries\tyes;\n";
         assert_eq!(Network::read(of_9), Network { has_peer: true, ..expected });
+    }
+
+    #[test]
+    fn options_are_found_whether_they_are_shown_or_are_defaults() {
+        let shown = "net {\n ping-int\t2; # seconds\n shared-secret\t\"old\";\n }\n";
+        for (option, is_set) in [
+            ("--ping-int=2", true),
+            ("--shared-secret=old", true),
+            ("--protocol=C", true),
+            ("--allow-two-primaries=no", true),
+            ("--shared-secret=new", false),
+            ("--protocol=A", false),
+            ("--allow-two-primaries=yes", false),
+        ] {
+            assert_eq!(Network::read(shown).has(option), is_set, "{option}");
+        }
+        assert!(!Network::read("protocol\tA;\n").has("--protocol=C"));
     }
 
     #[test]
