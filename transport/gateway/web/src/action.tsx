@@ -117,7 +117,11 @@ function Dialog({ action, close }: { action: Action; close: () => void }) {
           {action.form}
         </div>
         {job ? <Running id={job} /> : planned && <PlanView plan={planned.plan} />}
-        {planned && !job && action.warning && <p class="notice">{action.warning}</p>}
+        {planned && !job && action.warning && (
+          <p class="notice" id="warning">
+            {action.warning}
+          </p>
+        )}
         <Problem text={error} />
         <div class="row end">
           {job && <a href={link("jobs", job)}>Go to the job</a>}
@@ -130,7 +134,7 @@ function Dialog({ action, close }: { action: Action; close: () => void }) {
             {job ? "Close" : "Cancel"}
           </button>
           {!job && (
-            <button class="main" aria-disabled={isBusy}>
+            <button class="main" aria-disabled={isBusy} aria-describedby="action warning">
               {planned ? action.verb : "Show the plan"}
             </button>
           )}

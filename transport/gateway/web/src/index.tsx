@@ -93,6 +93,7 @@ function Frame({ session }: { session: Session }) {
         {page(parts, new URLSearchParams(given))}
       </main>
       <footer>
+        <p id="spoken" role="status" />
         <a href="/3/openapi.json">API description</a> <a href="licenses.txt">Licenses</a>
       </footer>
     </SessionContext.Provider>

@@ -13,7 +13,12 @@ export const useMay = (where: "cluster" | "instances", level: Level) =>
 /** Takes the focus, so that a screen reader announces the new page. */
 export function Title({ text, children }: { text: string; children?: Children }) {
   const heading = useRef<HTMLHeadingElement>(null);
-  useEffect(() => heading.current?.focus(), []);
+  useEffect(() => {
+    // Orca is silent about the new focus if the link that had it is gone.
+    const isLost = document.activeElement === document.body;
+    document.getElementById("spoken")!.textContent = isLost ? `Page: ${text}` : "";
+    heading.current?.focus();
+  }, []);
   useEffect(() => void (document.title = `${text} · Gantry`), [text]);
   return (
     <div class="title">
