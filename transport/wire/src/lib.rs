@@ -14,6 +14,7 @@ mod access;
 mod codec;
 mod envelope;
 mod error_chain;
+mod hex;
 mod message;
 mod name;
 mod outcome;
@@ -31,6 +32,7 @@ pub use envelope::{
     TraceId,
 };
 pub use error_chain::ErrorChain;
+pub use hex::hex;
 pub use message::Message;
 pub use name::{WIRE_NAME_BYTES_MAX, WireName};
 pub use outcome::{AskError, NotDelivered};

@@ -15,6 +15,7 @@ use gantry_model::jobs::JobRecord;
 use gantry_model::transitions::Transition;
 use gantry_model::units::Timestamp;
 use gantry_wire::CodecError;
+use gantry_wire::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -43,14 +44,6 @@ impl HistoryHead {
         let digest = Sha256::new().chain_update(&self.chain).chain_update(encoded).finalize();
         Self { count: self.count + 1, chain: hex(&digest) }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _infallible = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// A record of the history.

@@ -19,6 +19,7 @@ use gantry_model::objects::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::opcodes::{NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED};
 use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};
+use gantry_wire::hex;
 use gantry_wire::{RequestId, Role};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -430,13 +431,5 @@ async fn welcome(
         hold_log: candidate,
         distrust: state.distrust(),
         master: master.as_ref().clone(),
-    })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _infallible = write!(text, "{byte:02x}");
-        text
     })
 }

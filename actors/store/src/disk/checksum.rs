@@ -18,12 +18,3 @@ pub(crate) fn record_sum(index: u64, bytes: &[u8]) -> [u8; RECORD_SUM_BYTES] {
 pub(crate) fn file_sum(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }
-
-/// As people read it.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _infallible = write!(text, "{byte:02x}");
-        text
-    })
-}

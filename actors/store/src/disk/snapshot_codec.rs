@@ -9,11 +9,12 @@ use bytes::Bytes;
 use gantry_engine::state::ClusterState;
 use gantry_model::jobs::JobRecord;
 use gantry_model::levels::Levels;
+use gantry_wire::hex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DiskError;
-use super::checksum::{file_sum, hex};
+use super::checksum::file_sum;
 use crate::forms::{HeadOfAnyLevel, SNAPSHOT_VERSION, SnapshotHead, SnapshotItem};
 use crate::level::LevelError;
 

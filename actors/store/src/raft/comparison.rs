@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures_util::future::join_all;
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
+use gantry_wire::hex;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -29,7 +30,6 @@ use crate::config::{
     COMPARE_DEADLINE, COMPARE_RETRY, COMPARE_TIMEOUT, POINTS_KEPT, POINTS_WAITING_MAX,
     RaftTransport,
 };
-use crate::disk::checksum::hex;
 use crate::forms::{RaftAnswer, RaftCall, RaftRequest, StateHashCall};
 
 /// A state to be compared, as it was after the entry of this index.

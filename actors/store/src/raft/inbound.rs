@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_model::levels::Levels;
 use gantry_wire::ErrorChain;
+use gantry_wire::hex;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
     VoteRequest, VoteResponse,
@@ -19,7 +20,7 @@ use super::stopper::Stopper;
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::disk::DiskError;
-use crate::disk::checksum::{file_sum, hex};
+use crate::disk::checksum::file_sum;
 use crate::disk::snapshot_codec;
 use crate::forms::{
     AppendAnswer, AppendCall, LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, SnapshotAnswer,

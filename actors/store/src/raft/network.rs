@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gantry_model::ids::NodeUuid;
 use gantry_model::sabotage::{self, Guard};
+use gantry_wire::hex;
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
@@ -23,7 +24,7 @@ use crate::config::{
     APPEND_TIMEOUT, RaftTransport, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_RESTARTS_MAX, SNAPSHOT_TIMEOUT,
     TransportError,
 };
-use crate::disk::checksum::{file_sum, hex};
+use crate::disk::checksum::file_sum;
 use crate::forms::{
     AppendAnswer, AppendCall, RaftAnswer, RaftCall, RaftRequest, SnapshotAnswer, SnapshotCall,
     SnapshotId, TransferAnswer, TransferCall, VoteAnswer, VoteCall,
