@@ -17,9 +17,10 @@ pub(crate) mod foresight;
 #[cfg(test)]
 mod generic_tests;
 mod group;
-mod guest;
+pub(crate) mod guest;
 mod hooks;
 mod image;
+mod inquiry;
 mod instance;
 mod links;
 mod mirror;
@@ -58,7 +59,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub(crate) use self::guest::cluster as cluster_of;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::{check_addresses, check_readd, check_terms};
 

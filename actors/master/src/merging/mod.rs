@@ -16,7 +16,7 @@ use gantry_model::tags::Tagged;
 use gantry_model::units::Timestamp;
 use gantry_store::ENTRY_BYTES_MAX;
 
-use crate::lu::{cluster_of, foresight};
+use crate::lu::{foresight, guest};
 
 /// Room in the log entry for what is around the changes.
 const ENVELOPE_BYTES: usize = 64 * 1024;
@@ -27,7 +27,7 @@ pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
         objects.map(|it| T::clone(it)).collect()
     }
     Ok(Holdings {
-        cluster: Cluster::clone(cluster_of(state)?),
+        cluster: Cluster::clone(guest::cluster(state)?),
         revision: state.revision,
         level: state.level,
         is_merging: state.is_merging(),
@@ -59,7 +59,7 @@ pub(crate) fn plan(
     asked: &Merge,
     at: Timestamp,
 ) -> Result<(MergeReport, Vec<ConfigDelta>), Fault> {
-    let (ours, theirs) = (cluster_of(state)?, &asked.holdings.cluster);
+    let (ours, theirs) = (guest::cluster(state)?, &asked.holdings.cluster);
     let refuse = |text: String| Err(Fault::new(FaultCode::WrongState, text));
     match &asked.holdings.successor {
         _ if ours.uuid == theirs.uuid => {

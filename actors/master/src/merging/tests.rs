@@ -16,7 +16,7 @@ use crate::lu::rig::{NOW, Rig, instance, node, node_id};
 const DB1: InstanceUuid = InstanceUuid(Uuid::from_u128(0xdb1));
 
 fn successor(rig: &Rig) -> Successor {
-    let cluster = cluster_of(&rig.state).expect("it has one");
+    let cluster = guest::cluster(&rig.state).expect("it has one");
     Successor { uuid: cluster.uuid, name: cluster.name.clone() }
 }
 

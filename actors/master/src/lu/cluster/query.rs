@@ -1,28 +1,18 @@
 //! OP_QUERY (row O17). As in Ganeti, the tables that a client can ask for are not jobs.
 
-use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::messages::{ClusterInfo, Versions};
 use gantry_model::opcodes::Query;
 use gantry_model::query::Resource;
-use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
-use crate::lu::{LogicalUnit, guest, master, one_stage, wrong_input};
+use crate::lu::inquiry::Inquiry;
+use crate::lu::{guest, master, wrong_input};
 
-impl LogicalUnit for Query {
-    /// The answer.
-    type Plan = Value;
-
-    const UPDATES_CONFIG: bool = false;
-
-    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage([]))
-    }
-
-    fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+impl Inquiry for Query {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
         if self.what != "cluster" {
             return Err(wrong_input(
                 "what must be cluster; other tables have queries, or OP_OS_DIAGNOSE",
@@ -54,13 +44,5 @@ impl LogicalUnit for Query {
             (&self.fields, &[]),
         )?;
         Ok(gantry_model::in_ganeti::table(table))
-    }
-
-    fn steps(&self, _answer: &Value, _done: &[StepRecord]) -> Vec<Step> {
-        Vec::new()
-    }
-
-    fn result(&self, answer: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(answer.clone())
     }
 }

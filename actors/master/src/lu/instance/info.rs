@@ -1,22 +1,20 @@
 //! OP_INSTANCE_QUERY_DATA (rows O47, X28). What a node does not answer is null.
 
-use gantry_engine::jobs::LockStage;
+use std::collections::BTreeMap;
+
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::DiskLocation;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
-use gantry_model::facts::{Fact, FactQuery};
+use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::in_ganeti;
 use gantry_model::objects::{Disk, Instance, MirrorState, ReplicaTrouble};
 use gantry_model::opcodes::InstanceQueryData;
 use gantry_model::query::Resource;
-use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
-use serde_json::json;
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
 
-use crate::lu::{LogicalUnit, guest, one_stage, wrong_input};
+use crate::lu::inquiry::Inquiry;
+use crate::lu::{guest, wrong_input};
 
 /// Most instances in one answer, which goes into the log. Each takes about 4 KiB.
 const INSTANCES_MAX: usize = 1_000;
@@ -65,17 +63,8 @@ fn chosen<'a>(op: &InstanceQueryData, state: &'a ClusterState) -> Result<Vec<&'a
     }
 }
 
-impl LogicalUnit for InstanceQueryData {
-    /// The answer.
-    type Plan = Value;
-
-    const UPDATES_CONFIG: bool = false;
-
-    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
-        Ok(one_stage([]))
-    }
-
-    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+impl Inquiry for InstanceQueryData {
+    fn questions(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let mut all = Vec::new();
         for instance in chosen(self, state)?.into_iter().filter(|_| !self.is_static) {
             all.push((instance.primary, guest::guest_query(instance)));
@@ -88,7 +77,7 @@ impl LogicalUnit for InstanceQueryData {
         Ok(all)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
         let (mut runs, mut replicas) = (BTreeMap::new(), Replicas::new());
         for (node, query, fact) in &facts.answers {
             match (query, fact) {
@@ -106,14 +95,6 @@ impl LogicalUnit for InstanceQueryData {
             Ok((instance.name.to_string(), details(state, instance, runs, &replicas)?))
         };
         chosen(self, state)?.into_iter().map(one).collect()
-    }
-
-    fn steps(&self, _answer: &Value, _done: &[StepRecord]) -> Vec<Step> {
-        Vec::new()
-    }
-
-    fn result(&self, answer: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(answer.clone())
     }
 }
 

@@ -1,0 +1,47 @@
+//! Opcodes that only answer: they take no locks and have no steps.
+
+use gantry_engine::jobs::LockStage;
+use gantry_engine::state::ClusterState;
+use gantry_model::errors::Fault;
+use gantry_model::facts::{FactQuery, Facts};
+use gantry_model::ids::NodeUuid;
+use gantry_model::steps::{Step, StepRecord};
+use serde_json::Value;
+
+use super::{LogicalUnit, one_stage};
+
+pub(super) trait Inquiry {
+    /// What it wants to know of nodes.
+    fn questions(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        Ok(Vec::new())
+    }
+
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault>;
+}
+
+impl<T: Inquiry> LogicalUnit for T {
+    /// The answer.
+    type Plan = Value;
+
+    const UPDATES_CONFIG: bool = false;
+
+    fn locks(&self, _stage: u32, _state: &ClusterState) -> Result<LockStage, Fault> {
+        Ok(one_stage([]))
+    }
+
+    fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
+        self.questions(state)
+    }
+
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+        self.answer(state, facts)
+    }
+
+    fn steps(&self, _answer: &Value, _done: &[StepRecord]) -> Vec<Step> {
+        Vec::new()
+    }
+
+    fn result(&self, answer: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
+        Ok(answer.clone())
+    }
+}
