@@ -88,13 +88,16 @@ fn machine(
     let (name, now_s) = (node.name.as_str(), examined.at.seconds());
     if examination.time.seconds().abs_diff(now_s) > CLOCK_SKEW_MAX_S {
         let text = format!("its clock is more than {CLOCK_SKEW_MAX_S} s from the master's");
-        found.error(Code::NodeTime, name, text, "run `timedatectl set-ntp true` on both".into());
+        let fix = "run `timedatectl set-ntp true` on both; it needs systemd-timesyncd or chrony";
+        found.error(Code::NodeTime, name, text, fix.to_owned());
     }
     let own = env!("CARGO_PKG_VERSION");
     if examination.version != own {
         let text = format!("it runs Gantry {}, and the master {own}", examination.version);
-        let fix = "run `gnt-cluster upgrade --help`, which shows how to install one on all nodes"
-            .to_owned();
+        let fix = format!(
+            "finish the upgrade, or give it the master's program: run `gnt-cluster upgrade -n \
+             {name} --to $(command -v gantry)` on the master"
+        );
         found.warning(Code::NodeVersion, name, text, fix);
     }
     let renew = || "run `gnt-cluster renew-crypto --new-node-certificates`".to_owned();
@@ -200,7 +203,10 @@ fn storage(scope: &Scope<'_>, hosts: &[(&Node, &Examination)], found: &mut Findi
     for ((node, version), (other, usual)) in versions.filter_map(|it| Some((it, first?))) {
         if version != usual {
             let text = format!("it has DRBD {version}, and {} has {usual}", other.name);
-            let fix = "install the same module on both; `modinfo drbd` shows it".to_owned();
+            let fix =
+                "install the same module on both, and run `modprobe -r drbd && modprobe drbd` \
+                       on the node that has changed; reboot it instead if it has replicas"
+                    .to_owned();
             found.warning(Code::NodeDrbdVersion, node.name.as_str(), text, fix);
         }
     }
