@@ -48,7 +48,7 @@ class Access(Rig):
 
     def test_a_tenant_cannot_tell_a_foreign_instance_from_none(self):
         for (request, right), (other, _) in zip(self.routes("foreign"), self.routes("missing")):
-            if right not in ["none", "login"]:
+            if right not in ["none", "login", "read:some"]:
                 answer, absent = (self.api.call(it, user="tenant") for it in [request, other])
                 self.assertIn(answer.status, [403, 404], request)
                 self.assertEqual(answer.text.replace("foreign", "missing"), absent.text)
@@ -132,6 +132,12 @@ class Access(Rig):
         self.gantry("gateway", "remove-user", "-f", "bob", "--directory", self.api.directory)
         self.assertEqual(self.api.call("GET /3/nodes", user="bob", password="another-one").status, 401)
 
+    def test_a_user_with_a_wrong_line_keeps_its_rights_when_it_gets_a_password(self):
+        with (self.api.directory / "users").open("a") as users:
+            users.write("carl {crypt}x operate\n")
+        said = self.gantry("gateway", "add-user", "carl", "--directory", self.api.directory, input=PASSWORD)
+        self.assertIn("with the rights operate", said)
+
     def test_guessing_is_slowed_down_without_locking_others_out(self):
         statuses = [self.api.call("GET /version", user="mallory", password=str(it)).status for it in range(15)]
         self.assertEqual((statuses[0], statuses[-1], self.api.get("/version")), (401, 429, 2))
@@ -157,8 +163,22 @@ class Access(Rig):
         self.assertNotIn("s3cret", last)
         until("the refusal is recorded", lambda: entries("refused.log")[-1]["user"] == "reader")
 
+    def test_nor_has_it_those_of_refused_requests(self):
+        new = {"instance_name": "x", "mode": "create", "disk_template": "diskless", "disks": [], "nics": []}
+        for op in [{"OP_ID": "OP_INSTANCE_MULTI_ALLOC", "instances": [{**new, "osparams_secret": {"key": "s3cret"}}]},
+                   {"OP_ID": "OP_REPOSITORY_SET", "name": "far", "place": "s3:https://key:s3cret@127.0.0.1/b"}]:
+            self.api.call("POST /3/jobs", {"ops": [op]})
+            log = (self.api.directory / "audit.log").read_text()
+            self.assertIn(op["OP_ID"], log)
+            self.assertNotIn("s3cret", log)
+
     def test_a_large_body_is_refused(self):
         self.assertEqual(self.api.call("POST /3/session", {"user": "x" * 66_000}, user=None).status, 413)
+
+    def test_plain_http_is_told_to_use_tls(self):
+        with socket.create_connection(("127.0.0.1", self.api.port), 60) as line:
+            line.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            self.assertRegex(line.makefile().read(), "(?s)^HTTP/1.0 400 .*https://")
 
     def test_a_connection_that_says_nothing_is_closed(self):
         with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:

@@ -1,7 +1,9 @@
 """The services for Ganeti's own programs: LUXI, confd, the monitoring agent and ssconf."""
 
+import glob
 import json
 import os
+import ssl
 import sys
 import urllib.error
 import urllib.request
@@ -67,6 +69,7 @@ class Services(Rig):
             "instance add-tags db blue", "instance migrate -f web", "instance failover -f web", "group add other",
             "group remove other", "node modify --drained=yes --auto-promote node3.demo", "node modify --drained=no node3.demo",
             "network add --network 198.51.100.0/24 lan", "cluster modify -B vcpus=2", "cluster queue drain",
+            "cluster redist-conf --yes-do-it",
             "cluster queue undrain", "cluster watcher pause 1h", "cluster watcher continue", "cluster redist-conf",
             "cluster verify-disks", "debug delay 0.1", "job autoarchive 1w",
         ]:
@@ -89,6 +92,47 @@ class Services(Rig):
         (self.work / "wrong.key").write_text("wrong\n")
         self.assertEqual(self.python("-c", ASK_CONFD, self.work / "wrong.key", self.api.port_of("confd"), "[[0, null]]"), "[]\n")
 
+    def confd(self, command, *words, **options):
+        address = f"127.0.0.1:{self.api.port_of('confd')}"
+        return self.gantry("gateway", command, "-a", address, "--directory", self.api.directory, *words, **options)
+
+    def test_our_clients_of_confd(self):
+        self.assertEqual(json.loads(self.confd("test-confd", "-r", 2, "--json"))["instances"], [])
+        self.assertEqual(self.confd("query-config", "/cluster/cluster_name"), "/cluster/cluster_name\tdemo.cluster\n")
+        self.confd("query-config", "/none", codes=(1,))
+
+    def renew(self, *words, **options):
+        return self.gantry("cluster", "renew-crypto", "-f", "--gateway-directory", self.api.directory, *words, **options)
+
+    def test_a_new_key_of_confd_replaces_the_old_one_at_once(self):
+        (self.work / "old.key").write_text((self.api.directory / "hmac.key").read_text())
+        self.renew("--new-confd-hmac-key")
+        self.assertEqual(self.python("-c", ASK_CONFD, self.work / "old.key", self.api.port_of("confd"), "[[0, null]]"), "[]\n")
+        self.confd("test-confd", "-r", 0)
+
+    def certificate(self, name, time="+0"):
+        file = self.work / name
+        clock = {"LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketime.so.1")[0], "FAKETIME": time}
+        file.write_text(run(*"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=own -days 1 -keyout -".split(),
+                            env={**os.environ, **clock}))
+        return file
+
+    def test_the_certificate_is_replaced_at_once_but_only_by_a_usable_one(self):
+        served = lambda: ssl.get_server_certificate(("127.0.0.1", self.api.port))
+        own = self.certificate("own.pem")
+        self.renew("--rapi-certificate", own)
+        self.assertIn(served(), own.read_text())
+        (self.work / "no-key.pem").write_text(served())
+        for file in [self.work / "no-key.pem", self.certificate("old.pem", "-2d"), self.work / "none"]:
+            self.renew("--rapi-certificate", file, codes=(1,))
+        self.assertIn(served(), own.read_text())
+        self.renew("--new-rapi-certificate")
+        self.assertIn("DNS:node3.demo", run("openssl", "x509", "-text", input=served()))
+
+    def test_only_an_expired_certificate_gives_the_exit_code_0(self):
+        for file, code in [(self.certificate("old.pem", "-2d"), 0), (self.certificate("new.pem"), 1), (self.work / "none", 1)]:
+            self.gantry("local", "check-cert-expired", file, codes=(code,))
+
     def test_the_monitoring_agent_has_a_report_for_each_collector(self):
         get = lambda path: json.load(urllib.request.urlopen(f"http://127.0.0.1:{self.api.port_of('mond')}{path}"))
         self.assertEqual((get("/"), get("/1")), ([1], None))
@@ -103,6 +147,9 @@ class Services(Rig):
 
     def test_a_collector_runs_at_the_command_line(self):
         self.assertEqual(json.loads(self.gantry("gateway", "collect", "cpu-avg-load"))["data"]["cpu_number"], os.cpu_count())
+
+    def test_the_ssconf_file_of_an_unset_value_is_empty(self):
+        self.assertEqual((self.root / "var/lib/ganeti/ssconf_master_netdev").read_text(), "")
 
     def test_ssconf_follows_the_cluster(self):
         self.gantry("cluster", "add-tags", "new")

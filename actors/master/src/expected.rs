@@ -25,12 +25,13 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let text = format!("the primary node of instance {instance} is no longer {mark}");
             Err(Fault::new(FaultCode::WrongState, text))
         }
-        Expected::Serial { instance, serial } => {
-            if state.find_instance(instance.as_str())?.serial.0 == *serial {
+        Expected::Serial { instance, uuid, serial } => {
+            let found = state.find_instance(instance.as_str())?;
+            if (found.uuid, found.serial.0) == (*uuid, *serial) {
                 return Ok(());
             }
             let text = format!("instance {instance} has changed since it was read");
-            Err(Fault::new(FaultCode::WrongState, text))
+            Err(Fault::new(FaultCode::ChangedMeanwhile, text))
         }
         Expected::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;

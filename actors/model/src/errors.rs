@@ -24,6 +24,8 @@ pub enum FaultCode {
     WrongInput,
     /// The input does not fit the present state.
     WrongState,
+    /// It has changed since the client read it. For Ganeti this is a wrong state, too.
+    ChangedMeanwhile,
     /// No such entity.
     UnknownEntity,
     /// The entity exists already.
@@ -73,7 +75,7 @@ impl FaultCode {
             Self::InsufficientResources => "insufficient_resources",
             Self::TempInsufficientResources => "temp_insufficient_resources",
             Self::WrongInput | Self::PolicyViolation => "wrong_input",
-            Self::WrongState => "wrong_state",
+            Self::WrongState | Self::ChangedMeanwhile => "wrong_state",
             Self::UnknownEntity => "unknown_entity",
             Self::AlreadyExists => "already_exists",
             Self::ResourceNotUnique => "resource_not_unique",
@@ -109,6 +111,7 @@ impl FaultCode {
             | Self::InsufficientResources
             | Self::WrongInput
             | Self::WrongState
+            | Self::ChangedMeanwhile
             | Self::UnknownEntity
             | Self::AlreadyExists
             | Self::ResourceNotUnique

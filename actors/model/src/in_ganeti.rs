@@ -1,11 +1,11 @@
 //! Answers in the form that Ganeti's programs read (rows X43, X46).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use crate::messages::Fields;
-use crate::objects::{COLLECTORS, Cluster, DISK_PARAMETERS, Defaults, Node};
+use crate::objects::{COLLECTORS, Cluster, DISK_PARAMETERS, Defaults, DiskTemplate, Node};
 use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
 use crate::query::{Cell, FieldKind, Table};
 use crate::units::Timestamp;
@@ -71,6 +71,13 @@ pub fn backend(params: &BackendParams) -> Value {
     parameters(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
 }
 
+/// Ganeti's words for these templates, each once.
+#[must_use]
+pub fn templates<'a>(all: impl IntoIterator<Item = &'a DiskTemplate>) -> Value {
+    let mut seen = BTreeSet::new();
+    all.into_iter().map(|template| template.in_ganeti()).filter(|word| seen.insert(*word)).collect()
+}
+
 /// The 55 keys of `QueryClusterInfo`. The machine and the versions are those of this program.
 #[must_use]
 pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
@@ -78,7 +85,6 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
     let hypervisor =
         |kind: &HypervisorKind| (kind.as_str(), parameters(cluster.hvparams.values(*kind)));
     let disks = DISK_PARAMETERS.iter().map(|(name, _)| (*name, defaults.disk_parameters(name)));
-    let templates = cluster.enabled_disk_templates.iter().map(|template| template.in_ganeti());
     let collectors = |value: fn(crate::objects::Collector) -> Value| {
         Value::from_iter(COLLECTORS.map(|name| (name, value(set.collector(name)))))
     };
@@ -118,7 +124,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
         ("uuid", json!(cluster.uuid)),
         ("tags", json!(cluster.tags)),
         ("primary_ip_version", json!(set.primary_ip_version.unwrap_or(of_address))),
-        ("enabled_disk_templates", templates.collect()),
+        ("enabled_disk_templates", templates(&cluster.enabled_disk_templates)),
         ("enabled_data_collectors", collectors(|it| json!(it.active))),
         ("data_collector_interval", collectors(|it| json!(u64::from(it.interval_s) * 1_000_000))),
     ];
@@ -129,7 +135,7 @@ fn settings(Cluster { settings: set, .. }: &Cluster) -> [(&'static str, Value); 
     let network = set.communication_network.as_ref().map_or("", |it| it.as_str());
     let whole_address = if set.master_ip.is_some_and(|ip| ip.is_ipv6()) { 128 } else { 32 };
     [
-        ("master_netdev", json!(set.master_netdev.as_deref().unwrap_or_default())),
+        ("master_netdev", json!(set.master_netdev)),
         ("master_netmask", json!(set.master_netmask.unwrap_or(whole_address))),
         ("use_external_mip_script", json!(set.use_external_mip_script)),
         ("volume_group_name", json!(set.vg_name)),

@@ -21,7 +21,7 @@ const LINE_BYTES_MAX: usize = 4096;
 const REDACTED: &str = "<redacted>";
 
 /// Options whose value is a secret.
-const SECRET_OPTIONS: [&str; 2] = ["--os-parameters-private", "--os-parameters-secret"];
+const SECRET_OPTIONS: [&str; 3] = ["--os-parameters-private", "--os-parameters-secret", "--hmac"];
 
 /// How the text of a join token begins, whatever its version.
 const TOKEN_PREFIX: &str = "gantry-join-";
@@ -95,7 +95,8 @@ fn shown(args: &[OsString]) -> String {
 
 /// Options can be abbreviated.
 fn takes_secret(option: &str) -> bool {
-    option.starts_with("--os-parameters-") && SECRET_OPTIONS.iter().any(|it| it.starts_with(option))
+    let is_long_enough = option.starts_with("--os-parameters-") || option.starts_with("--hm");
+    is_long_enough && SECRET_OPTIONS.iter().any(|it| it.starts_with(option))
 }
 
 /// A word as a shell reads it, with control characters by their escapes.
@@ -138,6 +139,7 @@ mod tests {
         let words = ["gantry", "instance", "add", "--os-parameters-private=key=1", "web1"];
         assert_eq!(line(&words), "gantry instance add --os-parameters-private=<redacted> web1");
         assert_eq!(line(&["g", "--os-parameters-s", "key=1"]), "g --os-parameters-s <redacted>");
+        assert_eq!(line(&["query-config", "--hmac", "key"]), "query-config --hmac <redacted>");
         assert_eq!(line(&["gantry", "join", "gantry-join-1.00ff"]), "gantry join <redacted>");
     }
 

@@ -132,6 +132,7 @@ pub(crate) fn fault_text(fault: &Fault) -> String {
         | FaultCode::WrongInput
         | FaultCode::PolicyViolation
         | FaultCode::WrongState
+        | FaultCode::ChangedMeanwhile
         | FaultCode::UnknownEntity
         | FaultCode::AlreadyExists
         | FaultCode::ResourceNotUnique => prerequisites(fault.code, &details),

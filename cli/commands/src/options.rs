@@ -81,6 +81,8 @@ pub(crate) struct SubmitArgs {
     /// Show what the job would do (locks, nodes, steps, changes), but do not submit it
     #[arg(long, conflicts_with_all = ["submit", "print_jobid"])]
     pub plan: bool,
+    #[arg(skip)]
+    pub ignores_drain: bool,
 }
 
 /// Whether to act (§D).

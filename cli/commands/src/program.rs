@@ -66,7 +66,7 @@ pub const LINKS: &[Program] = Program::ALL.split_at(1).1;
 
 impl Program {
     /// All of them.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 38] = [
         Self::Gantry,
         Self::Cluster,
         Self::Node,
@@ -93,12 +93,15 @@ impl Program {
         Self::Harep,
         Self::Tool("burnin", ["cluster", "burnin"]),
         Self::Tool("cfgshell", ["state", "shell"]),
+        Self::Tool("check-cert-expired", ["local", "check-cert-expired"]),
         Self::Tool("cluster-merge", ["cluster", "merge"]),
+        Self::Tool("confd-client", ["gateway", "test-confd"]),
         Self::Tool("daemon-util", ["local", "daemon-util"]),
         Self::Tool("fmtjson", ["debug", "fmtjson"]),
         Self::Tool("ganeti-listrunner", ["debug", "listrunner"]),
         Self::Tool("ganeti-watcher", ["local", "watcher"]),
         Self::Tool("mon-collector", ["gateway", "collect"]),
+        Self::Tool("query-config", ["gateway", "query-config"]),
         Self::Tool("sanitize-config", ["state", "sanitize"]),
         Self::Tool("users-setup", ["local", "users-setup"]),
         Self::Tool("vcluster-setup", ["debug", "vcluster-setup"]),

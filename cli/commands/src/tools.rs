@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 use gantry_client::Client;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::units::{MiB, Millis};
+use gantry_model::objects::Cluster;
+use gantry_model::units::{MiB, Millis, Timestamp};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -53,6 +54,27 @@ pub struct GatewayUser {
     pub password: Option<String>,
     /// Such as `read,operate:tag=web`.
     pub rights: String,
+}
+
+/// A file of the gateways that is to be replaced.
+#[derive(Clone)]
+pub enum GatewayKey {
+    /// `rapi.pem`, self-signed, for the cluster and these hosts.
+    NewCertificate(Box<Cluster>, Vec<String>),
+    /// `rapi.pem`, from this file.
+    Certificate(PathBuf),
+    /// `hmac.key`.
+    Confd,
+}
+
+/// A confd, and how to sign the questions to it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Confd {
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Instead of the content of `key_file`.
+    pub key: Option<String>,
+    pub key_file: PathBuf,
 }
 
 /// `gantry simulate`: a cluster, and what happens to it.
@@ -161,11 +183,31 @@ pub trait Tools {
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError>;
 
-    /// The name, the kind of login and the rights of each user of a gateway.
+    /// The name, the kind of login and the rights of each user of a gateway, and why its line is
+    /// ignored; the last is empty for a valid line.
     ///
     /// # Errors
     /// When the file cannot be read.
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 3]>, MachineError>;
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 4]>, MachineError>;
+
+    /// The content of that file.
+    ///
+    /// # Errors
+    /// When a given certificate cannot be read, has no key, or has expired.
+    fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError>;
+
+    /// When the first certificate in a PEM file expires.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or has no certificate.
+    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError>;
+
+    /// Sends a question of this type (row X173). The inner error is confd's refusal.
+    fn ask_confd<'a>(
+        &'a self,
+        confd: &'a Confd,
+        question: (u8, Value),
+    ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>>;
 
     /// The report of one collector of the monitoring agent.
     fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>>;

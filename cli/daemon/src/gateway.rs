@@ -1,10 +1,15 @@
 //! The gateway as a process: its threads, its log and its signals.
 
+use std::io::{IsTerminal as _, Read as _};
+use std::path::Path;
+
 use gantry_client::Client;
 use gantry_commands::machine::{MachineError, MachineErrorKind};
-use gantry_commands::tools::{GatewayArgs, OidcArgs, propose_moves};
+use gantry_commands::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs, propose_moves};
 use gantry_gateway::{GatewayError, OidcOptions, Options};
+use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;
+use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::DaemonError;
@@ -12,6 +17,9 @@ use crate::machine::refused;
 
 /// More would only take processors from the guests.
 const THREADS_MAX: usize = 4;
+
+/// Of a file with keys or certificates. A chain has a few KiB.
+const KEY_BYTES_MAX: u64 = 1 << 20;
 
 pub(crate) fn failed(error: GatewayError) -> MachineError {
     let (kind, hint) = match error {
@@ -23,6 +31,63 @@ pub(crate) fn failed(error: GatewayError) -> MachineError {
     };
     let hints = hint.into_iter().map(str::to_owned).collect();
     MachineError { kind, message: ErrorChain(&error).to_string(), source: None, hints }
+}
+
+fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
+    let mut content = Vec::new();
+    let read =
+        std::fs::File::open(file).and_then(|it| it.take(KEY_BYTES_MAX).read_to_end(&mut content));
+    read.map_err(|why| GatewayError::Input(format!("cannot read {}: {why}", file.display())))?;
+    Ok(content)
+}
+
+/// The content of a PEM file, and when its first certificate expires.
+pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Timestamp), GatewayError> {
+    let pem = read_key(file)?;
+    let text = String::from_utf8_lossy(&pem);
+    // A key may come first.
+    let first = text.find("-----BEGIN CERTIFICATE-----");
+    let end_s = first.and_then(|at| gantry_link::identity::valid_until(&text[at..]));
+    let none = || GatewayError::Input(format!("{} has no certificate in PEM", file.display()));
+    let end = Timestamp(end_s.ok_or_else(none)?.saturating_mul(1_000_000));
+    Ok((pem, end))
+}
+
+pub(crate) fn key(wanted: GatewayKey) -> Result<Vec<u8>, GatewayError> {
+    match wanted {
+        GatewayKey::Confd => Ok(format!("{}\n", gantry_gateway::secret()).into()),
+        GatewayKey::NewCertificate(cluster, hosts) => {
+            gantry_gateway::new_certificate(&cluster, hosts).map(Into::into)
+        }
+        GatewayKey::Certificate(file) => {
+            let refuse =
+                |why: String| GatewayError::Input(format!("cannot use {}: {why}", file.display()));
+            let (pem, end) = certificate(&file)?;
+            gantry_gateway::check_certificate(&pem).map_err(|why| refuse(why.to_string()))?;
+            match end > gantry_gateway::now() {
+                true => Ok(pem),
+                false => Err(refuse("its certificate has expired".to_owned())),
+            }
+        }
+    }
+}
+
+pub(crate) async fn ask_confd(
+    Confd { address, key, key_file }: &Confd,
+    question: (u8, Value),
+) -> Result<Result<Value, Value>, MachineError> {
+    let key =
+        key.clone().map_or_else(|| read_key(key_file), |key| Ok(key.into())).map_err(failed)?;
+    gantry_gateway::ask_confd(address, &key, question).await.map_err(|why| MachineError {
+        kind: MachineErrorKind::Failed,
+        message: format!("confd at {address} does not answer: {why}"),
+        source: None,
+        hints: vec![
+            "check that its gateway runs with --confd, has the same key, and that the clocks \
+             differ by less than five minutes"
+                .to_owned(),
+        ],
+    })
 }
 
 fn options(args: GatewayArgs) -> Options {
@@ -51,6 +116,8 @@ pub(crate) async fn run(client: Client, args: GatewayArgs) -> Result<(), Machine
     }
     let unable = |part| move |why| refused("run the gateway")(DaemonError::part(part)(why));
     let mut terminate = signal(SignalKind::terminate()).map_err(unable("listen for SIGTERM"))?;
+    // Scripts from Ganeti send it after a change of the users, which counts at once here anyway.
+    let _ignored = (!std::io::stderr().is_terminal()).then(|| signal(SignalKind::hangup()));
     let stop = async move {
         // The gateway waits for this only when all its services listen.
         crate::service::ready("serving");

@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
 use gantry_commands::machine::{MachineError, MachineErrorKind};
-use gantry_commands::tools::{Forecast, GatewayArgs, GatewayUser, Scenario, Tools};
+use gantry_commands::tools::{
+    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, Scenario, Tools,
+};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_gateway::UserChange;
 use gantry_host::{Command, CommandRunner as _, RealRunner, accounts};
@@ -14,6 +16,7 @@ use gantry_link::identity::IdentityDir;
 use gantry_model::hooks::HOOKS_TIME;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::objects::DetachedDisk;
+use gantry_model::units::Timestamp;
 use gantry_node::{ScriptDirectories, Scripts as _};
 use gantry_store::KeptLog;
 use gantry_wire::{ErrorChain, Role};
@@ -144,8 +147,24 @@ impl Tools for LocalMachine {
         gantry_gateway::change_user(directory, name, change).map_err(gateway::failed)
     }
 
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 3]>, MachineError> {
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 4]>, MachineError> {
         gantry_gateway::list_users(directory).map_err(gateway::failed)
+    }
+
+    fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {
+        gateway::key(wanted).map_err(gateway::failed)
+    }
+
+    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
+        gateway::certificate(file).map(|(_, end)| end).map_err(gateway::failed)
+    }
+
+    fn ask_confd<'a>(
+        &'a self,
+        confd: &'a Confd,
+        question: (u8, Value),
+    ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>> {
+        Box::pin(gateway::ask_confd(confd, question))
     }
 
     fn collect(&self, client: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {

@@ -81,7 +81,8 @@ fn jobs_that_are_submitted_while_the_leader_restarts_are_each_made_once() {
 
 async fn submit(client: &SimClient, request: u128) -> Vec<Result<JobId, Fault>> {
     let jobs = (0..3).map(|_| NewJob { ops: vec![ops::delay(1).into()] }).collect();
-    let message = SubmitJobs { request: RequestId(Uuid::from_u128(request)), jobs };
+    let message =
+        SubmitJobs { request: RequestId(Uuid::from_u128(request)), jobs, ignores_drain: false };
     let to = cluster_path();
     client.ask(&to, &message, Duration::from_secs(10)).await.expect("an answer").expect("accepted")
 }

@@ -241,9 +241,18 @@ impl Client {
         &self,
         jobs: Vec<NewJob>,
     ) -> Result<Vec<Result<JobId, Fault>>, ClientError> {
+        self.submit_with(jobs, false).await
+    }
+
+    /// As [`Client::submit`], with its errors. With `ignores_drain`, a drained queue takes them.
+    pub async fn submit_with(
+        &self,
+        jobs: Vec<NewJob>,
+        ignores_drain: bool,
+    ) -> Result<Vec<Result<JobId, Fault>>, ClientError> {
         let n_jobs = jobs.len();
         let request = self.requests.next();
-        let message = SubmitJobs { request, jobs };
+        let message = SubmitJobs { request, jobs, ignores_drain };
         let attempts = Attempts::new(SUBMIT_PATIENCE, ATTEMPT_TIMEOUT);
         let answers =
             self.ask_patiently(&cluster_path(), &message, Some(request), attempts, flat).await?;

@@ -89,6 +89,7 @@ fn is_passing_code(code: FaultCode) -> bool {
         | FaultCode::TempInsufficientResources
         | FaultCode::WrongInput
         | FaultCode::WrongState
+        | FaultCode::ChangedMeanwhile
         | FaultCode::UnknownEntity
         | FaultCode::AlreadyExists
         | FaultCode::ResourceNotUnique

@@ -194,6 +194,7 @@ impl From<Fault> for Refusal {
             Code::QueueFull | Code::QueueDrained | Code::TempInsufficientResources => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
+            Code::ChangedMeanwhile => StatusCode::PRECONDITION_FAILED,
             Code::Forbidden => StatusCode::FORBIDDEN,
             Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
             Code::InternalError | Code::LuDiverged => StatusCode::INTERNAL_SERVER_ERROR,

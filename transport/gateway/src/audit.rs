@@ -59,7 +59,26 @@ impl Audit {
     }
 }
 
+/// The master refuses a URL with a password, but only after the request has been recorded.
+fn hide_logins(value: &mut Value) {
+    let hidden = |part: &str| match part.rsplit_once('@') {
+        Some((login, rest)) if login.contains(':') || !login.contains('/') => format!("***@{rest}"),
+        _ => part.to_owned(),
+    };
+    match value {
+        Value::String(text) => {
+            let mut parts = text.split("://");
+            let first = parts.next().map(str::to_owned);
+            *text = Vec::from_iter(first.into_iter().chain(parts.map(hidden))).join("://");
+        }
+        Value::Array(values) => values.iter_mut().for_each(hide_logins),
+        Value::Object(values) => values.values_mut().for_each(hide_logins),
+        _ => {}
+    }
+}
+
 async fn write(file: &Arc<Mutex<PathBuf>>, mut entry: Value, is_durable: bool) -> io::Result<()> {
+    hide_logins(&mut entry);
     entry["time"] = crate::tables::time(crate::now());
     let (file, line) = (Arc::clone(file), format!("{entry}\n"));
     let writing = move || append(&lock(&file), line.as_bytes(), is_durable);
@@ -84,6 +103,20 @@ fn append(path: &Path, line: &[u8], is_durable: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_loses_its_login_and_nothing_else() {
+        for (given, expected) in [
+            ("s3:https://key:se/cr@et@host/bucket", "s3:https://***@host/bucket"),
+            ("https://token@host/", "https://***@host/"),
+            ("https://host/image@2", "https://host/image@2"),
+            ("oidc:ann@example.org", "oidc:ann@example.org"),
+        ] {
+            let mut entry = serde_json::json!({ "change": [given] });
+            hide_logins(&mut entry);
+            assert_eq!(entry["change"][0], expected);
+        }
+    }
 
     #[test]
     fn a_full_file_is_renamed_and_only_the_oldest_is_lost() {

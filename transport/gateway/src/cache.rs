@@ -8,17 +8,20 @@ use gantry_client::Client;
 use gantry_model::messages::Stamp;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use crate::answer::Outcome;
+use crate::answer::{Outcome, Refusal};
+
+/// Longer than any request waits. Without it, a job that never ends would block all later requests.
+const MAKE_TIME: Duration = Duration::from_secs(120);
 
 pub(crate) struct Caches {
     /// `/2/instances?bulk=1`.
     pub(crate) instances: Cached<Bytes>,
     /// The number of instances with each status.
     pub(crate) counts: Cached<Value>,
-    pub(crate) usage: Cached<Arc<Vec<crate::v3::usage::OfNode>>>,
-    pub(crate) systems: Cached<Value>,
+    pub(crate) usage: Recent<Arc<Vec<crate::v3::usage::OfNode>>>,
+    pub(crate) systems: Recent<Value>,
     pub(crate) configuration: Cached<Arc<crate::ganeti::Configuration>>,
     /// Balancing uses all processors, so one search runs at a time.
     pub(crate) balancing: Arc<Semaphore>,
@@ -29,8 +32,8 @@ impl Default for Caches {
         Self {
             instances: Cached::default(),
             counts: Cached::default(),
-            usage: Cached::default(),
-            systems: Cached::default(),
+            usage: Recent::default(),
+            systems: Recent::default(),
             configuration: Cached::default(),
             balancing: Arc::new(Semaphore::new(1)),
         }
@@ -38,7 +41,7 @@ impl Default for Caches {
 }
 
 /// One value, made by one request at a time.
-pub(crate) struct Cached<T>(Mutex<Option<(Instant, Option<Stamp>, T)>>);
+pub(crate) struct Cached<T>(Mutex<Option<(Instant, Stamp, T)>>);
 
 impl<T> Default for Cached<T> {
     fn default() -> Self {
@@ -54,34 +57,76 @@ impl<T: Clone> Cached<T> {
         make: impl Future<Output = Outcome<T>>,
     ) -> Outcome<T> {
         let arrived = Instant::now();
-        let stamp = Some(client.stamp().await?);
-        self.get(|began, known| known == stamp || began > arrived, stamp, make).await
-    }
-
-    /// The value as it was at most `age` ago.
-    pub(crate) async fn recent(
-        &self,
-        age: Duration,
-        make: impl Future<Output = Outcome<T>>,
-    ) -> Outcome<T> {
-        let arrived = Instant::now();
-        self.get(|began, _| began + age > arrived, None, make).await
-    }
-
-    async fn get(
-        &self,
-        is_good: impl Fn(Instant, Option<Stamp>) -> bool,
-        stamp: Option<Stamp>,
-        make: impl Future<Output = Outcome<T>>,
-    ) -> Outcome<T> {
+        let stamp = client.stamp().await?;
         let mut known = self.0.lock().await;
-        if let Some((.., value)) =
-            known.as_ref().filter(|(began, stamp, _)| is_good(*began, *stamp))
-        {
+        let is_good =
+            |(began, known, _): &&(Instant, Stamp, T)| *known == stamp || *began > arrived;
+        if let Some((.., value)) = known.as_ref().filter(is_good) {
             return Ok(value.clone());
         }
         *known = None;
         let began = Instant::now();
         Ok(known.insert((began, stamp, make.await?)).2.clone())
+    }
+}
+
+/// One value that makes the nodes work, so it is made only once in a while.
+pub(crate) struct Recent<T>(Arc<Mutex<Option<Made<T>>>>);
+
+type Made<T> = (Instant, Outcome<T>);
+
+impl<T> Default for Recent<T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<T: Clone + Send + 'static> Recent<T> {
+    /// The outcome as it was at most `age` ago. Neither a failure nor a client that hangs up makes
+    /// `make` run more often.
+    pub(crate) async fn get(
+        &self,
+        age: Duration,
+        make: impl Future<Output = Outcome<T>> + Send + 'static,
+    ) -> Outcome<T> {
+        let arrived = Instant::now();
+        let mut known = Arc::clone(&self.0).lock_owned().await;
+        if let Some((_, outcome)) = known.as_ref().filter(|(began, _)| *began + age > arrived) {
+            return outcome.clone();
+        }
+        let making = async move {
+            let began = Instant::now();
+            let outcome = timeout(MAKE_TIME, make).await;
+            let outcome =
+                outcome.unwrap_or_else(|_| Err(Refusal::unavailable("no answer in time")));
+            known.insert((began, outcome)).1.clone()
+        };
+        tokio::spawn(making).await.map_err(Refusal::internal)?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const AGE: Duration = Duration::from_secs(2);
+
+    #[tokio::test(start_paused = true)]
+    async fn what_a_client_has_begun_is_kept_although_it_hangs_up() {
+        let recent = Recent::default();
+        let slow = tokio::time::sleep(AGE / 2).map(|()| Ok("first"));
+        assert_eq!(recent.get(AGE, slow).now_or_never(), None);
+        assert_eq!(recent.get(AGE, async { Ok("second") }).await, Ok("first"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_is_kept_as_long_as_a_value() {
+        let recent = Recent::default();
+        let failed = recent.get(AGE, async { Err(Refusal::internal("no")) }).await;
+        assert_eq!(recent.get(AGE, async { Ok(()) }).await, failed);
+        tokio::time::advance(AGE).await;
+        assert_eq!(recent.get(AGE, async { Ok(()) }).await, Ok(()));
     }
 }

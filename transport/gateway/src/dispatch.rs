@@ -171,9 +171,14 @@ async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePer
     match need {
         Need::Nothing | Need::Login => {}
         Need::Cluster(level) | Need::Instance(level) if call.caller.rights.has(level) => {}
+        Need::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
         _ if call.caller.is_anonymous() => return Err(Refusal::unauthorized("log in for this")),
         Need::Cluster(level) => {
             let text = format!("this request needs the right {} for the cluster", level.as_str());
+            return Err(Refusal::forbidden(text));
+        }
+        Need::SomeInstances(level) => {
+            let text = format!("this request needs the right {}", level.as_str());
             return Err(Refusal::forbidden(text));
         }
         Need::Instance(level) => {

@@ -43,7 +43,9 @@ use tokio::task::JoinSet;
 pub use self::access::oidc::OidcOptions;
 pub use self::access::users::{UserChange, change_user, list_users};
 pub use self::error::GatewayError;
+pub use self::ganeti::confd_client::ask_confd;
 pub use self::ganeti::mond::collect_once;
+pub use self::tls::{check_certificate, new_certificate};
 pub use self::traces::{TARGET as TRACE_TARGET, TraceExport};
 
 /// Proposes the moves that balance the node group of this name.
@@ -133,7 +135,8 @@ pub async fn run(
 }
 
 /// The present time.
-fn now() -> gantry_model::units::Timestamp {
+#[must_use]
+pub fn now() -> gantry_model::units::Timestamp {
     gantry_model::units::Timestamp(jiff::Timestamp::now().as_microsecond().unsigned_abs())
 }
 
@@ -151,11 +154,8 @@ fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     hasher.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// 244 random bits.
-fn secret() -> String {
+/// 244 random bits, as 64 hexadecimal digits.
+#[must_use]
+pub fn secret() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
 }

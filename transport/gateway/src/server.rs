@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,9 +12,12 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::{setsockopt, sockopt};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::answer::Answer;
 use crate::tls::Tls;
@@ -37,6 +41,9 @@ const STALL_MS: u32 = 60_000;
 
 /// Pause after a connection could not be accepted, which is when file descriptors are short.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+const USE_TLS: &str = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
+    This port uses TLS. Begin the address with https://.\n";
 
 /// An IPv6 customer has a whole /64, so limits count that as one address.
 pub(crate) fn site_of(address: IpAddr) -> IpAddr {
@@ -80,11 +87,11 @@ impl Drop for Peer {
 }
 
 /// `[::]` also listens for IPv4, and stands for `0.0.0.0` on a machine without IPv6.
-pub(crate) async fn bind<T, F: Future<Output = std::io::Result<T>>>(
+pub(crate) async fn bind<T, F: Future<Output = io::Result<T>>>(
     address: SocketAddr,
     bind: impl Fn(SocketAddr) -> F,
 ) -> Result<T, GatewayError> {
-    let lacks_ipv6 = |error: &std::io::Error| {
+    let lacks_ipv6 = |error: &io::Error| {
         address.ip().is_unspecified() && error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT)
     };
     match bind(address).await {
@@ -144,17 +151,29 @@ pub(crate) async fn serve<F: Future<Output = Answer> + Send + 'static>(
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// A browser tries plain HTTP first, and would show only that the connection was closed.
+async fn handshake(tls: TlsAcceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    let mut first = [0];
+    stream.peek(&mut first).await?;
+    if !first[0].is_ascii_uppercase() {
+        return tls.accept(stream).await;
+    }
+    stream.write_all(USE_TLS.as_bytes()).await?;
+    stream.shutdown().await?;
+    // Closing it with unread data would reset it, and the client would lose the answer.
+    tokio::io::copy(&mut stream.take(HEAD_BYTES_MAX as u64), &mut tokio::io::sink()).await?;
+    Err(io::Error::other("the client does not use TLS"))
+}
+
 async fn connection<F: Future<Output = Answer> + Send + 'static>(
     stream: TcpStream,
-    acceptor: Option<Result<tokio_rustls::TlsAcceptor, String>>,
+    acceptor: Option<Result<TlsAcceptor, String>>,
     respond: impl Fn(Request<Incoming>) -> F + Send + Sync + 'static,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     setsockopt(&stream, sockopt::TcpUserTimeout, &STALL_MS)?;
     let stream: Box<dyn Stream> = match acceptor.transpose()? {
-        Some(tls) => {
-            Box::new(tokio::time::timeout(HEAD_TIME, Box::pin(tls.accept(stream))).await??)
-        }
+        Some(tls) => Box::new(timeout(HEAD_TIME, Box::pin(handshake(tls, stream))).await??),
         None => Box::new(stream),
     };
     let service = hyper::service::service_fn(move |request| {

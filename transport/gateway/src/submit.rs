@@ -91,16 +91,15 @@ fn fields(call: &Call, form: &JobForm) -> Outcome<Fields> {
         let text = format!("{name:?} above {TIMEOUT_MAX_S} needs the right write");
         return Err(Refusal::forbidden(text));
     }
+    for (name, text) in form.defaults {
+        fields.entry(*name).or_insert(json!(text));
+    }
     form.adjust.map_or(Ok(()), |adjust| adjust(call, &mut fields))?;
     Ok(fields)
 }
 
 /// An opcode of Ganeti 3.1 or 3.0.
-pub(crate) fn read(mut fields: Fields) -> Outcome<OpRequest> {
-    // In 3.1, `hotplug` has this meaning.
-    if fields.remove("hotplug_if_possible") == Some(json!(true)) {
-        fields.insert("hotplug".into(), json!(true));
-    }
+pub(crate) fn read(fields: Fields) -> Outcome<OpRequest> {
     let read = OpRequest::from_ganeti(&fields.into());
     read.map_err(|why| Refusal::bad(format!("Invalid body parameters: {why}")))
 }
@@ -154,8 +153,7 @@ fn expected(call: &Call) -> Outcome<Vec<Expected>> {
         let version = crate::v3::lists::version_in(tag).filter(|_| is_instance);
         let refused = || Refusal::bad("If-Match must be one ETag of the instance in the path");
         let (uuid, serial) = version.ok_or_else(refused)?;
-        all.push(Expected::Instance { name: name()?, uuid });
-        all.push(Expected::Serial { instance: name()?, serial });
+        all.push(Expected::Serial { instance: name()?, uuid, serial });
     }
     Ok(all)
 }
@@ -179,20 +177,14 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
     if let Some(first) = ops.first_mut() {
         first.common.expected.extend(expected(call)?);
     }
-    let is_stale = |refusal: Refusal| match call.headers.contains_key(IF_MATCH) {
-        true if refusal.text.contains("has changed since") || refusal.text.contains("UUID") => {
-            Refusal { status: StatusCode::PRECONDITION_FAILED, ..refusal }
-        }
-        _ => refusal,
-    };
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
-        let plan = call.client.plan(NewJob { ops }).await.map_err(|it| is_stale(it.into()))?;
+        let plan = call.client.plan(NewJob { ops }).await?;
         return Ok(crate::v3::json(call, &crate::v3::jobs::plan(plan)));
     }
     let what = ops.iter().map(OpRequest::input_fields).collect();
     let submitting = async { Ok(json!(submit_one(&call.client, ops).await?)) };
-    let job = call.change(what, submitting).await.map_err(is_stale)?;
+    let job = call.change(what, submitting).await?;
     if !call.route.is_version_3() {
         return Ok(answer::python(&job));
     }
@@ -216,7 +208,12 @@ pub(crate) async fn handle(call: &Call, form: &JobForm) -> Outcome {
 pub(crate) async fn ask(client: &Client, op: impl Into<OpRequest>) -> Outcome<Value> {
     let mut op = op.into();
     op.common.reason.push(reason("gantry:api", ""));
-    let job = submit_one(client, vec![op]).await?;
+    // The job must leave the list even if the client hangs up.
+    tokio::spawn(run_and_archive(client.clone(), op)).await.map_err(Refusal::internal)?
+}
+
+async fn run_and_archive(client: Client, op: OpRequest) -> Outcome<Value> {
+    let job = submit_one(&client, vec![op]).await?;
     let (mut watch, mut last) = (client.watch(job), None);
     while let Some(change) = watch.next(gantry_model::messages::WAIT_MAX).await? {
         last = Some(change);

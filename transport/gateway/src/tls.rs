@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gantry_client::ATTEMPT_TIMEOUT;
-use gantry_model::messages::{ClusterInfo, QueryThisNode, local_path};
+use gantry_model::messages::{QueryThisNode, local_path};
+use gantry_model::objects::Cluster;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -29,9 +30,10 @@ impl Tls {
             // A gateway with --endpoint is on no node.
             let node = gateway.client.ask(&local_path(), &QueryThisNode {}, ATTEMPT_TIMEOUT).await;
             let node = node.ok().and_then(Result::ok).map(|(_, name)| name.to_string());
-            let pem = self_signed(&gateway.client.cluster().await?, node).map_err(io::Error::other);
-            pem.and_then(|pem| files::replace(&path, pem.as_bytes(), 0o600))
-                .map_err(GatewayError::file(&path))?;
+            let host = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
+            let names = Vec::from_iter(host.into_iter().chain(node));
+            let pem = new_certificate(&gateway.client.cluster().await?.cluster, names)?;
+            files::replace(&path, pem.as_bytes(), 0o600).map_err(GatewayError::file(&path))?;
             tracing::info!(path = %path.display(), "created a self-signed certificate");
         }
         let tls = Self(Watched::new(path));
@@ -62,14 +64,31 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
     Ok(Arc::new(config).into())
 }
 
-fn self_signed(info: &ClusterInfo, node: Option<String>) -> Result<String, rcgen::Error> {
-    let mut names = vec![info.cluster.name.to_string(), "localhost".into(), "127.0.0.1".into()];
-    names.extend(nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()));
-    names.extend(info.cluster.settings.master_ip.map(|ip| ip.to_string()));
-    names.extend(node);
+/// Checks that a gateway can use this as its `rapi.pem`.
+///
+/// # Errors
+/// When it lacks the certificate or its key.
+pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
+    let unusable = |why| GatewayError::Input(format!("it needs a key and its certificate: {why}"));
+    acceptor(pem).map(drop).map_err(unusable)
+}
+
+/// A key with a self-signed certificate, for the cluster, for loopback and for these hosts.
+///
+/// # Errors
+/// When a name cannot be part of a certificate.
+pub fn new_certificate(cluster: &Cluster, hosts: Vec<String>) -> Result<String, GatewayError> {
+    let unable = |why| GatewayError::Input(format!("cannot create a certificate: {why}"));
+    self_signed(cluster, hosts).map_err(unable)
+}
+
+fn self_signed(cluster: &Cluster, hosts: Vec<String>) -> Result<String, rcgen::Error> {
+    let mut names = vec![cluster.name.to_string(), "localhost".into(), "127.0.0.1".into()];
+    names.extend(cluster.settings.master_ip.map(|ip| ip.to_string()));
+    names.extend(hosts);
     names.retain(|name| name.is_ascii() && !name.is_empty());
     let mut params = rcgen::CertificateParams::new(names)?;
-    params.distinguished_name.push(rcgen::DnType::CommonName, info.cluster.name.as_str());
+    params.distinguished_name.push(rcgen::DnType::CommonName, cluster.name.as_str());
     let today = jiff::tz::Offset::UTC.to_datetime(jiff::Timestamp::now());
     let (year, month) = (i32::from(today.year()), today.month().unsigned_abs());
     params.not_before = rcgen::date_time_ymd(year - 1, month, 1);

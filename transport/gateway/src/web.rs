@@ -64,7 +64,7 @@ pub(crate) fn file<B>(request: &Request<B>) -> Option<Answer> {
         Some("svg") => "image/svg+xml",
         _ => "text/plain; charset=utf-8",
     };
-    let tag = || format!("\"{}\"", crate::hex(&crate::sha256(&[content])[..12]));
+    let tag = || format!("\"{}\"", gantry_wire::hex(&crate::sha256(&[content])[..12]));
     let (tag, packed) = prepared.get_or_init(|| (tag(), gzip(content)));
     let answer =
         crate::v3::unless_known(headers, tag, || match accepts(header::ACCEPT_ENCODING, "gzip") {

@@ -33,9 +33,11 @@ type Answer = Reply<Result<Vec<Result<JobId, Fault>>, Fault>>;
 
 impl Handler<SubmitJobs> for ClusterActor {
     fn handle(&mut self, message: SubmitJobs, reply: Answer, ctx: &mut Context<Self>) {
-        let SubmitJobs { request, mut jobs } = message;
+        let SubmitJobs { request, mut jobs, ignores_drain } = message;
         let state = self.context.state();
-        if let Err(fault) = super::queue::check_open(&state, request) {
+        if let Err(fault) = super::queue::check_open(&state, request)
+            && !ignores_drain
+        {
             return reply.send(Err(fault));
         }
         let mut checks: Vec<Result<(), Fault>> = jobs

@@ -99,7 +99,8 @@ impl Keeper {
         let n_jobs = jobs.len();
         let request = RequestId(self.context.system.platform().random_uuid());
         let cluster = self.context.system.actor_ref::<SubmitJobs>(cluster_path());
-        let answer = cluster.ask(SubmitJobs { request, jobs }, COMMIT_DEADLINE).await;
+        let answer =
+            cluster.ask(SubmitJobs { request, jobs, ignores_drain: false }, COMMIT_DEADLINE).await;
         let refused = match answer {
             Ok(Ok(jobs)) => match jobs.into_iter().find_map(Result::err) {
                 Some(fault) => fault.one_line(),

@@ -38,6 +38,8 @@ pub struct SubmitJobs {
     /// The same id again gives the same jobs again.
     pub request: RequestId,
     pub jobs: Vec<NewJob>,
+    /// Whether a drained queue takes them too (C9, X42).
+    pub ignores_drain: bool,
 }
 
 /// Asks what a job would do; nothing is submitted, and no lock is taken. Refused as the job would

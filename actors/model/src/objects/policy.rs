@@ -272,11 +272,10 @@ impl InstancePolicy {
         };
         let bounds =
             |bounds: &SpecBounds| json!({ "min": spec(&bounds.min), "max": spec(&bounds.max) });
-        let templates = self.disk_templates.iter().map(|template| template.in_ganeti());
         json!({
             "minmax": self.bounds.iter().map(bounds).collect::<Vec<_>>(),
             "std": spec(&self.std),
-            "disk-templates": templates.collect::<Vec<_>>(),
+            "disk-templates": crate::in_ganeti::templates(&self.disk_templates),
             "vcpu-ratio": self.vcpu_ratio,
             "spindle-ratio": self.spindle_ratio,
         })

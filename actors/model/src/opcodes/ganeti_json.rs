@@ -461,6 +461,12 @@ impl OpRequest {
         let Some((known, _)) = known else {
             return Err(OpJsonError::UnknownOpId { op_id, known: known_op_ids() });
         };
+        // Ganeti 3.0 has this field; since 3.1, `hotplug` has its meaning.
+        if *known == "OP_INSTANCE_SET_PARAMS"
+            && given.remove("hotplug_if_possible") == Some(Value::Bool(true))
+        {
+            given.insert("hotplug".to_owned(), Value::Bool(true));
+        }
         let (op_id, known, expected) = (*known, Vec::new(), Vec::new());
         let mut fields = GanetiFields { op_id, given, known, expected };
         let op = OpCode::read(op_id, &mut fields)?;

@@ -454,6 +454,12 @@ impl OpCode {
 
     /// Takes out the values that nobody is shown: for views, and of jobs that have ended.
     pub fn redact(&mut self) {
+        // These are refused, but a gateway records a request before it knows that.
+        if let Self::InstanceMultiAlloc(batch) = self {
+            for secret in batch.instances.iter_mut().map(|it| &mut it.osparams_secret) {
+                *secret = secret.redacted().into();
+            }
+        }
         let found = self.found();
         for private in found.private {
             *private = private.redacted();

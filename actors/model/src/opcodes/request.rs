@@ -74,7 +74,7 @@ pub enum Expected {
         offline: bool,
     },
     /// An instance has not changed since a client read it. Ganeti's form cannot say this either.
-    Serial { instance: InstanceName, serial: u64 },
+    Serial { instance: InstanceName, uuid: InstanceUuid, serial: u64 },
     /// Of an instance.
     Instance {
         /// Its name.

@@ -1,11 +1,11 @@
-//! `gantry cluster redist-conf`
+//! `gantry cluster redist-conf` (C9)
 
 use gantry_model::opcodes::ClusterRedistConf;
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
-use crate::options::JobArgs;
+use crate::options::{JobArgs, SubmitArgs};
 
 /// Run the hooks for a changed configuration
 ///
@@ -15,7 +15,7 @@ use crate::options::JobArgs;
 /// Example: gantry cluster redist-conf
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Ignored: Gantry does not ask for confirmation
+    /// Submit the job even if the queue is drained
     #[arg(long)]
     yes_do_it: bool,
     #[command(flatten)]
@@ -24,5 +24,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let request = ctx.request(ClusterRedistConf {}, &args.job.op());
-    run_one(ctx, request, args.job.submit).await.map(drop)
+    let options = SubmitArgs { ignores_drain: args.yes_do_it, ..args.job.submit };
+    run_one(ctx, request, options).await.map(drop)
 }

@@ -7,6 +7,7 @@ use gantry_model::opcodes::ClusterRenewCrypto;
 use crate::confirm::confirm;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::gateway::keys::KeyArgs;
 use crate::jobs::run_one;
 use crate::options::JobArgs;
 
@@ -15,6 +16,8 @@ use crate::options::JobArgs;
 /// A new cluster certificate is a new certificate authority. It also replaces the certificates of
 /// all nodes, of the administrator and of the reader. Nothing is interrupted. Nodes that are off
 /// renew their certificates when they return.
+///
+/// The keys of the gateways are replaced at once, without a job, and only on nodes that are online.
 ///
 /// Example: gantry cluster renew-crypto --new-cluster-certificate
 #[derive(Clone, Debug, clap::Args)]
@@ -25,6 +28,8 @@ pub(crate) struct Args {
     /// Create new keys and certificates for all nodes
     #[arg(long)]
     new_node_certificates: bool,
+    #[command(flatten)]
+    gateways: KeyArgs,
     /// Do not ask for confirmation
     #[arg(short, long)]
     force: bool,
@@ -40,15 +45,6 @@ pub(crate) struct Args {
 /// Options of Ganeti's command for what does not exist here. Each is refused with its reason.
 #[derive(Clone, Debug, clap::Args)]
 struct WithoutMeaning {
-    /// Refused, with the reason
-    #[arg(long, hide = true)]
-    new_rapi_certificate: bool,
-    /// Refused, with the reason
-    #[arg(long, hide = true, value_name = "FILE")]
-    rapi_certificate: Option<PathBuf>,
-    /// Refused, with the reason
-    #[arg(long, hide = true)]
-    new_confd_hmac_key: bool,
     /// Refused, with the reason
     #[arg(long, hide = true)]
     new_cluster_domain_secret: bool,
@@ -78,8 +74,6 @@ struct WithoutMeaning {
     ssh_key_type: Option<String>,
 }
 
-const NO_RAPI: &str = "replace rapi.pem in the gateway's directory; it is read at once";
-const NO_CONFD: &str = "replace hmac.key in the gateway's directory; it is read at once";
 const NO_MOVES: &str = "each move between clusters has a secret of its own";
 const NO_SPICE: &str = "SPICE takes its certificates from the parameter spice_x509_path";
 const NO_SSH: &str = "nodes use certificates and have no ssh keys";
@@ -88,9 +82,6 @@ impl WithoutMeaning {
     /// The first that was given, and why it cannot be done.
     fn first(&self) -> Option<(&'static str, &'static str)> {
         [
-            (self.new_rapi_certificate, "--new-rapi-certificate", NO_RAPI),
-            (self.rapi_certificate.is_some(), "--rapi-certificate", NO_RAPI),
-            (self.new_confd_hmac_key, "--new-confd-hmac-key", NO_CONFD),
             (self.new_cluster_domain_secret, "--new-cluster-domain-secret", NO_MOVES),
             (self.cluster_domain_secret.is_some(), "--cluster-domain-secret", NO_MOVES),
             (self.new_spice_certificate, "--new-spice-certificate", NO_SPICE),
@@ -110,18 +101,34 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if let Some((option, why)) = args.without_meaning.first() {
         return Err(CommandError::argument(format!("{option} cannot be used: {why}")));
     }
-    if !args.new_cluster_certificate && !args.new_node_certificates {
-        let text = "nothing to renew: give --new-cluster-certificate or --new-node-certificates";
+    let has_job = args.new_cluster_certificate || args.new_node_certificates;
+    let has_keys = !args.gateways.is_empty();
+    if !has_job && !has_keys {
+        let text = "nothing to renew: give --new-cluster-certificate, --new-node-certificates, \
+                    --new-rapi-certificate, --rapi-certificate or --new-confd-hmac-key";
         return Err(CommandError::argument(text));
     }
+    if has_keys && !args.job.takes_effect() {
+        let text =
+            "the keys of the gateways are replaced without a job, so there is no plan or dry run";
+        return Err(CommandError::argument(text));
+    }
+    let renewal = args.gateways.prepare(ctx).await?;
     if !args.force && args.job.takes_effect() {
-        let question = "This replaces the certificates of all nodes and may take some time. \
-                        Credentials that were\ncopied to other machines may stop \
-                        working.\nContinue?";
-        if !confirm(ctx, question, "Renew the cluster's certificates").await? {
+        let of_nodes = "This replaces the certificates of all nodes and may take some time. \
+                        Credentials that were\ncopied to other machines may stop working.\n";
+        let of_gateways = "This replaces keys of all gateways. Clients that rely on the old ones \
+                           stop working.\n";
+        let warnings = [(has_job, of_nodes), (has_keys, of_gateways), (true, "Continue?")];
+        let question = String::from_iter(warnings.into_iter().filter(|it| it.0).map(|it| it.1));
+        if !confirm(ctx, &question, "Renew the cluster's certificates").await? {
             let declined = CommandError::new(CommandErrorKind::Declined, Failure::Declined);
             return Err(declined.hint("use --force to skip the question"));
         }
+    }
+    renewal.carry_out(ctx).await?;
+    if !has_job {
+        return Ok(());
     }
     let op = ClusterRenewCrypto {
         node_certificates: args.new_node_certificates,

@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::{Machine, MachineError};
 use crate::parse::duration::parse_duration;
+use crate::parse::words::shell_word;
 
 /// Run a command or a script on many machines, over ssh
 ///
@@ -121,10 +122,6 @@ fn hosts(args: &Args) -> Result<Vec<String>, CommandError> {
     }
 }
 
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<String, MachineError> {
     let (login, time) = (format!("{}@{host}", args.user), Duration::from(args.timeout));
     // Files go through standard input, because a fresh machine may have no server for scp.
@@ -138,8 +135,8 @@ async fn on_host(machine: &dyn Machine, host: &str, args: &Args) -> Result<Strin
     let Some(executable) = &args.executable else {
         return ssh(args.command.as_deref().unwrap_or_default(), nothing).await;
     };
-    let dir = quoted(ssh("mktemp -d", nothing).await?.lines().last().unwrap_or_default());
-    let name = |path: &Path| quoted(&path.file_name().unwrap_or_default().to_string_lossy());
+    let dir = shell_word(ssh("mktemp -d", nothing).await?.lines().last().unwrap_or_default());
+    let name = |path: &Path| shell_word(&path.file_name().unwrap_or_default().to_string_lossy());
     for file in [executable].into_iter().chain(&args.auxfile) {
         ssh(&format!("cd {dir} && cat >./{}", name(file)), file).await?;
     }

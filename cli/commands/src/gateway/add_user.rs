@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::tools::GatewayUser;
 
-/// In bytes. The shortest one is hard to guess at the rate that the gateway allows.
+/// In characters. The shortest one is hard to guess at the rate that the gateway allows.
 const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
 
 /// Add a user of the remote API and the web interface, or replace one
@@ -46,7 +46,7 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
         ctx.prompt(prompt)?;
     }
     let mut typed = Vec::new();
-    while typed.len() <= *PASSWORD_LENGTHS.end() {
+    while typed.len() <= size_of::<char>() * PASSWORD_LENGTHS.end() {
         match ctx.io.stdin.read_u8().await {
             Ok(b'\r' | b'\n') | Err(_) => break,
             Ok(0x03 | 0x04) if is_typed => {
@@ -60,14 +60,16 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
         drop(hidden);
         ctx.prompt("\n")?;
     }
-    let password = String::from_utf8(typed).ok().filter(|it| PASSWORD_LENGTHS.contains(&it.len()));
+    let password = String::from_utf8(typed).ok();
+    let password = password.filter(|it| PASSWORD_LENGTHS.contains(&it.chars().count()));
     password.ok_or_else(|| CommandError::argument("the password must have 8 to 1024 characters"))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
     let known = ctx.machine.gateway_users(&directory)?.into_iter().rfind(|[it, ..]| *it == name);
-    let rights = rights.or(known.map(|[.., rights]| rights)).unwrap_or_else(|| "read".to_owned());
+    let rights =
+        rights.or(known.map(|[_, _, rights, _]| rights)).unwrap_or_else(|| "read".to_owned());
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
     if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
         return Err(CommandError::argument("the passwords differ"));

@@ -20,10 +20,13 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-const COLUMNS: &[Column<[String; 3]>] = &[
+const COLUMNS: &[Column<[String; 4]>] = &[
     column!("name", "User", Text, |row| Cell::Value(json!(row[0]))),
     column!("login", "Login", Text, |row| Cell::Value(json!(row[1]))),
-    column!("rights", "Rights", Text, |row| Cell::Value(json!(row[2]))),
+    column!("rights", "Rights", Text, |row| match row[3].as_str() {
+        "" => Cell::Value(json!(row[2])),
+        problem => Cell::Value(json!(format!("ignored: {problem}"))),
+    }),
 ];
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {

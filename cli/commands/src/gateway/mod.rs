@@ -2,9 +2,13 @@
 
 mod add_user;
 mod collect;
+mod confd;
+pub(crate) mod keys;
 mod list_users;
+mod query_config;
 mod remove_user;
 mod run;
+mod test_confd;
 
 use std::path::PathBuf;
 
@@ -14,6 +18,8 @@ use crate::error::CommandError;
 /// The account of the service, and its directory below /var/lib.
 pub(crate) const USER: &str = "gantry-gateway";
 
+const DIRECTORY: &str = "/var/lib/gantry-gateway";
+
 /// Commands on the gateway of this machine.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum GatewayCommand {
@@ -22,6 +28,8 @@ pub(crate) enum GatewayCommand {
     RemoveUser(remove_user::Args),
     ListUsers(list_users::Args),
     Collect(collect::Args),
+    QueryConfig(query_config::Args),
+    TestConfd(test_confd::Args),
 }
 
 impl GatewayCommand {
@@ -32,6 +40,8 @@ impl GatewayCommand {
             Self::RemoveUser(args) => remove_user::run(ctx, args).await,
             Self::ListUsers(args) => list_users::run(ctx, &args),
             Self::Collect(args) => collect::run(ctx, args).await,
+            Self::QueryConfig(args) => query_config::run(ctx, args).await,
+            Self::TestConfd(args) => test_confd::run(ctx, args).await,
         }
     }
 }
@@ -41,7 +51,7 @@ struct DirectoryArgs {
     /// Directory with the gateway's users, keys and audit log
     #[arg(
         long, value_name = "DIR", value_hint = clap::ValueHint::DirPath,
-        env = "GANTRY_GATEWAY_DIRECTORY", default_value = "/var/lib/gantry-gateway"
+        env = "GANTRY_GATEWAY_DIRECTORY", default_value = DIRECTORY
     )]
     directory: PathBuf,
 }

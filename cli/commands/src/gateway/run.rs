@@ -9,6 +9,7 @@ use super::DirectoryArgs;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::parse::ParseError;
+use crate::parse::address::socket_address;
 use crate::tools::{GatewayArgs, OidcArgs};
 
 const GANETI: &str = "Services for Ganeti's tools";
@@ -40,13 +41,15 @@ pub(crate) struct Args {
     /// Serve the monitoring agent, which has no login; Ganeti's port is 1815
     #[arg(
         help_heading = GANETI,
-        long, value_name = "IP:PORT", value_parser = address, env = "GANTRY_GATEWAY_MOND"
+        long, value_name = "IP:PORT", value_parser = socket_address,
+        env = "GANTRY_GATEWAY_MOND"
     )]
     mond: Option<SocketAddr>,
     /// Serve confd, with the key in hmac.key; Ganeti's port is 1814
     #[arg(
         help_heading = GANETI,
-        long, value_name = "IP:PORT", value_parser = address, env = "GANTRY_GATEWAY_CONFD"
+        long, value_name = "IP:PORT", value_parser = socket_address,
+        env = "GANTRY_GATEWAY_CONFD"
     )]
     confd: Option<SocketAddr>,
     /// Serve Ganeti's own commands on this socket
@@ -96,13 +99,8 @@ pub(crate) struct Args {
 #[derive(Clone, Copy, Debug)]
 struct Listen(Option<SocketAddr>);
 
-fn address(text: &str) -> Result<SocketAddr, ParseError> {
-    let expected = "IP:PORT, such as 127.0.0.1:5080 or [::]:5080";
-    text.parse().map_err(|_| ParseError::new("address", text, expected))
-}
-
 fn listen(text: &str) -> Result<Listen, ParseError> {
-    (text != "none").then(|| address(text)).transpose().map(Listen)
+    (text != "none").then(|| socket_address(text)).transpose().map(Listen)
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

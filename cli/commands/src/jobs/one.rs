@@ -52,7 +52,7 @@ pub(crate) async fn run_job(
         return Ok(None);
     }
     let client = ctx.client().await?;
-    let mut answers = client.submit(vec![NewJob { ops }]).await?;
+    let mut answers = client.submit_with(vec![NewJob { ops }], options.ignores_drain).await?;
     let job = match answers.pop() {
         Some(answer) => answer?,
         None => {

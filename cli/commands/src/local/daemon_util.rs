@@ -1,35 +1,30 @@
-//! `gantry local daemon-util`, `daemon-util` (C242)
+//! `gantry local daemon-util`, `daemon-util` (C231 to C233, C242)
 //!
 //! Deliberately absent: `start-master`, `stop-master` and `reload-ssh-keys`. The master is no
 //! process of its own, and Gantry does not use ssh.
 
 use std::time::Duration;
 
+use clap::builder::PossibleValuesParser;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
 
-/// The systemd unit, which stands for all of Ganeti's daemons.
+/// The systemd unit, which stands for Ganeti's daemons other than [`OF_GATEWAY`].
 const UNIT: &str = "gantry";
-const NAMES: [&str; 8] = [
-    UNIT,
-    "ganeti-noded",
-    "ganeti-confd",
-    "ganeti-wconfd",
-    "ganeti-luxid",
-    "ganeti-kvmd",
-    "ganeti-metad",
-    "ganeti-mond",
-];
+const GATEWAY: &str = "gantry-gateway";
+const OF_GATEWAY: [&str; 4] = [GATEWAY, "ganeti-rapi", "ganeti-confd", "ganeti-mond"];
+const OF_DAEMON: [&str; 6] =
+    [UNIT, "ganeti-noded", "ganeti-wconfd", "ganeti-luxid", "ganeti-kvmd", "ganeti-metad"];
 
 /// Longer than systemd waits for the unit.
 const SYSTEMCTL: Duration = Duration::from_secs(600);
 
 /// Start, stop or check the daemon through systemd, for scripts from Ganeti
 ///
-/// Gantry has one daemon, so the name of any of Ganeti's daemons means that one. Guests keep
-/// running when it stops.
+/// ganeti-rapi, ganeti-confd and ganeti-mond mean the gateway. Ganeti's other names mean Gantry's
+/// one daemon. Guests keep running when it stops.
 ///
 /// Example: gantry local daemon-util check ganeti-noded
 #[derive(Clone, Debug, clap::Args)]
@@ -38,7 +33,10 @@ pub(crate) struct Args {
     #[arg(value_name = "ACTION")]
     action: Action,
     /// The daemon
-    #[arg(value_name = "DAEMON", value_parser = NAMES, hide_possible_values = true)]
+    #[arg(
+        value_name = "DAEMON", hide_possible_values = true,
+        value_parser = PossibleValuesParser::new(OF_DAEMON.into_iter().chain(OF_GATEWAY))
+    )]
     daemon: Option<String>,
 }
 
@@ -63,7 +61,9 @@ enum Action {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    ctx.set_document(json!({ "unit": UNIT }));
+    let is_gateway = args.daemon.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name));
+    let unit = if is_gateway { GATEWAY } else { UNIT };
+    ctx.set_document(json!({ "unit": unit }));
     let verb = match args.action {
         Action::Check => "is-active",
         Action::Start => "start",
@@ -74,6 +74,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         Action::IsDaemonName | Action::RotateLogs => return Ok(()),
     };
-    let words = ["/bin/systemctl", verb, UNIT].map(str::to_owned).to_vec();
+    let words = ["/bin/systemctl", verb, unit].map(str::to_owned).to_vec();
     Ok(ctx.machine.clone().run_program(words, SYSTEMCTL).await.map(drop)?)
 }

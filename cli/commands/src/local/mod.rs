@@ -1,5 +1,6 @@
 //! `gantry local`: one machine, past the master.
 
+mod check_cert_expired;
 mod console;
 mod daemon_util;
 mod guests;
@@ -22,6 +23,7 @@ pub(crate) enum LocalCommand {
     Watcher(watcher::Args),
     DaemonUtil(daemon_util::Args),
     UsersSetup(users_setup::Args),
+    CheckCertExpired(check_cert_expired::Args),
 }
 
 impl LocalCommand {
@@ -39,6 +41,7 @@ impl LocalCommand {
             Self::Watcher(args) => watcher::run(ctx, args).await,
             Self::DaemonUtil(args) => daemon_util::run(ctx, args).await,
             Self::UsersSetup(args) => users_setup::run(ctx, args).await,
+            Self::CheckCertExpired(args) => check_cert_expired::run(ctx, &args),
         }
     }
 }

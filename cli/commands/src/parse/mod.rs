@@ -3,6 +3,7 @@
 //! Pure functions from text to values of the model. Whatever they refuse, they say what was given
 //! and what is accepted.
 
+pub(crate) mod address;
 pub(crate) mod arguments;
 pub(crate) mod device_change;
 pub mod disk;

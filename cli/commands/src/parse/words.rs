@@ -13,6 +13,11 @@ pub enum WordsError {
     OpenEscape,
 }
 
+/// A word as a shell takes it.
+pub(crate) fn shell_word(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 /// Splits a line.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::machine::DaemonArgs;
-use crate::parse::ParseError;
+use crate::parse::address::socket_address;
 
 /// Run the daemon of this node in the foreground
 ///
@@ -23,13 +23,13 @@ pub(crate) struct Args {
     ///
     /// By default, the daemon listens on all addresses of the machine, on the port of the node's
     /// address in the cluster. This lets the master answer on the master IP too.
-    #[arg(long, value_name = "IP:PORT", value_parser = listen_argument)]
+    #[arg(long, value_name = "IP:PORT", value_parser = socket_address)]
     listen: Option<SocketAddr>,
     /// Serve metrics for Prometheus under /metrics at this address
     ///
     /// There is no authentication: anyone who reaches the address sees the names of nodes and
     /// instances. Under systemd, set the variable with `systemctl edit gantry`.
-    #[arg(long, value_name = "IP:PORT", value_parser = listen_argument, env = "GANTRY_METRICS")]
+    #[arg(long, value_name = "IP:PORT", value_parser = socket_address, env = "GANTRY_METRICS")]
     metrics: Option<SocketAddr>,
     /// Group whose members have full access from this machine
     #[arg(long, value_name = "GROUP", default_value = "gantry-admin")]
@@ -85,11 +85,6 @@ impl LogLevel {
             Self::Trace => "trace",
         }
     }
-}
-
-fn listen_argument(text: &str) -> Result<SocketAddr, ParseError> {
-    let expected = "IP:PORT, such as 192.0.2.1:1811 or [::]:1811";
-    text.parse().map_err(|_| ParseError::new("address", text, expected))
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -37,8 +37,10 @@ async fn renew_crypto() {
         "gnt-cluster renew-crypto",
         "gnt-cluster renew-crypto --new-cluster-certificate",
         "gnt-cluster renew-crypto --new-cluster-certificate --new-ssh-keys -f",
-        "gnt-cluster renew-crypto --rapi-certificate=/tmp/x --new-node-certificates -f",
+        "gnt-cluster renew-crypto --rapi-certificate=x --new-rapi-certificate -f",
         "gnt-cluster renew-crypto --new-confd-hmac-key",
+        "gnt-cluster renew-crypto --new-confd-hmac-key --dry-run",
+        "gnt-cluster renew-crypto --new-confd-hmac-key --new-rapi-certificate -f",
         "gnt-cluster renew-crypto --new-cluster-certificate --new-node-certificates -f -v",
     ];
     session.check("cluster-renew-crypto", &lines).await;

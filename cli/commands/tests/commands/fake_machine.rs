@@ -11,7 +11,9 @@ use gantry_commands::machine::{
     DaemonArgs, DemoArgs, ExtractArgs, Finding, ImportArgs, Imported, InitArgs, Initialised,
     JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
-use gantry_commands::tools::{Forecast, GatewayArgs, GatewayUser, Scenario, Tools};
+use gantry_commands::tools::{
+    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, Scenario, Tools,
+};
 use gantry_model::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
@@ -111,8 +113,34 @@ impl Tools for FakeMachine {
         noted.now_or_never().expect("it waits for nothing")
     }
 
-    fn gateway_users(&self, _directory: &Path) -> Result<Vec<[String; 3]>, MachineError> {
-        Ok(vec![["ann", "argon2", "read"].map(str::to_owned)])
+    fn gateway_users(&self, _directory: &Path) -> Result<Vec<[String; 4]>, MachineError> {
+        Ok(vec![["ann", "argon2", "read", ""].map(str::to_owned)])
+    }
+
+    fn gateway_key(&self, _wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {
+        Ok(b"key".into())
+    }
+
+    fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
+        Ok(Timestamp(if file.ends_with("valid.pem") { u64::MAX } else { 0 }))
+    }
+
+    fn ask_confd<'a>(
+        &'a self,
+        confd: &'a Confd,
+        (kind, query): (u8, Value),
+    ) -> BoxFuture<'a, Result<Result<Value, Value>, MachineError>> {
+        let answer = match (kind, query.as_str()) {
+            (1, _) => Ok(json!(0)),
+            (3, _) if query.is_null() => Ok(json!("node1.example")),
+            (10, Some("/none")) => Err(json!(2)),
+            (10, _) => Ok(json!({ "asked": confd.address })),
+            _ => Ok(json!(["192.0.2.1"])),
+        };
+        self.note(
+            format!("{} {:?} {:?} {kind} {query}", confd.address, confd.key, confd.key_file),
+            answer,
+        )
     }
 
     fn collect(&self, _: Client, name: String) -> BoxFuture<'_, Result<Value, MachineError>> {

@@ -280,7 +280,7 @@ impl Twin {
             let jobs = batch.iter().map(|op| NewJob { ops: vec![op.clone()] }).collect();
             let asked = system
                 .actor_ref::<SubmitJobs>(cluster_path())
-                .ask(SubmitJobs { request, jobs }, SOON);
+                .ask(SubmitJobs { request, jobs, ignores_drain: false }, SOON);
             let jobs = asked.await.map_err(DaemonError::part("submit jobs"))?;
             let jobs = jobs.unwrap_or_else(|fault| vec![Err(fault); batch.len()]);
             let have_ended =

@@ -140,10 +140,19 @@ fn wrong_login() -> Refusal {
 impl Access {
     pub(crate) fn new(options: &Options) -> Result<Self, GatewayError> {
         let oidc = options.oidc.clone().map(|it| Oidc::new(it, &options.directory));
-        let access = Self {
-            users: Watched::new(options.directory.join(users::FILE)),
-            oidc: oidc.transpose()?,
-            allows_anonymous: options.allows_anonymous,
+        let users = Watched::new(options.directory.join(users::FILE));
+        if options.listen.is_some() {
+            // Says now what is wrong with it.
+            users.get(Users::read);
+        }
+        Ok(Self::with(users, oidc.transpose()?, options.allows_anonymous))
+    }
+
+    fn with(users: Watched<Users>, oidc: Option<Oidc>, allows_anonymous: bool) -> Self {
+        Self {
+            users,
+            oidc,
+            allows_anonymous,
             sessions: Mutex::default(),
             verified: Mutex::default(),
             verifying: [(); 2].map(|()| Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE))),
@@ -156,12 +165,7 @@ impl Access {
                 Throttle::new(100, Duration::from_secs(1)),
             ],
             places: Mutex::default(),
-        };
-        if options.listen.is_some() {
-            // Says now what is wrong with it.
-            access.users.get(Users::read);
         }
-        Ok(access)
     }
 
     /// The sender of a request.
@@ -396,5 +400,25 @@ impl Access {
     pub(crate) fn stream(&self, caller: &Caller) -> Outcome<OwnedSemaphorePermit> {
         let place = self.places(caller, |it| Arc::clone(&it.streams)).try_acquire_owned();
         place.map_err(|_| Refusal::too_many("this user has too many open streams"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guess_counts_although_its_client_hangs_up_before_its_turn() {
+        let access = Access::with(Watched::new("absent".into()), None, false);
+        let _busy = access.verifying[0].acquire_many(VERIFICATIONS_AT_ONCE as u32).await;
+        let guess = |n: u8| {
+            let (password, from) = (n.to_string(), IpAddr::from([192, 0, 2, 1]));
+            let answer = access.by_password("ann", &password, from).now_or_never();
+            answer.and_then(Result::err).map(|refusal| refusal.code)
+        };
+        assert_eq!(Vec::from_iter((0..10).map(guess)), [None; 10]);
+        assert_eq!(guess(10), Some("too_many_requests"));
     }
 }

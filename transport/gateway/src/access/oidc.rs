@@ -275,7 +275,7 @@ impl Oidc {
 }
 
 fn derived(secret: &str, purpose: &str) -> String {
-    crate::hex(&crate::sha256(&[secret.as_bytes(), purpose.as_bytes()]))
+    gantry_wire::hex(&crate::sha256(&[secret.as_bytes(), purpose.as_bytes()]))
 }
 
 #[cfg(test)]

@@ -109,8 +109,8 @@ impl FromStr for Rights {
                 continue;
             };
             if level == Level::Write {
-                return Err("write cannot be limited to some instances, because whoever changes \
-                            an instance controls its node; use operate"
+                return Err("write cannot be limited to some instances, because a user who can \
+                            change an instance controls its node; use operate"
                     .to_owned());
             }
             let is_value =

@@ -6,11 +6,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use argon2::{Argon2, PasswordHasher as _, PasswordVerifier as _};
+use gantry_wire::hex;
 use md5::{Digest as _, Md5};
 use subtle::ConstantTimeEq as _;
 
 use super::rights::Rights;
-use crate::{GatewayError, files, hex, sha256};
+use crate::{GatewayError, files, sha256};
 
 pub(super) const FILE: &str = "users";
 
@@ -184,11 +185,11 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
     Ok(!own.is_empty())
 }
 
-/// The name, the kind of login and the rights of each user, or why its line is ignored.
+/// The name, the kind of login and the rights of each user, and why its line is ignored, if it is.
 ///
 /// # Errors
 /// When the file cannot be read.
-pub fn list_users(directory: &Path) -> Result<Vec<[String; 3]>, GatewayError> {
+pub fn list_users(directory: &Path) -> Result<Vec<[String; 4]>, GatewayError> {
     let row = |words @ [name, password, options]: [&str; 3]| {
         let kind = match Password::read(password) {
             _ if password.eq_ignore_ascii_case(OIDC) => "oidc",
@@ -197,12 +198,9 @@ pub fn list_users(directory: &Path) -> Result<Vec<[String; 3]>, GatewayError> {
             Ok(Password::Argon2(_)) => "argon2",
             Err(_) => "unknown",
         };
-        let rights = match Users::default().add(words) {
-            Ok(()) if options.is_empty() => "list".to_owned(),
-            Ok(()) => options.to_owned(),
-            Err(why) => format!("ignored: {why}"),
-        };
-        [name.to_owned(), kind.to_owned(), rights]
+        let rights = if options.is_empty() { "list" } else { options };
+        let problem = Users::default().add(words).err().unwrap_or_default();
+        [name, kind, rights, &problem].map(str::to_owned)
     };
     Ok(text_of(directory)?.lines().filter_map(words).map(row).collect())
 }

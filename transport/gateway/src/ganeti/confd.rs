@@ -9,6 +9,7 @@ use std::sync::Arc;
 use gantry_model::in_ganeti::VERSION;
 use gantry_model::objects::COLLECTORS;
 use gantry_model::query::Resource;
+use gantry_wire::hex;
 use ring::hmac;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -20,10 +21,10 @@ use super::{Configuration, rows};
 use crate::answer::{Outcome, Refusal};
 use crate::files::Watched;
 use crate::tables::{self, equals, items, text};
-use crate::{Gateway, GatewayError, hex};
+use crate::{Gateway, GatewayError};
 
 const MAGIC: &[u8] = b"plj0";
-const DATAGRAM_BYTES_MAX: usize = 61_440;
+pub(super) const DATAGRAM_BYTES_MAX: usize = 61_440;
 
 /// How far the time in a question may be from ours.
 const SKEW_MAX_S: u64 = 300;
@@ -55,18 +56,24 @@ fn signature(key: &hmac::Key, salt: &str, message: &str) -> String {
     hex(hmac::sign(key, format!("{salt}{message}").as_bytes()).as_ref())
 }
 
-fn seal(key: &hmac::Key, salt: &str, message: &Value) -> Vec<u8> {
+pub(super) fn seal(key: &hmac::Key, salt: &str, message: &Value) -> Vec<u8> {
     let message = message.to_string();
     let signed = json!({ "hmac": signature(key, salt, &message), "msg": message, "salt": salt });
     [MAGIC, signed.to_string().as_bytes()].concat()
 }
 
-/// `None` unless it is signed with the key, and recent.
-fn open(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<Question> {
+/// The salt and the message, if it is signed with the key.
+pub(super) fn unseal(key: &hmac::Key, datagram: &[u8]) -> Option<(String, String)> {
     let Signed { msg, salt, hmac } = serde_json::from_slice(datagram.strip_prefix(MAGIC)?).ok()?;
     let is_signed = signature(key, &salt, &msg).as_bytes().ct_eq(hmac.to_lowercase().as_bytes());
+    bool::from(is_signed).then_some((salt, msg))
+}
+
+/// `None` unless it is signed with the key, and recent.
+fn open(key: &hmac::Key, datagram: &[u8], now_s: u64) -> Option<Question> {
+    let (salt, message) = unseal(key, datagram)?;
     let is_recent = salt.parse::<u64>().is_ok_and(|at| at.abs_diff(now_s) <= SKEW_MAX_S);
-    (bool::from(is_signed) && is_recent).then(|| serde_json::from_str(&msg).ok())?
+    is_recent.then(|| serde_json::from_str(&message).ok())?
 }
 
 /// An answer, or the answer of a failure.
@@ -300,7 +307,7 @@ pub(crate) async fn start(
     if key.get(read_key).is_none() {
         return Err(GatewayError::Input(format!(
             "confd needs the key of its clients in {}, readable for the gateway and with at least \
-             16 characters; `openssl rand -hex 20` makes a new one",
+             16 characters; `gnt-cluster renew-crypto --new-confd-hmac-key` makes a new one",
             path.display()
         )));
     }

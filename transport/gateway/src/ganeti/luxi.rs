@@ -1,6 +1,6 @@
 //! LUXI, the protocol of Ganeti's own commands, on a Unix socket (rows X40 to X47).
 //!
-//! Whoever can open the socket may do everything, as in Ganeti. Changes are in the audit log.
+//! Access to the socket gives all rights, as in Ganeti. Changes are in the audit log.
 
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -167,7 +167,8 @@ impl Request<'_> {
         let jobs = jobs.iter().map(|ops| self.job_of(ops)).collect::<Outcome<Vec<_>>>()?;
         let what = jobs.iter().flat_map(|job| &job.ops).map(OpRequest::input_fields).collect();
         let submitting = async {
-            let mut answers = self.client.submit(jobs).await?.into_iter();
+            let ignores_drain = self.method == "SubmitJobToDrainedQueue";
+            let mut answers = self.client.submit_with(jobs, ignores_drain).await?.into_iter();
             if !is_many {
                 return Ok(json!(answers.next().transpose()?));
             }

@@ -1,6 +1,7 @@
 //! Ganeti's services beside the remote API, for the programs that were written for them.
 
 pub(crate) mod confd;
+pub(crate) mod confd_client;
 mod kernel;
 pub(crate) mod luxi;
 pub(crate) mod mond;

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::kernel::{self, BAD, GOOD, UNKNOWN};
 use super::rows;
 use crate::answer::{self, Answer, JSON, Outcome, Refusal, With as _};
-use crate::cache::Cached;
+use crate::cache::Recent;
 use crate::tables::{equals, items, text};
 use crate::{Gateway, GatewayError, lock};
 
@@ -39,7 +39,7 @@ struct Agent {
     settings: Mutex<(ClusterSettings, bool)>,
     ticks: Mutex<VecDeque<(Instant, Vec<u64>)>>,
     /// For each collector. Anyone may ask, so none runs more often than its interval.
-    reports: [Cached<Value>; COLLECTORS.len()],
+    reports: [Recent<Value>; COLLECTORS.len()],
 }
 
 /// The category of a collector, and its kind: 0 for performance, 1 for a status.
@@ -168,10 +168,16 @@ impl Agent {
             let uptime = age_s
                 .filter(|_| runs)
                 .map(|s| format!("{}:{:02}:{:02}", s / 3_600, s / 60 % 60, s % 60));
+            // Ganeti has the reason trail of the job here (row X186).
+            let last = items(&it["events"]).first();
+            let reason = last.and_then(|it| {
+                Some(json!(["gantry:guest", it["event"], it["at"].as_u64()?.saturating_mul(1_000)]))
+            });
             json!({
                 "name": it["name"], "uuid": it["uuid"], "adminState": it["admin_state"],
                 "actualState": if runs { "running" } else { "shutdown" }, "uptime": uptime,
-                "mtime": it["mtime"], "state_reason": [], "status": kernel::status([verdict(it)]),
+                "mtime": it["mtime"], "state_reason": Value::from_iter(reason),
+                "status": kernel::status([verdict(it)]),
             })
         };
         let instances = Value::from_iter(all.iter().map(one));
@@ -196,18 +202,18 @@ impl Agent {
     }
 
     /// Null if the collector has failed.
-    async fn report(&self, name: &str) -> Value {
-        let collecting = async {
+    async fn report(self: &Arc<Self>, name: &str) -> Value {
+        let place = COLLECTORS.iter().position(|it| *it == name).unwrap_or_default();
+        let (agent, name) = (Arc::clone(self), COLLECTORS[place]);
+        let collecting = async move {
             let failed =
                 |it: &Refusal| tracing::warn!(name, why = it.text, "a collector has failed");
-            Ok(self.collect(name).await.inspect_err(failed).unwrap_or_default())
+            agent.collect(name).await.inspect_err(failed)
         };
-        let cached =
-            &self.reports[COLLECTORS.iter().position(|it| *it == name).unwrap_or_default()];
-        cached.recent(self.interval(name), Box::pin(collecting)).await.unwrap_or_default()
+        self.reports[place].get(self.interval(name), Box::pin(collecting)).await.unwrap_or_default()
     }
 
-    async fn respond(&self, path: &str) -> Answer {
+    async fn respond(self: &Arc<Self>, path: &str) -> Answer {
         let (active, category) = (self.active(), |name| class(name).0.unwrap_or("default"));
         let found = match Vec::from_iter(path.split('/').filter(|part| !part.is_empty()))[..] {
             [] => Some(json!([1])),

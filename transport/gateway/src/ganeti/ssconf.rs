@@ -26,6 +26,7 @@ type Files = BTreeMap<String, Vec<String>>;
 fn word(value: &Value) -> String {
     match value {
         Value::Bool(is) => (if *is { "True" } else { "False" }).to_owned(),
+        Value::Null => String::new(),
         other => text(other),
     }
 }

@@ -30,6 +30,8 @@ pub(crate) enum Need {
     Cluster(Level),
     /// This level for the instance in the path.
     Instance(Level),
+    /// This level for any instance. The answer has only those for which the user has it.
+    SomeInstances(Level),
 }
 
 /// What a query argument is.
@@ -74,6 +76,8 @@ pub(crate) struct JobForm {
     pub(crate) renames: &'static [(&'static str, &'static str)],
     /// Fields with a fixed text.
     pub(crate) constants: &'static [(&'static str, &'static str)],
+    /// Fields with a text that the request may replace.
+    pub(crate) defaults: &'static [(&'static str, &'static str)],
     /// Ganeti ignores the body of some requests, and clients send odd things there.
     pub(crate) ignores_body: bool,
     /// The last word on the fields.
@@ -156,6 +160,10 @@ impl Route {
 
     fn setting(self, constants: &'static [(&'static str, &'static str)]) -> Self {
         self.form(|form| form.constants = constants)
+    }
+
+    fn by_default(self, defaults: &'static [(&'static str, &'static str)]) -> Self {
+        self.form(|form| form.defaults = defaults)
     }
 
     fn without_body(self) -> Self {

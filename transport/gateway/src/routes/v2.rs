@@ -107,7 +107,7 @@ fn of_instances() -> Vec<Route> {
                 flag("ignore_secondaries", "ignore_secondaries"),
                 DRY_RUN,
             ])
-            .adjusted(adjust::reboot),
+            .by_default(&[("reboot_type", "hard")]),
         job("PUT /2/instances/{instance_name}/startup", "OP_INSTANCE_STARTUP", "Start it")
             .needs(OPERATE)
             .with(&[FORCE, NO_REMEMBER, DRY_RUN])

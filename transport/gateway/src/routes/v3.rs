@@ -13,6 +13,7 @@ pub(super) const ALL: &[fn() -> Vec<Route>] =
 const READ: Need = Need::Cluster(Level::Read);
 const WRITE: Need = Need::Cluster(Level::Write);
 const SEE: Need = Need::Instance(Level::Read);
+const SEE_SOME: Need = Need::SomeInstances(Level::Read);
 const OPERATE: Need = Need::Instance(Level::Operate);
 
 pub(super) const PLAN: Argument =
@@ -79,7 +80,7 @@ fn of_cluster() -> Vec<Route> {
             .answers(Shape::Names),
         row("GET /3/usage", READ, "Show how busy each node is", usage::of_nodes)
             .answers(Shape::Loads),
-        row("GET /3/events", Need::Login, "Follow what happens", events::follow)
+        row("GET /3/events", SEE_SOME, "Follow what happens", events::follow)
             .with(&streamed)
             .answers(Shape::Events),
         row("GET /metrics", READ, "Get metrics for Prometheus", crate::metrics::show)
@@ -89,7 +90,7 @@ fn of_cluster() -> Vec<Route> {
 
 fn of_instances() -> Vec<Route> {
     vec![
-        row("GET /3/instances", Need::Login, "List instances", |it| lists::page(it, Instance))
+        row("GET /3/instances", SEE_SOME, "List instances", |it| lists::page(it, Instance))
             .with(LIST)
             .with(PAGE)
             .answers(Shape::Page(Instance)),
@@ -139,7 +140,7 @@ fn on_instances() -> Vec<Route> {
             .needs(OPERATE),
         job("POST /3/instances/{instance_name}/reboot", "OP_INSTANCE_REBOOT", "Reboot it")
             .needs(OPERATE)
-            .adjusted(crate::v2::adjust::reboot),
+            .by_default(&[("reboot_type", "hard")]),
         job("POST /3/instances/{instance_name}/migrate", "OP_INSTANCE_MIGRATE", "Migrate it"),
         job("POST /3/instances/{instance_name}/failover", "OP_INSTANCE_FAILOVER", "Fail it over"),
         job("POST /3/instances/{instance_name}/move", "OP_INSTANCE_MOVE", "Copy it to a node"),

@@ -47,11 +47,6 @@ pub(crate) fn details(_: &Call, fields: &mut Fields) -> Outcome<()> {
     Ok(())
 }
 
-pub(crate) fn reboot(_: &Call, fields: &mut Fields) -> Outcome<()> {
-    fields.entry("reboot_type").or_insert(json!("hard"));
-    Ok(())
-}
-
 /// Row X27.
 pub(crate) fn usb_devices(_: &Call, fields: &mut Fields) -> Outcome<()> {
     let devices = fields.get_mut("hvparams").and_then(|all| all.get_mut("usb_devices"));

@@ -47,10 +47,11 @@ pub(crate) async fn info(call: Call) -> Outcome {
 
 /// All OS definitions, as objects.
 async fn definitions(call: &Call) -> Outcome<Value> {
-    let asking = async {
+    let client = call.client.clone();
+    let asking = async move {
         let op =
             OsDiagnose { output_fields: OS_FIELDS.map(str::to_owned).into(), names: Vec::new() };
-        let rows = crate::submit::ask(&call.client, op).await?;
+        let rows = crate::submit::ask(&client, op).await?;
         let object = |row: &Value| {
             let mut os = Value::from_iter(OS_FIELDS.into_iter().zip(items(row).iter().cloned()));
             let parameter = |pair: &Value| json!({ "name": pair[0], "description": pair[1] });
@@ -59,7 +60,7 @@ async fn definitions(call: &Call) -> Outcome<Value> {
         };
         Ok(items(&rows).iter().map(object).collect())
     };
-    call.gateway.caches.systems.recent(SYSTEMS_AGE, asking).await
+    call.gateway.caches.systems.get(SYSTEMS_AGE, asking).await
 }
 
 /// What a new instance can have, with each variant.

@@ -347,9 +347,6 @@ impl Reader {
 }
 
 pub(crate) async fn follow(call: Call) -> Outcome {
-    if call.caller.rights.highest() < Some(Level::Read) {
-        return Err(Refusal::forbidden("this request needs the right read"));
-    }
     let types = call.words("types");
     if let Some(kind) = types.iter().flatten().find(|it| !TYPES.contains(&it.as_str())) {
         return Err(Refusal::bad(format!("types: {kind:?} is not one of {}", TYPES.join(", "))));

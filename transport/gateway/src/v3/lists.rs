@@ -127,9 +127,6 @@ async fn names(call: &Call, asked: &QueryTable) -> Outcome<Vec<String>> {
 }
 
 pub(crate) async fn page(call: Call, resource: Resource) -> Outcome {
-    if call.caller.rights.highest() < Some(Level::Read) {
-        return Err(Refusal::forbidden("this request needs the right read"));
-    }
     let (limit, fields) = (limit(&call)?, call.words("fields").unwrap_or_else(|| usual(resource)));
     let asked = question(resource, &["name"], Vec::new(), filter(&call, resource)?);
     let mut all = names(&call, &asked).await?;

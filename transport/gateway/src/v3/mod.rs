@@ -28,7 +28,7 @@ fn tagged(call: &Call, prefix: &str, value: &Value) -> Answer {
     if call.route.method != "GET" {
         return answer::bytes(JSON, body);
     }
-    let tag = format!("\"{prefix}{}\"", crate::hex(&crate::sha256(&[body.as_bytes()])[..12]));
+    let tag = format!("\"{prefix}{}\"", gantry_wire::hex(&crate::sha256(&[body.as_bytes()])[..12]));
     unless_known(&call.headers, &tag, || answer::bytes(JSON, body))
 }
 

@@ -44,8 +44,11 @@ fn of_opcode(route: &Route, form: &JobForm) -> Value {
     properties["comment"] = of_type("string");
     properties["depends"] =
         json!({ "type": "array", "items": {}, "description": "[job, [states]]" });
-    // The routes have a default for it.
-    let is_required = |it: &&FieldDescription| it.is_required && it.name != "reboot_type";
+    for (name, text) in form.defaults {
+        properties[name]["default"] = json!(text);
+    }
+    let is_required =
+        |it: &&FieldDescription| it.is_required && properties[it.name]["default"].is_null();
     let required = Value::from_iter(fields.iter().filter(is_required).map(|it| it.name));
     json!({ "type": "object", "title": form.op_id, "properties": properties, "required": required })
 }
@@ -115,6 +118,7 @@ fn operation(route: &Route) -> Value {
         Need::Login => "login".to_owned(),
         Need::Cluster(level) => level.as_str().to_owned(),
         Need::Instance(level) => format!("{}:instance", level.as_str()),
+        Need::SomeInstances(level) => format!("{}:some", level.as_str()),
     };
     let words = route.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
     let id = Vec::from_iter([route.method].into_iter().chain(words)).join("_").to_lowercase();

@@ -24,14 +24,15 @@ const NODES_AT_ONCE: usize = 64;
 pub(crate) type OfNode = (Value, Option<NodeUsage>);
 
 pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
-    let asking = async {
+    let client = call.client.clone();
+    let asking = async move {
         let fields = [
             "name", "uuid", "group", "offline", "drained", "mtotal", "mfree", "dtotal", "dfree",
             "ctotal",
         ];
-        let nodes = tables::objects(call.client.query(Resource::Node, &fields, &[]).await?);
+        let nodes = tables::objects(client.query(Resource::Node, &fields, &[]).await?);
         let ask = |node: Value| {
-            let client = call.client.clone();
+            let client = client.clone();
             async move {
                 let connected =
                     text(&node["uuid"]).parse().ok().filter(|_| !node["mtotal"].is_null());
@@ -42,7 +43,7 @@ pub(crate) async fn of_all(call: &Call) -> Outcome<Arc<Vec<OfNode>>> {
         let asked = Vec::from_iter(nodes.map(ask));
         Ok(Arc::new(futures_util::stream::iter(asked).buffered(NODES_AT_ONCE).collect().await))
     };
-    call.gateway.caches.usage.recent(AGE_MAX, asking).await
+    call.gateway.caches.usage.get(AGE_MAX, asking).await
 }
 
 /// With three decimals, instead of the noise of a short float.

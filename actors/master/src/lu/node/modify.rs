@@ -61,13 +61,8 @@ impl LogicalUnit for NodeSetParams {
         if self.changes_nothing() {
             return refuse("Please pass at least one modification".into());
         }
-        let flags = [
-            self.offline,
-            self.master_candidate,
-            self.drained,
-            self.master_capable,
-            self.vm_capable,
-        ];
+        // Ganeti counts the two capabilities too, and so refuses what its remote API shows (X26).
+        let flags = [self.offline, self.master_candidate, self.drained];
         if flags.into_iter().filter(|flag| *flag == Some(true)).count() > 1 {
             return refuse("Can't set the node into more than one state at the same time".into());
         }

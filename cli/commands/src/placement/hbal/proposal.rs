@@ -14,7 +14,7 @@ use gantry_placement::score::Balance;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::error::CommandError;
+use crate::error::{CommandError, Failure};
 use crate::error_text::failure_lines;
 use crate::placement::outcome::error;
 use crate::placement::own::describe_with;
@@ -79,13 +79,20 @@ pub fn propose_moves(client: Client, group: String) -> BoxFuture<'static, Result
     let proposing = async move {
         let info = client.cluster().await?;
         if !info.unheard.is_empty() {
-            return Err(error("the master is new and has not heard from all nodes yet; try again"));
+            let text = "the master is new and has not heard from all nodes yet; try again";
+            return Err(Fault::new(FaultCode::TempInsufficientResources, text).into());
         }
         let description = describe_with(&client, &info).await?;
         tokio::task::spawn_blocking(move || search(description, &group)).await.map_err(error)?
     };
     let fault = |why: CommandError| {
-        Fault::new(FaultCode::TempInsufficientResources, failure_lines(&why.error).join(" "))
+        let code = match &*why.error {
+            Failure::Client(_) => FaultCode::NotDelivered,
+            _ => FaultCode::InternalError,
+        };
+        why.fault()
+            .cloned()
+            .unwrap_or_else(|| Fault::new(code, failure_lines(&why.error).join(" ")))
     };
     Box::pin(async move { proposing.await.map_err(fault) })
 }

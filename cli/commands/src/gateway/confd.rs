@@ -1,0 +1,62 @@
+//! What the clients of confd share.
+
+use std::net::{Ipv6Addr, SocketAddr};
+
+use serde_json::Value;
+
+use super::DirectoryArgs;
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::tools::Confd;
+
+const PORT: u16 = 1814;
+
+/// Types of questions (row X173).
+pub(super) const PING: u8 = 0;
+pub(super) const NODE_ROLE: u8 = 1;
+pub(super) const NODE_OF_ADDRESS: u8 = 2;
+pub(super) const MASTER: u8 = 3;
+pub(super) const NODE_ADDRESSES: u8 = 4;
+pub(super) const CANDIDATE_ADDRESSES: u8 = 5;
+pub(super) const INSTANCE_ADDRESSES: u8 = 6;
+pub(super) const CONFIGURATION: u8 = 10;
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ConfdArgs {
+    /// Host of confd; the port is 1814 unless you add another one
+    #[arg(short, long, alias = "addr", value_name = "HOST[:PORT]", default_value = "127.0.0.1")]
+    address: String,
+    /// Key to use instead of hmac.key; other users of this machine can see it
+    #[arg(long, value_name = "KEY")]
+    hmac: Option<String>,
+    #[command(flatten)]
+    directory: DirectoryArgs,
+}
+
+impl From<ConfdArgs> for Confd {
+    fn from(ConfdArgs { address, hmac, directory }: ConfdArgs) -> Self {
+        let address = match address.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
+            Ok(ip) => SocketAddr::from((ip, PORT)).to_string(),
+            Err(_) if address.contains(':') => address,
+            Err(_) => format!("{address}:{PORT}"),
+        };
+        Self { address, key: hmac, key_file: directory.directory.join("hmac.key") }
+    }
+}
+
+/// `what` names the question in an error.
+pub(super) async fn ask(
+    ctx: &Context<'_>,
+    confd: &Confd,
+    what: &str,
+    question: (u8, Value),
+) -> Result<Value, CommandError> {
+    ctx.machine.ask_confd(confd, question).await?.map_err(|answer| {
+        // Row X176.
+        let why = match answer.as_u64() {
+            Some(0 | 2) => "it does not know that",
+            _ => answer.as_str().unwrap_or("it has an internal error"),
+        };
+        CommandError::failure(format!("confd has no answer to {what}: {why}"))
+    })
+}

@@ -1,0 +1,37 @@
+//! `gantry gateway query-config`, `query-config` (C261)
+
+use serde_json::json;
+
+use super::confd::{CONFIGURATION, ConfdArgs, ask};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::output::python::python;
+
+/// Read values of the configuration from confd
+///
+/// It needs confd's key, but no daemon. A path begins with /cluster, /nodes, /nodegroups or
+/// /instances; the last three continue with a UUID.
+///
+/// Example: gantry gateway query-config /cluster/cluster_name /serial_no
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Path of a value
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<String>,
+    #[command(flatten)]
+    confd: ConfdArgs,
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let (confd, mut values) = (args.confd.into(), Vec::new());
+    for path in &args.paths {
+        values.push((path, ask(ctx, &confd, path, (CONFIGURATION, json!(path))).await?));
+    }
+    let width = args.paths.iter().map(|path| path.chars().count()).max().unwrap_or_default();
+    for (path, value) in &values {
+        let text = value.as_str().map_or_else(|| python(value), str::to_owned);
+        ctx.say(&format!("{path:width$}\t{text}"))?;
+    }
+    ctx.set_document(values.into_iter().collect());
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! `gantry gateway test-confd`, `confd-client` (C260)
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::confd::{
+    CANDIDATE_ADDRESSES, ConfdArgs, INSTANCE_ADDRESSES, MASTER, NODE_ADDRESSES, NODE_OF_ADDRESS,
+    NODE_ROLE, PING, ask,
+};
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::output::python::python;
+use crate::tools::Confd;
+
+/// Items of a list that are printed. `--json` has all.
+const SHOWN_MAX: usize = 5;
+
+/// Addresses in one question, whose answer must fit into a datagram.
+const ADDRESSES_MAX: usize = 500;
+
+/// Check that confd answers, and measure how fast
+///
+/// It needs confd's key, but no daemon. The exit code is 1 if an answer is missing or wrong.
+///
+/// Example: gantry gateway test-confd --address node2.example
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    confd: ConfdArgs,
+    /// Number of requests for each measurement; 0 measures nothing
+    #[arg(short, long, value_name = "NUMBER", default_value = "100")]
+    requests: u16,
+}
+
+async fn check(
+    ctx: &mut Context<'_>,
+    confd: &Confd,
+    title: &str,
+    question: (u8, Value),
+) -> Result<Value, CommandError> {
+    let answer = ask(ctx, confd, &format!("the question {title:?}"), question).await?;
+    let text = |value: &Value| value.as_str().map_or_else(|| python(value), str::to_owned);
+    let all = answer.as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
+    let more = (all.len() > SHOWN_MAX).then(|| format!("and {} more", all.len() - SHOWN_MAX));
+    let shown = Vec::from_iter(all.iter().take(SHOWN_MAX).map(text).chain(more));
+    let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
+    ctx.say(&format!("{title}: OK ({shown})"))?;
+    Ok(answer)
+}
+
+pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
+    let confd = &args.confd.into();
+    let version = check(ctx, confd, "Ping", (PING, Value::Null)).await?;
+    let master = check(ctx, confd, "Master", (MASTER, Value::Null)).await?;
+    check(ctx, confd, "Master's addresses", (MASTER, json!({ "3": ["1", "2"] }))).await?;
+    let role = ask(ctx, confd, "the role of the master", (NODE_ROLE, master.clone())).await?;
+    if role != 0 {
+        return Err(CommandError::failure(format!("the master has the role {role} instead of 0")));
+    }
+    let nodes = check(ctx, confd, "Nodes", (NODE_ADDRESSES, Value::Null)).await?;
+    let candidates =
+        check(ctx, confd, "Master candidates", (CANDIDATE_ADDRESSES, Value::Null)).await?;
+    let instances = check(ctx, confd, "Instances", (INSTANCE_ADDRESSES, Value::Null)).await?;
+    let some = Vec::from_iter(instances.as_array().into_iter().flatten().take(ADDRESSES_MAX));
+    check(ctx, confd, "Their nodes", (NODE_OF_ADDRESS, json!({ "2": some }))).await?;
+    let mut document = json!({
+        "version": version, "master": master, "nodes": nodes, "master_candidates": candidates,
+        "instances": instances,
+    });
+    let timed =
+        [("ping", "ping_ms", PING), ("list of instances", "instances_ms", INSTANCE_ADDRESSES)];
+    for (name, key, kind) in timed.into_iter().filter(|_| args.requests > 0) {
+        let began = Instant::now();
+        for _ in 0..args.requests {
+            ask(ctx, confd, name, (kind, Value::Null)).await?;
+        }
+        let each_ms = began.elapsed().as_secs_f64() * 1e3 / f64::from(args.requests);
+        ctx.say(&format!("{each_ms:.3} ms per {name}"))?;
+        document[key] = json!(each_ms);
+    }
+    ctx.set_document(document);
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! `gantry local check-cert-expired`, `check-cert-expired` (C262)
+
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::{CommandError, CommandErrorKind, Failure};
+
+/// Check whether a certificate has expired
+///
+/// The exit code is 0 only if it has. It is 1 if the certificate is still valid, and also, with an
+/// error message, if the file cannot be read.
+///
+/// Example: gantry local check-cert-expired rapi.pem
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// File in PEM; its first certificate counts
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
+
+pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
+    let has_expired = ctx.machine.certificate_end(&args.file)? < (ctx.io.now)();
+    ctx.set_document(json!({ "has_expired": has_expired }));
+    match has_expired {
+        true => ctx.warn(&format!("{}: the certificate has expired", args.file.display())),
+        false => Err(CommandError::new(CommandErrorKind::Failed, Failure::NothingFound)),
+    }
+}

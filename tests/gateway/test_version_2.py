@@ -1,0 +1,87 @@
+"""What Ganeti's remote API promises beyond the methods of its client library."""
+
+import signal
+
+from rig import SMALL, Rig
+
+
+class Version2(Rig):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.api.create("web", disk_template="file", disks=[{"size": 1}], start=False)
+
+    def done(self, *request):
+        answer = self.api.call(*request)
+        self.assertEqual(answer.status, 200, answer.text)
+        job = self.api.ended(answer.json)
+        self.assertEqual(job["status"], "success", job["ops"][0]["error"])
+        return self.api.get(f"/2/jobs/{answer.json}")
+
+    def writable(self, op_id):
+        paths = self.api.get("/3/openapi.json")["paths"].values()
+        bodies = (it["patch"]["requestBody"]["content"]["application/json"]["schema"] for it in paths if "patch" in it)
+        return next(it["properties"] for it in bodies if it["title"] == op_id)
+
+    # covers: X25 X26
+    def test_what_was_read_can_be_written_back(self):
+        # Ganeti has no words for the fake templates.
+        self.gantry("cluster", "modify", "--enabled-disk-templates", "file,diskless", "--ipolicy-disk-templates", "file,diskless")
+        # Nor can Ganeti write nicparams and a node's ndparams in the form in which it shows them.
+        for read, write, fields in [
+            ("/2/info", "PUT /2/modify", self.writable("OP_CLUSTER_SET_PARAMS").keys() - {"compression_tools", "nicparams"}),
+            ("/2/groups/default", "PUT /2/groups/default/modify",
+             {"alloc_policy", "custom_ndparams", "custom_ipolicy", "custom_diskparams"}),
+            ("/2/nodes/node2.demo", "POST /2/nodes/node2.demo/modify", self.writable("OP_NODE_SET_PARAMS").keys() - {"ndparams"}),
+        ]:
+            with self.subTest(read):
+                settings = lambda: {key: it for key, it in self.api.get(read).items() if key in fields}
+                before = settings()
+                self.done(write, before)
+                self.assertEqual(settings(), before)
+
+    # covers: R58 R59 X13
+    def test_each_table_can_be_queried(self):
+        for table in "cluster export filter group instance job lock network node".split():
+            with self.subTest(table):
+                names = [it["name"] for it in self.api.get(f"/2/query/{table}/fields")["fields"][:2]]
+                found = self.api.get(f"/2/query/{table}?fields={',%20'.join(names)}")
+                self.assertEqual([it["name"] for it in found["fields"]], names)
+
+    # covers: X8
+    def test_the_reason_begins_the_trail(self):
+        trail = self.done("PUT /2/instances/web/shutdown?reason=because")["ops"][0]["reason"]
+        self.assertEqual([it[:2] for it in trail[:2]], [["gnt:user", "because"], ["gnt:library:rlib2:instances_name_shutdown", ""]])
+
+    # covers: X7
+    def test_a_body_cannot_name_another_object_or_an_unknown_field(self):
+        for body in [{"instance_name": "other"}, {"bepramas": SMALL}]:
+            self.assertEqual(self.api.call("PUT /2/instances/web/modify", body).status, 400, body)
+
+    def test_hotplug_if_possible_of_ganeti_3_0_is_accepted(self):
+        self.done("PUT /2/instances/web/modify", {"custom_beparams": SMALL, "hotplug_if_possible": True})
+
+    # covers: R28
+    def test_an_export_is_removed(self):
+        self.done("PUT /2/instances/web/export", {"destination": "node1.demo"})
+        self.done("DELETE /2/instances/web/export")
+        self.assertNotIn("web", self.api.call("GET /2/query/export?fields=export").text)
+
+    # covers: R39
+    def test_a_network_is_renamed(self):
+        self.done("POST /2/networks", {"name": "old", "network": "192.0.2.0/24"})
+        self.done("PUT /2/networks/old/rename", {"new_name": "new"})
+        self.assertEqual(self.api.get("/2/networks"), [{"name": "new", "uri": "/2/networks/new"}])
+
+    # covers: C9
+    def test_a_drained_queue_takes_only_what_insists(self):
+        self.gantry("cluster", "queue", "drain")
+        self.addCleanup(self.gantry, "cluster", "queue", "undrain")
+        self.assertEqual(self.api.call("PUT /2/redistribute-config").status, 503)
+        self.gantry("cluster", "redist-conf", codes=(1,))
+        self.gantry("cluster", "redist-conf", "--yes-do-it")
+
+    # covers: C231
+    def test_sighup_does_not_end_the_gateway(self):
+        self.api.process.send_signal(signal.SIGHUP)
+        self.assertEqual(self.api.get("/version"), 2)

@@ -1,0 +1,56 @@
+//! Asks a confd, ours or Ganeti's (rows X170 to X172).
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use ring::hmac;
+use serde_json::{Value, json};
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+
+use super::confd::{DATAGRAM_BYTES_MAX, seal, unseal};
+
+/// A datagram may get lost, so a question is repeated. Together as long as Ganeti waits.
+const TRIES: u32 = 5;
+const TRY_TIME: Duration = Duration::from_secs(2);
+
+/// Sends a question of this type (row X173) to `HOST:PORT`. The inner error is the answer of a
+/// confd that refuses it.
+///
+/// # Errors
+/// When no answer comes that is signed with the key.
+pub async fn ask_confd(
+    address: &str,
+    key: &[u8],
+    (kind, query): (u8, Value),
+) -> io::Result<Result<Value, Value>> {
+    let found = tokio::net::lookup_host(address).await?.min_by_key(|it| it.is_ipv6());
+    let address = found.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let any: IpAddr =
+        if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    // Not connected: a node with several addresses may answer from another one.
+    let socket = UdpSocket::bind((any, 0)).await?;
+    let (key, id) = (hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key), crate::secret());
+    let question = json!({ "protocol": 1, "type": kind, "query": query, "rsalt": id });
+    let question = seal(&key, &crate::now().seconds().to_string(), &question);
+    for _ in 0..TRIES {
+        socket.send_to(&question, address).await?;
+        if let Ok(reply) = timeout(TRY_TIME, reply(&socket, &key, &id)).await {
+            let mut reply = reply?;
+            let answer = reply["answer"].take();
+            return Ok(if reply["status"] == 0 { Ok(answer) } else { Err(answer) });
+        }
+    }
+    Err(io::ErrorKind::TimedOut.into())
+}
+
+async fn reply(socket: &UdpSocket, key: &hmac::Key, id: &str) -> io::Result<Value> {
+    let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
+    loop {
+        let (length, _) = socket.recv_from(&mut datagram).await?;
+        if let Some((_, text)) = unseal(key, &datagram[..length]).filter(|it| it.0 == id) {
+            return Ok(Value::Object(serde_json::from_str(&text)?));
+        }
+    }
+}
