@@ -407,8 +407,9 @@ pub enum FittingVersions {
 pub struct Facts {
     /// The leader's clock when the answers were complete.
     pub now: Timestamp,
-    /// A random number from which the check may derive ids.
-    pub seed: u64,
+    /// Random bits from which the check may derive ids and secrets. The ids are public, so 64 bits
+    /// could be found by trying all.
+    pub seed: [u64; 2],
     /// Questions and answers, in the order asked.
     pub answers: Vec<(NodeUuid, FactQuery, Fact)>,
 }

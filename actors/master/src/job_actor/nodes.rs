@@ -160,7 +160,8 @@ pub(crate) async fn gather_facts(
         };
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
-    Facts { now: context.now(), seed: context.system.platform().random_u64(), answers }
+    let seed = std::array::from_fn(|_| context.system.platform().random_u64());
+    Facts { now: context.now(), seed, answers }
 }
 
 fn is_stopping(error: &AskError) -> bool {

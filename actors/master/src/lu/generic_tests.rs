@@ -520,7 +520,7 @@ fn new_ids_come_from_the_facts_and_nothing_else_does() {
     for sample in samples::all() {
         let mut facts = sample.rig.facts(&sample.op).expect("facts");
         assert_eq!(facts.now, NOW);
-        facts.seed += 1;
+        facts.seed[1] += 1;
         let other = lu::check(&sample.op, &sample.rig.state, &facts).expect("not refused");
         let same = other == plan_of(&sample);
         // These make ids; they come from the seed in the facts.

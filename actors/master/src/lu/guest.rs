@@ -584,7 +584,7 @@ pub(super) fn check_timeout(timeout: Millis) -> Result<(), Fault> {
 /// An id that follows from the facts, so that a check asked twice answers the same.
 pub(super) fn derived(facts: &Facts, what: &str, index: u32) -> Uuid {
     let mut hasher = Sha256::new();
-    hasher.update(facts.seed.to_be_bytes());
+    hasher.update(facts.seed.map(u64::to_be_bytes).as_flattened());
     hasher.update(facts.now.0.to_be_bytes());
     hasher.update(what.as_bytes());
     hasher.update(index.to_be_bytes());

@@ -420,7 +420,7 @@ impl Rig {
             (node, query, fact)
         };
         let answers = lu::facts(op, &self.state)?.into_iter().map(answered).collect();
-        let mut facts = Facts { now: NOW, seed: self.seed, answers };
+        let mut facts = Facts { now: NOW, seed: [self.seed, 0], answers };
         for _ in 0..lu::more_rounds(op) {
             let more = lu::more_facts(op, &self.state, &facts);
             facts.answers.extend(more.into_iter().map(answered));

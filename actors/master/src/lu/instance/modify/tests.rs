@@ -223,7 +223,7 @@ fn other_conversions_copy_before_they_remove_and_need_a_stopped_instance() {
         "create disk 0",
         "copy disk 0",
         "modify instance web1",
-        "remove disk 0 (0c888f03-547d-421e-8968-9461e4fcfb49)",
+        "remove disk 0 (3f6c21a0-b057-491a-90a2-5ffc71d8014a)",
     ];
     assert_eq!(steps, expected);
     assert_eq!(with_drbd().refusal(convert(DiskTemplate::Plain)).0, FaultCode::WrongState);
