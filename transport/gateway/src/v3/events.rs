@@ -192,6 +192,27 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
         };
         subjects.extend(found.into_iter().map(|it| (it.name.clone(), it)));
     }
+    // The instances were read after the events, and may have changed hands in between.
+    let later = match subjects.is_empty() {
+        true => News::default(),
+        false => client.news(Some(cursor.clone())).await?,
+    };
+    if later.is_cut {
+        subjects.clear();
+    }
+    let later = later.events.into_iter().flat_map(described).collect();
+    let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
+    let items = is_cut.then_some(gap).into_iter().chain(addressed(all, later, subjects)).collect();
+    Ok(Batch { items, cursor })
+}
+
+/// Says who may see each event. `subjects` are the instances at any time up to the end of `later`.
+fn addressed(
+    all: Vec<(&'static str, Value)>,
+    later: Vec<(&'static str, Value)>,
+    mut subjects: BTreeMap<String, Subject>,
+) -> Vec<Item> {
+    let n_later = later.len();
     let item = |(kind, data): (&'static str, Value)| {
         let name = text(&data["name"]);
         let audience = match kind {
@@ -213,10 +234,9 @@ async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcom
         };
         Item { kind, audience, frame: frame(kind, &data) }
     };
-    let gap = Item { kind: "gap", audience: Audience::Everybody, frame: frame("gap", &json!({})) };
-    let mut items = Vec::from_iter(all.into_iter().rev().map(item).chain(is_cut.then_some(gap)));
+    let mut items = Vec::from_iter(all.into_iter().chain(later).rev().map(item)).split_off(n_later);
     items.reverse();
-    Ok(Batch { items, cursor })
+    items
 }
 
 fn node_item((name, event): (&String, &&str)) -> Item {
@@ -402,5 +422,18 @@ mod tests {
         let huge = cursor_in(&format!("1.1.1-{0}.1-{0}", u64::MAX)).expect("valid");
         assert_eq!(huge.unfinished.len(), UNFINISHED_MAX);
         bolero::check!().with_type::<String>().for_each(|id| drop(cursor_in(id)));
+    }
+
+    #[test]
+    fn a_handover_after_the_last_event_does_not_reveal_it() {
+        let tags = |before: &[&str]| {
+            let changes = json!([{ "field": "tags", "before": before }]);
+            ("instance", json!({ "name": "db", "event": "changed", "changes": changes }))
+        };
+        let now = Subject { name: "db".into(), tags: vec!["ann".into()], ..Subject::default() };
+        let subjects = BTreeMap::from([("db".to_owned(), now)]);
+        let items = addressed(vec![tags(&["bob"])], vec![tags(&[])], subjects);
+        let [Item { audience: Audience::Instance(then), .. }] = &items[..] else { panic!() };
+        assert_eq!(then.tags, [""; 0]);
     }
 }
