@@ -83,7 +83,9 @@ class Access(Rig):
         other = Gateway(self.work)
         self.addCleanup(other.stop)
         with other.open("GET /3/events", user="tenant", headers={"Last-Event-ID": last}) as stream:
-            self.assertEqual(next(data["job"] for _, data, _ in events(stream) if "job" in (data or {})), job)
+            # The first id can be from before the last change of an instance that the tenant has.
+            about = (data for _, data, _ in events(stream) if data and data.get("name") == "reused")
+            self.assertEqual(next(data["job"] for data in about if "job" in data), job)
 
     def test_nor_the_time_before_its_node_came_into_the_group(self):
         self.add_user("developer", "read:group=dev")
@@ -134,7 +136,8 @@ class Access(Rig):
 
     def test_a_user_with_a_wrong_line_keeps_its_rights_when_it_gets_a_password(self):
         with (self.api.directory / "users").open("a") as users:
-            users.write("carl {crypt}x operate\n")
+            users.write("carl old write\ncarl {crypt}x operate\n")
+        self.assertEqual(self.gantry("gateway", "list-users", "--directory", self.api.directory).count("ignored"), 2)
         said = self.gantry("gateway", "add-user", "carl", "--directory", self.api.directory, input=PASSWORD)
         self.assertIn("with the rights operate", said)
 

@@ -110,6 +110,31 @@ class Services(Rig):
         self.assertEqual(self.python("-c", ASK_CONFD, self.work / "old.key", self.api.port_of("confd"), "[[0, null]]"), "[]\n")
         self.confd("test-confd", "-r", 0)
 
+    def test_a_refused_job_leaves_the_keys_and_an_accepted_one_is_in_the_same_document(self):
+        both = ["--new-confd-hmac-key", "--new-cluster-certificate", "--json"]
+        key = (self.api.directory / "hmac.key").read_text()
+        self.gantry("cluster", "queue", "drain")
+        self.renew(*both, codes=(1,))
+        self.gantry("cluster", "queue", "undrain")
+        self.assertEqual((self.api.directory / "hmac.key").read_text(), key)
+        self.assertLessEqual({"job", "gateways"}, json.loads(self.renew(*both)).keys())
+
+    def test_a_regular_node_gets_the_keys_only_if_it_is_named(self):
+        self.gantry("cluster", "modify", "--candidate-pool-size", 2)
+        self.addCleanup(self.gantry, "cluster", "modify", "--candidate-pool-size", 10)
+        self.gantry("node", "modify", "--master-candidate", "no", "node3.demo")
+        self.assertNotIn("node3", self.renew("--new-confd-hmac-key"))
+        self.assertIn("node3", self.renew("--new-confd-hmac-key", "--gateway-node", "node3.demo"))
+
+    def test_a_renewal_follows_no_link_and_leaves_nothing(self):
+        other = self.work / "other"
+        other.write_text("kept")
+        for name in ["hmac.key", "hmac.key.new"]:
+            (self.api.directory / name).unlink(missing_ok=True)
+            (self.api.directory / name).symlink_to(other)
+        self.renew("--new-confd-hmac-key")
+        self.assertEqual((other.read_text(), list(self.work.glob("gateway.*"))), ("kept", []))
+
     def certificate(self, name, time="+0"):
         file = self.work / name
         clock = {"LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketime.so.1")[0], "FAKETIME": time}
@@ -123,7 +148,7 @@ class Services(Rig):
         self.renew("--rapi-certificate", own)
         self.assertIn(served(), own.read_text())
         (self.work / "no-key.pem").write_text(served())
-        for file in [self.work / "no-key.pem", self.certificate("old.pem", "-2d"), self.work / "none"]:
+        for file in [self.work / "no-key.pem", self.certificate("old.pem", "-2d"), self.certificate("late.pem", "+2d")]:
             self.renew("--rapi-certificate", file, codes=(1,))
         self.assertIn(served(), own.read_text())
         self.renew("--new-rapi-certificate")

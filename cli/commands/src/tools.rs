@@ -193,7 +193,7 @@ pub trait Tools {
     /// The content of that file.
     ///
     /// # Errors
-    /// When a given certificate cannot be read, has no key, or has expired.
+    /// When a given certificate cannot be read, has no key, or is not valid now.
     fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError>;
 
     /// When the first certificate in a PEM file expires.

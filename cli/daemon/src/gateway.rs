@@ -1,12 +1,14 @@
 //! The gateway as a process: its threads, its log and its signals.
 
 use std::io::{IsTerminal as _, Read as _};
+use std::ops::Range;
 use std::path::Path;
 
 use gantry_client::Client;
 use gantry_commands::machine::{MachineError, MachineErrorKind};
 use gantry_commands::tools::{Confd, GatewayArgs, GatewayKey, OidcArgs, propose_moves};
 use gantry_gateway::{GatewayError, OidcOptions, Options};
+use gantry_link::identity::lifetime_of;
 use gantry_model::units::Timestamp;
 use gantry_wire::ErrorChain;
 use serde_json::Value;
@@ -41,16 +43,16 @@ fn read_key(file: &Path) -> Result<Vec<u8>, GatewayError> {
     Ok(content)
 }
 
-/// The content of a PEM file, and when its first certificate expires.
-pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Timestamp), GatewayError> {
+/// The content of a PEM file, and when its first certificate is valid.
+pub(crate) fn certificate(file: &Path) -> Result<(Vec<u8>, Range<Timestamp>), GatewayError> {
     let pem = read_key(file)?;
     let text = String::from_utf8_lossy(&pem);
     // A key may come first.
     let first = text.find("-----BEGIN CERTIFICATE-----");
-    let end_s = first.and_then(|at| gantry_link::identity::valid_until(&text[at..]));
     let none = || GatewayError::Input(format!("{} has no certificate in PEM", file.display()));
-    let end = Timestamp(end_s.ok_or_else(none)?.saturating_mul(1_000_000));
-    Ok((pem, end))
+    let valid = first.and_then(|at| lifetime_of(&text[at..])).ok_or_else(none)?;
+    let at = |seconds: u64| Timestamp(seconds.saturating_mul(1_000_000));
+    Ok((pem, at(valid.not_before_unix_s)..at(valid.not_after_unix_s)))
 }
 
 pub(crate) fn key(wanted: GatewayKey) -> Result<Vec<u8>, GatewayError> {
@@ -62,11 +64,12 @@ pub(crate) fn key(wanted: GatewayKey) -> Result<Vec<u8>, GatewayError> {
         GatewayKey::Certificate(file) => {
             let refuse =
                 |why: String| GatewayError::Input(format!("cannot use {}: {why}", file.display()));
-            let (pem, end) = certificate(&file)?;
+            let (pem, valid) = certificate(&file)?;
             gantry_gateway::check_certificate(&pem).map_err(|why| refuse(why.to_string()))?;
-            match end > gantry_gateway::now() {
-                true => Ok(pem),
-                false => Err(refuse("its certificate has expired".to_owned())),
+            match gantry_gateway::now() {
+                now if now < valid.start => Err(refuse("it is not valid yet".to_owned())),
+                now if now >= valid.end => Err(refuse("it has expired".to_owned())),
+                _ => Ok(pem),
             }
         }
     }

@@ -156,7 +156,7 @@ impl Tools for LocalMachine {
     }
 
     fn certificate_end(&self, file: &Path) -> Result<Timestamp, MachineError> {
-        gateway::certificate(file).map(|(_, end)| end).map_err(gateway::failed)
+        gateway::certificate(file).map(|(_, valid)| valid.end).map_err(gateway::failed)
     }
 
     fn ask_confd<'a>(

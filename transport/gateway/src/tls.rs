@@ -69,8 +69,9 @@ fn acceptor(pem: &[u8]) -> Result<TlsAcceptor, Box<dyn std::error::Error>> {
 /// # Errors
 /// When it lacks the certificate or its key.
 pub fn check_certificate(pem: &[u8]) -> Result<(), GatewayError> {
-    let unusable = |why| GatewayError::Input(format!("it needs a key and its certificate: {why}"));
-    acceptor(pem).map(drop).map_err(unusable)
+    let needs = "it needs a certificate with its unencrypted key, which must be ECDSA, Ed25519, or \
+                 RSA with at least 2048 bits";
+    acceptor(pem).map(drop).map_err(|why| GatewayError::Input(format!("{needs} ({why})")))
 }
 
 /// A key with a self-signed certificate, for the cluster, for loopback and for these hosts.

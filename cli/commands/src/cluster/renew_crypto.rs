@@ -17,7 +17,8 @@ use crate::options::JobArgs;
 /// all nodes, of the administrator and of the reader. Nothing is interrupted. Nodes that are off
 /// renew their certificates when they return.
 ///
-/// The keys of the gateways are replaced at once, without a job, and only on nodes that are online.
+/// The keys of the gateways are replaced at once, without a job, on the master candidates that are
+/// online. A node that has them can pose as any gateway.
 ///
 /// Example: gantry cluster renew-crypto --new-cluster-certificate
 #[derive(Clone, Debug, clap::Args)]
@@ -117,7 +118,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if !args.force && args.job.takes_effect() {
         let of_nodes = "This replaces the certificates of all nodes and may take some time. \
                         Credentials that were\ncopied to other machines may stop working.\n";
-        let of_gateways = "This replaces keys of all gateways. Clients that rely on the old ones \
+        let of_gateways = "This replaces keys of the gateways. Clients that rely on the old ones \
                            stop working.\n";
         let warnings = [(has_job, of_nodes), (has_keys, of_gateways), (true, "Continue?")];
         let question = String::from_iter(warnings.into_iter().filter(|it| it.0).map(|it| it.1));
@@ -126,17 +127,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             return Err(declined.hint("use --force to skip the question"));
         }
     }
-    renewal.carry_out(ctx).await?;
-    if !has_job {
-        return Ok(());
-    }
     let op = ClusterRenewCrypto {
         node_certificates: args.new_node_certificates,
         cluster_certificate: args.new_cluster_certificate,
         verbose: args.verbose,
         ..ClusterRenewCrypto::default()
     };
-    let request = ctx.request(op, &args.job.op());
-    run_one(ctx, request, args.job.submit).await?;
-    Ok(())
+    // First, so that a job which is refused leaves all keys as they are.
+    if has_job {
+        let request = ctx.request(op, &args.job.op());
+        run_one(ctx, request, args.job.submit).await?;
+    }
+    renewal.carry_out(ctx).await
 }

@@ -51,12 +51,15 @@ pub(super) async fn ask(
     what: &str,
     question: (u8, Value),
 ) -> Result<Value, CommandError> {
-    ctx.machine.ask_confd(confd, question).await?.map_err(|answer| {
-        // Row X176.
-        let why = match answer.as_u64() {
-            Some(0 | 2) => "it does not know that",
-            _ => answer.as_str().unwrap_or("it has an internal error"),
-        };
-        CommandError::failure(format!("confd has no answer to {what}: {why}"))
-    })
+    let answer = ctx.machine.ask_confd(confd, question).await?;
+    answer
+        .map_err(|it| CommandError::failure(format!("confd has no answer to {what}: {}", why(&it))))
+}
+
+/// What the answer of a failure means (row X176).
+pub(super) fn why(answer: &Value) -> &str {
+    match answer.as_u64() {
+        Some(0 | 2) => "it does not know that",
+        _ => answer.as_str().unwrap_or("it has an internal error"),
+    }
 }

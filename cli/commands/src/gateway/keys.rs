@@ -4,8 +4,11 @@ use std::path::PathBuf;
 
 use gantry_client::Client;
 use gantry_model::messages::RunShell;
+use gantry_model::names::NodeName;
+use gantry_model::node_calls::Ran;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
+use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -14,20 +17,28 @@ use crate::reached::{NodesArgs, Reached, all_done, why_not};
 use crate::records::records;
 use crate::tools::GatewayKey;
 
-/// Each command only looks at a directory, or renames a file.
-const COMMAND_TIME: Millis = Millis(30_000);
+/// Each command only looks at a directory, or renames a file. The user waits this long for a node
+/// that is down.
+const COMMAND_TIME: Millis = Millis(15_000);
+
+const MOVE: &str = r#"set -e; for file in "$from"/*; do
+  chown --reference="$to" "$file"; mv -fT "$file" "$to/${file##*/}"
+done; sync "$to""#;
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct KeyArgs {
-    /// Give all gateways one new self-signed certificate
+    /// Give the gateways one new self-signed certificate
     #[arg(long)]
     new_rapi_certificate: bool,
-    /// Give all gateways the key and the certificate chain in this PEM file
+    /// Give the gateways the key and the certificate chain in this PEM file
     #[arg(long, value_name = "FILE", conflicts_with = "new_rapi_certificate")]
     rapi_certificate: Option<PathBuf>,
-    /// Give all gateways one new key for confd
+    /// Give the gateways one new key for confd
     #[arg(long)]
     new_confd_hmac_key: bool,
+    /// Give them to this node too, although it is no master candidate; can be repeated
+    #[arg(long, value_name = "NODE")]
+    gateway_node: Vec<NodeName>,
     /// Directory of the gateways; nodes without it are left out
     #[arg(
         long, value_name = "DIR", value_hint = clap::ValueHint::DirPath,
@@ -42,19 +53,18 @@ pub(crate) struct Renewal {
     directory: String,
     files: Vec<(&'static str, Vec<u8>)>,
     nodes: Vec<Reached>,
+    left_out: Vec<String>,
 }
 
-async fn shell(client: &Client, node: &Reached, command: String) -> Result<(), ShellError> {
-    match client.run_shell(node.uuid, &RunShell { command, timeout: COMMAND_TIME }).await {
-        Ok(ran) if ran.status == 0 => Ok(()),
-        Ok(ran) => Err(ShellError::Failed(ran.output.trim().to_owned())),
-        Err(error) => Err(ShellError::NotRun(why_not(&error))),
-    }
+async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, String> {
+    let wanted = RunShell { command, timeout: COMMAND_TIME };
+    let ran = tokio::time::timeout(COMMAND_TIME.into(), client.run_shell(node.uuid, &wanted)).await;
+    ran.map_err(|_| "it does not answer")?.map_err(|error| why_not(&error))
 }
 
-enum ShellError {
-    Failed(String),
-    NotRun(String),
+fn output(Ran { status, output }: Ran) -> Result<String, String> {
+    let output = output.trim().to_owned();
+    if status == 0 { Ok(output) } else { Err(output) }
 }
 
 impl KeyArgs {
@@ -62,65 +72,79 @@ impl KeyArgs {
         !self.new_rapi_certificate && self.rapi_certificate.is_none() && !self.new_confd_hmac_key
     }
 
+    /// The keys let a node pose as any gateway, so its having the directory is not enough.
+    async fn nodes(
+        &self,
+        ctx: &mut Context<'_>,
+        directory: &str,
+    ) -> Result<Vec<Reached>, CommandError> {
+        let client = ctx.client().await?;
+        let all = client.query(Resource::Node, &["name", "master_candidate"], &[]).await?;
+        let candidates = records(&all).filter(|node| node.flag("master_candidate") == Some(true));
+        let mut nodes = Vec::from_iter(candidates.filter_map(|it| it.text("name").parse().ok()));
+        nodes.extend_from_slice(&self.gateway_node);
+        let mut found = Vec::new();
+        for node in (NodesArgs { nodes, node_group: None }).find(ctx).await? {
+            let ran = shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
+            let ran = ran.map_err(|why| {
+                let text = format!("nothing was changed, because of node {}: {why}", node.name);
+                CommandError::failure(text).hint("if it is off, mark it offline")
+            })?;
+            found.extend((ran.status == 0).then_some(node));
+        }
+        if found.is_empty() {
+            let text = format!("no master candidate has the gateway's directory {directory}");
+            let hint = "create it, or use --gateway-directory or --gateway-node";
+            return Err(CommandError::argument(text).hint(hint));
+        }
+        Ok(found)
+    }
+
     /// Changes nothing. It fails if a node does not answer, whose gateway would keep the old keys.
     pub(crate) async fn prepare(self, ctx: &mut Context<'_>) -> Result<Renewal, CommandError> {
         if self.is_empty() {
             return Ok(Renewal::default());
         }
-        let client = ctx.client().await?;
+        let directory = std::path::absolute(&self.gateway_directory)
+            .map_err(|why| CommandError::argument(format!("--gateway-directory: {why}")))?;
+        // Without a slash at its end.
+        let directory = PathBuf::from_iter(directory.components()).display().to_string();
+        let nodes = self.nodes(ctx, &directory).await?;
         let mut certificate = self.rapi_certificate.map(GatewayKey::Certificate);
         if self.new_rapi_certificate {
-            let nodes = client.query(Resource::Node, &["name"], &[]).await?;
-            let names = records(&nodes).map(|node| node.text("name")).collect();
-            let cluster = Box::new(client.cluster().await?.cluster);
+            let cluster = Box::new(ctx.client().await?.cluster().await?.cluster);
+            let names = nodes.iter().map(|node| node.name.to_string()).collect();
             certificate = Some(GatewayKey::NewCertificate(cluster, names));
         }
-        let wanted = [
-            ("rapi.pem", certificate),
-            ("hmac.key", self.new_confd_hmac_key.then_some(GatewayKey::Confd)),
-        ];
-        let directory =
-            std::path::absolute(&self.gateway_directory).unwrap_or(self.gateway_directory);
-        let mut renewal =
-            Renewal { directory: directory.display().to_string(), ..Renewal::default() };
-        for (name, key) in wanted.into_iter().filter_map(|(name, key)| Some((name, key?))) {
-            renewal.files.push((name, ctx.machine.gateway_key(key)?));
+        let of_confd = self.new_confd_hmac_key.then_some(GatewayKey::Confd);
+        let mut files = Vec::new();
+        for (name, key) in [("rapi.pem", certificate), ("hmac.key", of_confd)] {
+            files.extend(
+                key.map(|it| ctx.machine.gateway_key(it)).transpose()?.map(|it| (name, it)),
+            );
         }
-        for node in (NodesArgs { nodes: Vec::new(), node_group: None }).find(ctx).await? {
-            match shell(&client, &node, format!("test -d {}", shell_word(&renewal.directory))).await
-            {
-                Ok(()) => renewal.nodes.push(node),
-                Err(ShellError::Failed(_)) => {}
-                Err(ShellError::NotRun(why)) => {
-                    let text = format!("nothing was changed, because of node {}: {why}", node.name);
-                    return Err(CommandError::failure(text).hint("if it is off, mark it offline"));
-                }
-            }
-        }
-        if renewal.nodes.is_empty() {
-            let text = format!("no node has the gateway's directory {}", renewal.directory);
-            let hint = "start a gateway first, or use --gateway-directory";
-            return Err(CommandError::argument(text).hint(hint));
-        }
-        Ok(renewal)
+        let all = ctx.client().await?.query(Resource::Node, &["name"], &[]).await?;
+        let mut left_out = Vec::from_iter(records(&all).map(|node| node.text("name")));
+        left_out.retain(|name| nodes.iter().all(|node| node.name.as_str() != name));
+        Ok(Renewal { directory, files, nodes, left_out })
     }
 }
 
 impl Renewal {
-    /// The gateway must be able to read the file from the moment that it has its name.
+    /// The files get their content and owner beside the directory, because the gateway's account
+    /// could put links into it.
     async fn install(&self, client: &Client, node: &Reached) -> Result<(), String> {
         let directory = shell_word(&self.directory);
+        let stage = output(shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?)?;
+        let (mut outcome, quoted) = (Ok(()), shell_word(&stage));
         for (name, content) in &self.files {
-            let path = format!("{}/{name}.new", self.directory);
-            client.put_file(node.uuid, &path, content, 0o600).await.map_err(|it| why_not(&it))?;
-            let command = format!(
-                "cd {directory} && chown -h --reference=. {name}.new && \
-                 mv -fT {name}.new {name} && sync ."
-            );
-            let moved = shell(client, node, command).await;
-            moved.map_err(|(ShellError::Failed(why) | ShellError::NotRun(why))| why)?;
+            let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
+            outcome = outcome.and(put.map_err(|error| why_not(&error)));
         }
-        Ok(())
+        let moving = if outcome.is_ok() { MOVE } else { "" };
+        let command =
+            format!("from={quoted} to={directory}; trap 'rm -r \"$from\"' EXIT; {moving}");
+        outcome.and(shell(client, node, command).await.and_then(output).map(drop))
     }
 
     pub(crate) async fn carry_out(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
@@ -141,7 +165,12 @@ impl Renewal {
                 }
             }
         }
-        ctx.set_document(serde_json::json!({ "files": names, "replaced": done, "failed": failed }));
+        // That of a job which has run before.
+        let mut document = ctx.take_document().filter(Value::is_object).unwrap_or_default();
+        let left_out = &self.left_out;
+        document["gateways"] =
+            json!({ "files": names, "replaced": done, "failed": failed, "left_out": left_out });
+        ctx.set_document(document);
         all_done(&failed, "run the command again; the old keys may still be in use on")
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::confd::{CONFIGURATION, ConfdArgs, ask};
+use super::confd::{CONFIGURATION, ConfdArgs, why};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::python::python;
@@ -23,9 +23,12 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (confd, mut values) = (args.confd.into(), Vec::new());
+    let (confd, mut values, mut unknown) = (args.confd.into(), Vec::new(), Vec::new());
     for path in &args.paths {
-        values.push((path, ask(ctx, &confd, path, (CONFIGURATION, json!(path))).await?));
+        match ctx.machine.ask_confd(&confd, (CONFIGURATION, json!(path))).await? {
+            Ok(value) => values.push((path, value)),
+            Err(answer) => unknown.push(format!("{path} ({})", why(&answer))),
+        }
     }
     let width = args.paths.iter().map(|path| path.chars().count()).max().unwrap_or_default();
     for (path, value) in &values {
@@ -33,5 +36,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ctx.say(&format!("{path:width$}\t{text}"))?;
     }
     ctx.set_document(values.into_iter().collect());
-    Ok(())
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    let failure = CommandError::failure(format!("confd has no answer to {}", unknown.join(", ")));
+    Err(failure.hint("nodes, groups and instances are named by their UUIDs"))
 }

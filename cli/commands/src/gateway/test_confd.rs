@@ -57,10 +57,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if role != 0 {
         return Err(CommandError::failure(format!("the master has the role {role} instead of 0")));
     }
-    let nodes = check(ctx, confd, "Nodes", (NODE_ADDRESSES, Value::Null)).await?;
+    let nodes = check(ctx, confd, "Addresses of nodes", (NODE_ADDRESSES, Value::Null)).await?;
     let candidates =
-        check(ctx, confd, "Master candidates", (CANDIDATE_ADDRESSES, Value::Null)).await?;
-    let instances = check(ctx, confd, "Instances", (INSTANCE_ADDRESSES, Value::Null)).await?;
+        check(ctx, confd, "Addresses of master candidates", (CANDIDATE_ADDRESSES, Value::Null))
+            .await?;
+    let instances =
+        check(ctx, confd, "Addresses of instances", (INSTANCE_ADDRESSES, Value::Null)).await?;
     let some = Vec::from_iter(instances.as_array().into_iter().flatten().take(ADDRESSES_MAX));
     check(ctx, confd, "Their nodes", (NODE_OF_ADDRESS, json!({ "2": some }))).await?;
     let mut document = json!({

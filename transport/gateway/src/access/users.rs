@@ -190,19 +190,27 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
 /// # Errors
 /// When the file cannot be read.
 pub fn list_users(directory: &Path) -> Result<Vec<[String; 4]>, GatewayError> {
-    let row = |words @ [name, password, options]: [&str; 3]| {
+    let text = text_of(directory)?;
+    let lines = Vec::from_iter(text.lines().filter_map(words));
+    let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC);
+    let row = |(place, &words): (usize, &[&str; 3])| {
+        let [name, password, options] = words;
         let kind = match Password::read(password) {
-            _ if password.eq_ignore_ascii_case(OIDC) => "oidc",
+            _ if is_oidc(password) => "oidc",
             Ok(Password::Plain(_)) => "cleartext",
             Ok(Password::Ha1(_)) => "HA1",
             Ok(Password::Argon2(_)) => "argon2",
             Err(_) => "unknown",
         };
         let rights = if options.is_empty() { "list" } else { options };
-        let problem = Users::default().add(words).err().unwrap_or_default();
+        let is_same = |it: &[&str; 3]| it[0] == name && is_oidc(it[1]) == is_oidc(password);
+        let problem = match lines[place + 1..].iter().any(is_same) {
+            true => "a later line has the same name".to_owned(),
+            false => Users::default().add(words).err().unwrap_or_default(),
+        };
         [name, kind, rights, &problem].map(str::to_owned)
     };
-    Ok(text_of(directory)?.lines().filter_map(words).map(row).collect())
+    Ok(lines.iter().enumerate().map(row).collect())
 }
 
 #[cfg(test)]

@@ -289,12 +289,16 @@ async fn reply(gateway: &Gateway, key: &hmac::Key, question: &Question) -> Vec<u
 
 /// An empty key would let anyone sign.
 fn read_key(
-    _: &Path,
+    path: &Path,
     content: std::io::Result<Vec<u8>>,
-    _: Option<&Option<hmac::Key>>,
+    last: Option<&Option<hmac::Key>>,
 ) -> Option<hmac::Key> {
-    let content = content.ok().filter(|key| key.trim_ascii().len() >= 16)?;
-    Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &content))
+    let content = content.ok().filter(|key| key.trim_ascii().len() >= 16);
+    if content.is_none() && last.is_some() {
+        let path = path.display();
+        tracing::error!(%path, "confd is silent: its key is unreadable, or shorter than 16 bytes");
+    }
+    Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &content?))
 }
 
 /// Listens; the result answers.

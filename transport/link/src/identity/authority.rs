@@ -84,9 +84,15 @@ impl CertificateLifetime {
 /// Until when a certificate in PEM is valid, in seconds since 1970; nothing if it cannot be read.
 #[must_use]
 pub fn valid_until(certificate_pem: &str) -> Option<u64> {
+    lifetime_of(certificate_pem).map(|lifetime| lifetime.not_after_unix_s)
+}
+
+/// The lifetime of a certificate in PEM; nothing if it cannot be read.
+#[must_use]
+pub fn lifetime_of(certificate_pem: &str) -> Option<CertificateLifetime> {
     let (_, block) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).ok()?;
     let (_, read) = X509Certificate::from_der(&block.contents).ok()?;
-    Some(CertificateLifetime::of(&read).not_after_unix_s)
+    Some(CertificateLifetime::of(&read))
 }
 
 /// From when on a certificate is valid, in seconds since 1970; nothing if it cannot be read.

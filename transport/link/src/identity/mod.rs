@@ -18,7 +18,7 @@ mod token;
 pub(crate) use authority::valid_from;
 pub use authority::{
     AUTHORITY_LIFETIME_DAYS, CertificateAuthority, CertificateLifetime, LEAF_LIFETIME_DAYS,
-    NOT_BEFORE_BACKDATE_HOURS, revision_of, valid_until,
+    NOT_BEFORE_BACKDATE_HOURS, lifetime_of, revision_of, valid_until,
 };
 pub use credentials::{Credentials, NodeKey, Retiring, Trust};
 pub use dir::{EndpointKeys, IdentityDir};
