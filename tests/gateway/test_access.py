@@ -1,5 +1,6 @@
 """Who may do what, and what is recorded."""
 
+import base64
 import itertools
 import json
 import re
@@ -133,6 +134,30 @@ class Access(Rig):
         self.assertEqual(self.api.get("/3/session", user="bob", password="another-one")["cluster"], "operate")
         self.gantry("gateway", "remove-user", "-f", "bob", "--directory", self.api.directory)
         self.assertEqual(self.api.call("GET /3/nodes", user="bob", password="another-one").status, 401)
+
+    def test_a_right_that_is_lost_while_the_body_is_awaited_no_longer_counts(self):
+        self.add_user("slow", "write")
+        body = json.dumps({"group_name": "late"}).encode()
+        login = base64.b64encode(f"slow:{PASSWORD}".encode()).decode()
+        with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:
+            line.sendall(f"POST /3/groups HTTP/1.1\r\nAuthorization: Basic {login}\r\nContent-Type: application/json\r\n"
+                         f"Content-Length: {len(body)}\r\nExpect: 100-continue\r\n\r\n".encode())
+            self.assertIn(b" 100 ", line.recv(100))
+            self.gantry("gateway", "remove-user", "-f", "slow", "--directory", self.api.directory)
+            line.sendall(body)
+            self.assertIn(b" 401 ", line.recv(100))
+
+    def test_a_waiting_job_fails_if_its_instance_changes_hands(self):
+        self.add_user("local", "operate:group=default")
+        self.api.create("handed", tags=["owner:ann"])
+        uuid = self.api.call("POST /2/filters", {"priority": 0, "action": "PAUSE", "reason": [],
+                                                 "predicates": [["opcode", ["=", "OP_ID", "OP_INSTANCE_SHUTDOWN"]]]}).json
+        jobs = [self.api.call("POST /3/instances/handed/stop", user=it).json["job"] for it in ["tenant", "local"]]
+        self.api.do("POST /3/instances/handed/remove-tags", {"tags": ["owner:ann"]})
+        self.gantry("group", "rename", "default", "renamed")
+        self.addCleanup(self.gantry, "group", "rename", "renamed", "default")
+        self.api.call(f"DELETE /2/filters/{uuid}")
+        self.assertEqual([(self.api.ended(it)["ops"][0]["error"] or {}).get("code") for it in jobs], ["forbidden"] * 2)
 
     def test_a_user_with_a_wrong_line_keeps_its_rights_when_it_gets_a_password(self):
         with (self.api.directory / "users").open("a") as users:

@@ -4,6 +4,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{Expected, OpCommon};
 
 /// Compares names and ids.
@@ -33,11 +34,25 @@ pub(crate) fn check_expected(common: &OpCommon, state: &ClusterState) -> Result<
             let text = format!("instance {instance} has changed since it was read");
             Err(Fault::new(FaultCode::ChangedMeanwhile, text))
         }
+        Expected::Tagged { instance, tag } => {
+            let mut tags = state.find_instance(instance.as_str())?.tags.iter();
+            is_allowed(instance, tags.any(|own| own.as_str() == tag))
+        }
+        Expected::InGroup { instance, group } => {
+            let own = state.group_of(state.find_instance(instance.as_str())?.primary);
+            let own = own.and_then(|own| state.groups.get(&own));
+            is_allowed(instance, own.is_some_and(|own| own.name.as_str() == group))
+        }
         Expected::Node { name, uuid } => {
             let found = state.find_node(name.as_str())?;
             agree("node", &found.name, &found.uuid, uuid)
         }
     })
+}
+
+fn is_allowed(instance: &InstanceName, is_in_scope: bool) -> Result<(), Fault> {
+    let text = format!("the job's user no longer has the right to instance {instance}");
+    is_in_scope.then_some(()).ok_or_else(|| Fault::new(FaultCode::Forbidden, text))
 }
 
 /// In Ganeti's words.

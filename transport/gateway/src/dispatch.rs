@@ -1,4 +1,5 @@
-//! Takes a request through its checks, in this order: route, origin, login, rights, limits, body.
+//! Takes a request through its checks, in this order: route, origin, login, limits, rights, body,
+//! and the rights again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +125,10 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
     }
     call.arguments = call::arguments(route, head.uri.query().unwrap_or_default())?;
     call.body = read_body(&call, body).await?;
+    // The client decides how long its turn and its body take, and may have lost its rights by now.
+    if let Err(refusal) = admit_again(&mut call).await {
+        return Err(recorded(&call, refusal).await);
+    }
     // These wait for the cluster, and count as streams.
     let turn = turn.filter(|_| !route.path.ends_with("/wait"));
     crate::submit::use_idempotency_key(&mut call);
@@ -168,7 +173,20 @@ async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePer
     call.caller = access.identify(&call.headers, call.from).await?;
     call.gateway.outage.check()?;
     let turn = access.turn(&call.caller).await?;
-    match need {
+    check_rights(call).await?;
+    Ok(Some(turn))
+}
+
+async fn admit_again(call: &mut Call) -> Outcome<()> {
+    if call.route.need != Need::Nothing {
+        call.caller = call.gateway.access.again(&call.caller).await?;
+    }
+    check_rights(call).await
+}
+
+async fn check_rights(call: &mut Call) -> Outcome<()> {
+    call.subject = None;
+    match call.route.need {
         Need::Nothing | Need::Login => {}
         Need::Cluster(level) | Need::Instance(level) if call.caller.rights.has(level) => {}
         Need::SomeInstances(level) if call.caller.rights.highest() >= Some(level) => {}
@@ -187,7 +205,7 @@ async fn admit(call: &mut Call) -> Outcome<Option<tokio::sync::OwnedSemaphorePer
             call.subject = Some(subject);
         }
     }
-    Ok(Some(turn))
+    Ok(())
 }
 
 /// Records wrong credentials, and changes that were not allowed.

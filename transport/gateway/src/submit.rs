@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
 
-use crate::access::rights::Level;
+use crate::access::rights::{Level, Scope};
 use crate::answer::{self, Outcome, Refusal, With as _};
 use crate::call::Call;
 use crate::routes::{Fields, JobForm};
@@ -147,6 +147,13 @@ fn expected(call: &Call) -> Outcome<Vec<Expected>> {
     if let Some(subject) = &call.subject {
         let uuid = subject.uuid.parse().map_err(Refusal::internal)?;
         all.push(Expected::Instance { name: name()?, uuid });
+        // The instance may change hands while the job waits.
+        let instance = name()?;
+        all.extend(match call.caller.rights.scope_of(subject).cloned() {
+            Some(Scope::Tag(tag)) => Some(Expected::Tagged { instance, tag }),
+            Some(Scope::Group(group)) => Some(Expected::InGroup { instance, group }),
+            Some(Scope::Name(_)) | None => None,
+        });
     }
     if let Some(tag) = call.header(IF_MATCH).filter(|_| call.route.is_version_3()) {
         let is_instance = call.parameters.first().is_some_and(|it| it.0 == "instance_name");

@@ -75,6 +75,10 @@ pub enum Expected {
     },
     /// An instance has not changed since a client read it. Ganeti's form cannot say this either.
     Serial { instance: InstanceName, uuid: InstanceUuid, serial: u64 },
+    /// An instance has the tag for which a user may act on it. Nor can it say this.
+    Tagged { instance: InstanceName, tag: String },
+    /// The same for the name of the group of its primary node.
+    InGroup { instance: InstanceName, group: String },
     /// Of an instance.
     Instance {
         /// Its name.
@@ -161,7 +165,10 @@ impl OpRequest {
                 Expected::Instance { name, uuid } => {
                     (field_of(&found.instances, name), json!(uuid))
                 }
-                Expected::PrimaryOut { .. } | Expected::Serial { .. } => continue,
+                Expected::PrimaryOut { .. }
+                | Expected::Serial { .. }
+                | Expected::Tagged { .. }
+                | Expected::InGroup { .. } => continue,
                 Expected::Node { name, uuid } => (field_of(&found.nodes, name), json!(uuid)),
             };
             let Some(twin) = field.and_then(twin_of) else { continue };

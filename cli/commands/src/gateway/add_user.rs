@@ -67,7 +67,9 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
-    let known = ctx.machine.gateway_users(&directory)?.into_iter().rfind(|[it, ..]| *it == name);
+    // A name at the provider and the same one here can be two people.
+    let is_same = |[own, login, ..]: &[String; 4]| *own == name && (login == "oidc") == oidc;
+    let known = ctx.machine.gateway_users(&directory)?.into_iter().rfind(is_same);
     let rights =
         rights.or(known.map(|[_, _, rights, _]| rights)).unwrap_or_else(|| "read".to_owned());
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };

@@ -105,6 +105,11 @@ impl KeyArgs {
         if self.is_empty() {
             return Ok(Renewal::default());
         }
+        // Any node may answer a query there, and could name itself as a master candidate.
+        if ctx.globals.endpoint.is_some() {
+            let text = "renew the keys of the gateways on a master candidate, without --endpoint";
+            return Err(CommandError::argument(text));
+        }
         let directory = std::path::absolute(&self.gateway_directory)
             .map_err(|why| CommandError::argument(format!("--gateway-directory: {why}")))?;
         // Without a slash at its end.

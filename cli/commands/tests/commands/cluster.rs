@@ -40,6 +40,7 @@ async fn renew_crypto() {
         "gnt-cluster renew-crypto --rapi-certificate=x --new-rapi-certificate -f",
         "gnt-cluster renew-crypto --new-confd-hmac-key",
         "gnt-cluster renew-crypto --new-confd-hmac-key --dry-run",
+        "gnt-cluster renew-crypto --new-confd-hmac-key --endpoint node2.example:1811",
         "gnt-cluster renew-crypto --new-confd-hmac-key --new-rapi-certificate -f",
         "gnt-cluster renew-crypto --new-cluster-certificate --new-node-certificates -f -v",
     ];

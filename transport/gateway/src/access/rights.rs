@@ -27,11 +27,21 @@ impl Level {
 
 /// Which instances a right is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Scope {
+pub(crate) enum Scope {
     /// `*` matches any text.
     Name(String),
     Tag(String),
     Group(String),
+}
+
+impl Scope {
+    fn has(&self, instance: &Subject) -> bool {
+        match self {
+            Self::Name(pattern) => matches(pattern, &instance.name),
+            Self::Tag(tag) => instance.tags.contains(tag),
+            Self::Group(group) => instance.group == *group,
+        }
+    }
 }
 
 /// What scopes look at.
@@ -65,13 +75,14 @@ impl Rights {
     }
 
     pub(crate) fn on(&self, instance: &Subject) -> Option<Level> {
-        let applies = |scope: &Scope| match scope {
-            Scope::Name(pattern) => matches(pattern, &instance.name),
-            Scope::Tag(tag) => instance.tags.contains(tag),
-            Scope::Group(group) => instance.group == *group,
-        };
-        let levels = self.scoped.iter().filter(|(_, scope)| applies(scope)).map(|(it, _)| *it);
+        let levels = self.scoped.iter().filter(|(_, scope)| scope.has(instance)).map(|(it, _)| *it);
         levels.max().max(self.everywhere)
+    }
+
+    /// The first scope that gives the highest level for it.
+    pub(crate) fn scope_of(&self, instance: &Subject) -> Option<&Scope> {
+        let own = self.scoped.iter().rev().filter(|(_, scope)| scope.has(instance));
+        own.max_by_key(|(level, _)| level).map(|(_, scope)| scope)
     }
 
     pub(crate) fn add(&mut self, more: &Self) {

@@ -107,8 +107,17 @@ fn notice(value: &Value) -> Message {
     Message::text(value.to_string())
 }
 
+async fn check_right(call: &Call, line: &Line) -> Outcome<()> {
+    let caller = call.gateway.access.again(&call.caller).await?;
+    if !caller.rights.has(Level::Operate) {
+        authorize(&call.client, &caller, &line.instance.to_string(), Level::Operate).await?;
+    }
+    Ok(())
+}
+
 /// Ends when the guest or the client does, or when the user loses the right to it.
 async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Socket) -> Outcome<()> {
+    check_right(call, line).await?;
     let mut hello = json!({});
     if is_display {
         let path = instance_path(line.instance);
@@ -143,11 +152,7 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
     let guard = async {
         loop {
             tokio::time::sleep(RECHECK).await;
-            let caller = call.gateway.access.again(&call.caller).await?;
-            if !caller.rights.has(Level::Operate) {
-                authorize(&call.client, &caller, &line.instance.to_string(), Level::Operate)
-                    .await?;
-            }
+            check_right(call, line).await?;
         }
     };
     tokio::select! {
