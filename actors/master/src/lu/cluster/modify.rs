@@ -61,6 +61,7 @@ impl LogicalUnit for ClusterSetParams {
         if let Some((field, _)) = jobs.iter().find(|(_, jobs)| *jobs == Some(0)) {
             return refuse(&format!("{field} is 0, it must be at least 1"));
         }
+        settings::check_images(self)?;
         let named = self.default_iallocator.as_ref().filter(|name| !name.is_empty());
         check_name("default_iallocator", named)
     }

@@ -16,6 +16,17 @@ use crate::lu::instance::OS_IMAGE;
 use crate::lu::parameters::{change_diskparams, change_hvparam, change_ndparams, change_states};
 use crate::lu::wrong_input;
 
+/// At submission: a job that is refused later would still show a password in a URL.
+pub(super) fn check_images(op: &ClusterSetParams) -> Result<(), Fault> {
+    let of_systems = op.osparams.iter().flatten().filter_map(|(_, own)| own.get(OS_IMAGE));
+    let of_systems = of_systems.filter(|it| it.contains("://")).map(|it| (OS_IMAGE, it));
+    let own = [("install_image", &op.install_image), ("zeroing_image", &op.zeroing_image)];
+    let own = own.into_iter().filter_map(|(field, place)| Some((field, place.as_ref()?)));
+    own.chain(of_systems).filter(|(_, place)| !place.is_empty()).try_for_each(|(field, place)| {
+        check_place(place).map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
+    })
+}
+
 fn set<T: Clone>(own: &mut T, given: &Option<T>) {
     if let Some(given) = given {
         own.clone_from(given);
@@ -53,12 +64,6 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     set(&mut own.gluster_storage_dir, &op.gluster_storage_dir);
     set(&mut own.install_image, &op.install_image);
     set(&mut own.zeroing_image, &op.zeroing_image);
-    for (field, place) in
-        [("install_image", &op.install_image), ("zeroing_image", &op.zeroing_image)]
-    {
-        let checked = place.iter().filter(|it| !it.is_empty()).try_for_each(|it| check_place(it));
-        checked.map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))?;
-    }
     set(&mut own.compression_tools, &op.compression_tools);
     set(&mut own.reserved_lvs, &op.reserved_lvs);
     set_or_remove(&mut own.vg_name, &op.vg_name);

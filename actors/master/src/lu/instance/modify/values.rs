@@ -7,7 +7,7 @@ use gantry_model::params::SecretParams;
 
 use super::Plan;
 use crate::lu::instance::create::check_sizes;
-use crate::lu::instance::osparams::{OS_IMAGE, OsParams, changed_private, check_image};
+use crate::lu::instance::osparams::{OsParams, changed_private};
 use crate::lu::parameters::change_hvparam;
 use crate::lu::{firmware, guest, wrong_input, wrong_state};
 
@@ -58,9 +58,6 @@ fn change_os(op: &InstanceSetParams, plan: &mut Plan) -> Result<(), Fault> {
         if value == PARAMETER_DEFAULT {
             plan.new.osparams.remove(name);
         } else {
-            if name == OS_IMAGE {
-                check_image(value)?;
-            }
             plan.new.osparams.insert(name.clone(), value.clone());
         }
         plan.note(format!("os/{name}"), value);
