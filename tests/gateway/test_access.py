@@ -200,6 +200,20 @@ class Access(Rig):
             self.assertIn(op["OP_ID"], log)
             self.assertNotIn("s3cret", log)
 
+    def test_no_job_shows_the_password_of_a_url(self):
+        url = "http://user:s3cret@127.0.0.1/image"
+        for request, body in [("PATCH /3/instances/own", {"osparams": {"os-image": url}}),
+                              ("PATCH /3/cluster", {"osparams": {"noop": {"os-image": url}}}),
+                              ("PATCH /3/cluster", {"install_image": url}), ("PATCH /3/cluster", {"zeroing_image": url})]:
+            self.assertEqual(self.api.call(request, body).status, 400, body)
+
+    def test_a_repeated_key_does_not_bring_an_old_list_back(self):
+        systems = lambda: self.api.get("/2/os", user="lister", headers={"Idempotency-Key": "same"})
+        self.assertEqual(systems(), ["noop"])
+        self.gantry("os", "modify", "--hidden", "yes", "noop")
+        self.addCleanup(self.gantry, "os", "modify", "--hidden", "no", "noop")
+        until("it is hidden", lambda: systems() == [])
+
     def test_a_large_body_is_refused(self):
         self.assertEqual(self.api.call("POST /3/session", {"user": "x" * 66_000}, user=None).status, 413)
 

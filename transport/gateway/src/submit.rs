@@ -167,7 +167,9 @@ fn expected(call: &Call) -> Outcome<Vec<Expected>> {
 
 /// The master makes one job for each request id, so a repeated request gets the first one's job.
 pub(crate) fn use_idempotency_key(call: &mut Call) {
-    let Some(key) = call.header("idempotency-key") else { return };
+    // What a GET finds with a job may be cached for all users, so it must not be an old job.
+    let key = call.header("idempotency-key").filter(|_| call.route.method != "GET");
+    let Some(key) = key else { return };
     let request = json!([call.route.method, call.path, call.arguments, call.body]).to_string();
     let hash = crate::sha256(&[call.caller.name.as_bytes(), key.as_bytes(), request.as_bytes()]);
     let base = uuid::Uuid::from_slice(&hash[..16]).expect("16 bytes");
