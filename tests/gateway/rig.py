@@ -153,7 +153,8 @@ class Rig(unittest.TestCase):
 
     @classmethod
     def await_nodes(cls):
-        until("all nodes report", lambda: all(it["mtotal"] for it in cls.api.get("/3/nodes")["items"]))
+        nodes = lambda: cls.api.call("GET /3/nodes").json.get("items", [{}])
+        until("all nodes report", lambda: all(it.get("mtotal") for it in nodes()))
 
     @classmethod
     def gantry(cls, *words, **options):

@@ -3,7 +3,10 @@
 import base64
 import itertools
 import json
+import os
 import re
+import select
+import signal
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -225,3 +228,20 @@ class Access(Rig):
     def test_a_connection_that_says_nothing_is_closed(self):
         with ssl._create_unverified_context().wrap_socket(socket.create_connection(("127.0.0.1", self.api.port), 60)) as line:
             self.assertIn(line.recv(12), [b"", b"HTTP/1.1 408"])
+
+
+class Console(Rig):
+    def test_it_carries_nothing_while_the_right_to_it_cannot_be_checked(self):
+        self.boot_guest("guest", "--tags", "owner:ann")
+        gateway = Gateway(self.work, "--no-tls", env={"GANTRY_STATE_DIR": str(self.nodes / "node2")})
+        self.addCleanup(gateway.stop)
+        login = base64.b64encode(f"tenant:{PASSWORD}".encode()).decode()
+        line = self.enterContext(socket.create_connection(("127.0.0.1", gateway.port), 60))
+        line.sendall(f"GET /3/instances/guest/serial HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+                     f"Sec-WebSocket-Key: a\r\nAuthorization: Basic {login}\r\n\r\n".encode())
+        until("the guest talks", lambda: b"TICK" in line.recv(9999))
+        self.addCleanup(self.await_nodes)
+        for pid in map(self.daemon, ["node1", "node3"]):
+            os.kill(pid, signal.SIGSTOP)
+            self.addCleanup(os.kill, pid, signal.SIGCONT)
+        until("it is silent", lambda: not select.select([line], [], [], 3)[0] or not line.recv(9999), 15)

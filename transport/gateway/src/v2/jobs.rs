@@ -54,7 +54,7 @@ pub(crate) async fn cancel(call: Call) -> Outcome {
 }
 
 /// Ganeti allows this only with `write`, because each call occupies a process there.
-pub(crate) async fn wait(call: Call) -> Outcome {
+pub(crate) async fn wait(mut call: Call) -> Outcome {
     #[derive(serde::Deserialize)]
     struct Asked {
         fields: Vec<String>,
@@ -66,6 +66,8 @@ pub(crate) async fn wait(call: Call) -> Outcome {
     let asked: Asked = serde::Deserialize::deserialize(&call.body).map_err(Refusal::bad)?;
     let known = (&json!(asked.previous_job_info), asked.previous_log_serial.unwrap_or_default());
     let change = tables::wait_for_job(&call.client, (job, &asked.fields), known, WAIT_TIME).await?;
+    call.caller = call.gateway.access.again(&call.caller).await?;
+    visible(&call, Level::Read).await?;
     Ok(python(&json!(change.map(|[info, log]| json!({ "job_info": info, "log_entries": log })))))
 }
 

@@ -1,6 +1,7 @@
 //! Consoles over WebSocket. Binary frames carry the bytes. The first frame is text: an object with
 //! `error`, or for a display with `one_time_password` one with `password`.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -149,16 +150,15 @@ async fn carry(call: &Call, line: &mut Line, is_display: bool, socket: &mut Sock
         }
         Ok(())
     };
-    let guard = async {
-        loop {
-            tokio::time::sleep(RECHECK).await;
-            check_right(call, line).await?;
+    let (mut input, mut output) = (pin!(input), pin!(output));
+    loop {
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(RECHECK) => {}
+            ended = &mut input => return ended,
+            ended = &mut output => return ended,
         }
-    };
-    tokio::select! {
-        biased;
-        ended = guard => ended,
-        ended = input => ended,
-        ended = output => ended,
+        // Nothing is carried meanwhile: without a master or the provider, this takes long.
+        check_right(call, line).await?;
     }
 }
