@@ -65,6 +65,10 @@ class Access(Rig):
         for version, (number, status) in itertools.product("23", [(job, 200), (self.foreign_job, 404)]):
             self.assertEqual(self.api.call(f"GET /{version}/jobs/{number}", user="tenant").status, status)
 
+    def test_a_plan_shows_a_tenant_no_other_node(self):
+        plan = self.api.call("POST /3/instances/own/reboot?plan=1", user="tenant").text
+        self.assertEqual(set(re.findall(r"node\d", plan)), {"node2"})
+
     def test_a_tenant_hears_only_of_its_own(self):
         with self.api.open("GET /3/events", user="tenant") as stream:
             for name in ["foreign", "own"]:

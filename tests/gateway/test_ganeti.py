@@ -4,11 +4,12 @@ import glob
 import json
 import os
 import ssl
+import subprocess
 import sys
 import urllib.error
 import urllib.request
 
-from rig import CLIENTS, Rig, run, until
+from rig import CLIENTS, PROGRAM, Rig, run, until
 
 GANETI = CLIENTS / "debian/usr/share/ganeti/3.0"
 
@@ -119,13 +120,6 @@ class Services(Rig):
         self.assertEqual((self.api.directory / "hmac.key").read_text(), key)
         self.assertLessEqual({"job", "gateways"}, json.loads(self.renew(*both)).keys())
 
-    def test_a_regular_node_gets_the_keys_only_if_it_is_named(self):
-        self.gantry("cluster", "modify", "--candidate-pool-size", 2)
-        self.addCleanup(self.gantry, "cluster", "modify", "--candidate-pool-size", 10)
-        self.gantry("node", "modify", "--master-candidate", "no", "node3.demo")
-        self.assertNotIn("node3", self.renew("--new-confd-hmac-key"))
-        self.assertIn("node3", self.renew("--new-confd-hmac-key", "--gateway-node", "node3.demo"))
-
     def test_a_renewal_follows_no_link_and_leaves_nothing(self):
         other = self.work / "other"
         other.write_text("kept")
@@ -181,3 +175,20 @@ class Services(Rig):
         until("the tag is there", lambda: (self.root / "var/lib/ganeti/ssconf_cluster_tags").read_text() == "new\n")
         read = "from ganeti import ssconf; it = ssconf.SimpleStore(); print(it.GetNodeList(), it.GetMasterNode())"
         self.assertEqual(self.python("-c", read), "['node1.demo', 'node2.demo', 'node3.demo'] node1.demo\n")
+
+
+class Demotion(Rig):
+    def test_a_node_that_is_no_longer_a_candidate_gets_the_keys_only_if_it_is_named(self):
+        renew = ["cluster", "renew-crypto", "--new-confd-hmac-key", "--json", "--gateway-directory", self.api.directory]
+        keyboard, terminal = os.openpty()
+        asking = subprocess.Popen([PROGRAM, *renew], stdin=terminal, stderr=terminal, stdout=subprocess.PIPE)
+        self.addCleanup(asking.kill)
+        until("it asks", lambda: b"Continue?" in os.read(keyboard, 999))
+        self.gantry("cluster", "modify", "--candidate-pool-size", 2)
+        self.gantry("node", "modify", "--master-candidate", "no", "node3.demo")
+        os.write(keyboard, b"y\n")
+        for said in [asking.communicate(timeout=60)[0], self.gantry(*renew, "-f")]:
+            self.assertEqual(json.loads(said)["gateways"]["left_out"], ["node3.demo"])
+        # Its daemon restarts for the new role.
+        named = lambda: json.loads(self.gantry(*renew, "-f", "--gateway-node", "node3.demo", codes=(0, 1)))
+        until("it gets them", lambda: "node3.demo" in named().get("gateways", {}).get("replaced", []))

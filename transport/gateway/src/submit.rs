@@ -188,7 +188,11 @@ pub(crate) async fn submit(call: &Call, mut ops: Vec<OpRequest>) -> Outcome {
     }
     if call.flag("plan") {
         call.gateway.access.count_change(&call.caller)?;
-        let plan = call.client.plan(NewJob { ops }).await?;
+        let mut plan = call.client.plan(NewJob { ops }).await?;
+        // They can be all nodes, because each is asked whether it runs the guest.
+        if !call.caller.rights.has(Level::List) {
+            plan.ops.iter_mut().for_each(|op| op.nodes.clear());
+        }
         return Ok(crate::v3::json(call, &crate::v3::jobs::plan(plan)));
     }
     let what = ops.iter().map(OpRequest::input_fields).collect();

@@ -53,7 +53,15 @@ pub(crate) struct Renewal {
     directory: String,
     files: Vec<(&'static str, Vec<u8>)>,
     nodes: Vec<Reached>,
+    /// When the nodes were chosen.
+    candidates: Vec<NodeName>,
     left_out: Vec<String>,
+}
+
+async fn candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
+    let all = client.query(Resource::Node, &["name", "master_candidate"], &[]).await?;
+    let own = records(&all).filter(|node| node.flag("master_candidate") == Some(true));
+    Ok(own.filter_map(|node| node.text("name").parse().ok()).collect())
 }
 
 async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, String> {
@@ -77,18 +85,17 @@ impl KeyArgs {
         &self,
         ctx: &mut Context<'_>,
         directory: &str,
+        candidates: &[NodeName],
     ) -> Result<Vec<Reached>, CommandError> {
         let client = ctx.client().await?;
-        let all = client.query(Resource::Node, &["name", "master_candidate"], &[]).await?;
-        let candidates = records(&all).filter(|node| node.flag("master_candidate") == Some(true));
-        let mut nodes = Vec::from_iter(candidates.filter_map(|it| it.text("name").parse().ok()));
+        let mut nodes = candidates.to_vec();
         nodes.extend_from_slice(&self.gateway_node);
         let mut found = Vec::new();
         for node in (NodesArgs { nodes, node_group: None }).find(ctx).await? {
             let ran = shell(&client, &node, format!("test -d {}", shell_word(directory))).await;
             let ran = ran.map_err(|why| {
                 let text = format!("nothing was changed, because of node {}: {why}", node.name);
-                CommandError::failure(text).hint("if it is off, mark it offline")
+                CommandError::failure(text).hint("try again, or if it is off, mark it offline")
             })?;
             found.extend((ran.status == 0).then_some(node));
         }
@@ -114,7 +121,8 @@ impl KeyArgs {
             .map_err(|why| CommandError::argument(format!("--gateway-directory: {why}")))?;
         // Without a slash at its end.
         let directory = PathBuf::from_iter(directory.components()).display().to_string();
-        let nodes = self.nodes(ctx, &directory).await?;
+        let candidates = candidates(&ctx.client().await?).await?;
+        let nodes = self.nodes(ctx, &directory, &candidates).await?;
         let mut certificate = self.rapi_certificate.map(GatewayKey::Certificate);
         if self.new_rapi_certificate {
             let cluster = Box::new(ctx.client().await?.cluster().await?.cluster);
@@ -131,7 +139,7 @@ impl KeyArgs {
         let all = ctx.client().await?.query(Resource::Node, &["name"], &[]).await?;
         let mut left_out = Vec::from_iter(records(&all).map(|node| node.text("name")));
         left_out.retain(|name| nodes.iter().all(|node| node.name.as_str() != name));
-        Ok(Renewal { directory, files, nodes, left_out })
+        Ok(Renewal { directory, files, nodes, candidates, left_out })
     }
 }
 
@@ -152,13 +160,24 @@ impl Renewal {
         outcome.and(shell(client, node, command).await.and_then(output).map(drop))
     }
 
-    pub(crate) async fn carry_out(self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
+    pub(crate) async fn carry_out(mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.files.is_empty() {
             return Ok(());
         }
         let (client, mut failed, mut done) = (ctx.client().await?, Vec::new(), Vec::new());
         let names = Vec::from_iter(self.files.iter().map(|(name, _)| *name));
         for node in &self.nodes {
+            // The question and the job before this can take any time.
+            if self.candidates.contains(&node.name)
+                && !candidates(&client).await?.contains(&node.name)
+            {
+                ctx.warn(&format!(
+                    "{} is left out: it is no longer a master candidate",
+                    node.name
+                ))?;
+                self.left_out.push(node.name.to_string());
+                continue;
+            }
             match self.install(&client, node).await {
                 Ok(()) => {
                     ctx.say(&format!("Replaced {} on {}.", names.join(" and "), node.name))?;

@@ -97,6 +97,9 @@ impl Users {
         if password.is_empty() {
             return Err("the password is missing".to_owned());
         }
+        if password.contains(char::REPLACEMENT_CHARACTER) {
+            return Err("the password is not in UTF-8".to_owned());
+        }
         if name.contains(':') || name.starts_with('@') {
             return Err("only a name of the OIDC provider can have a colon, or begin with @".into());
         }
