@@ -14,6 +14,7 @@ use tracing::Instrument as _;
 use uuid::Uuid;
 
 use crate::access::Caller;
+use crate::access::oidc::is_secure;
 use crate::access::rights::Level;
 use crate::access::users::REALM;
 use crate::answer::{Answer, JSON, Outcome, Refusal, With as _};
@@ -88,7 +89,8 @@ fn is_from_another_site(headers: &HeaderMap) -> bool {
     match (text("sec-fetch-site"), text("origin")) {
         (Some(site), _) => site != "same-origin" && site != "none",
         (None, Some(origin)) => {
-            origin.split_once("://").map(|(_, host)| host) != text("host") || origin == "null"
+            // Anyone on the way can serve a page of the same host without TLS.
+            origin.split_once("://").map(|(_, host)| host) != text("host") || !is_secure(origin)
         }
         (None, None) => false,
     }
@@ -265,6 +267,7 @@ mod tests {
             is_refused(&[("origin", "https://a.example")]) && is_refused(&[("origin", "null")])
         );
         assert!(is_refused(&[("sec-fetch-site", "same-site")]));
+        assert!(is_refused(&[("origin", "http://a.example:5080")]));
     }
 
     // covers: X5

@@ -61,7 +61,7 @@ struct Tokens {
 }
 
 /// Without TLS, anyone on the way could answer instead of the provider.
-fn is_secure(url: &str) -> bool {
+pub(crate) fn is_secure(url: &str) -> bool {
     let Ok(url) = url.parse::<hyper::Uri>() else { return false };
     let is_local = matches!(url.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
     url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_local)
