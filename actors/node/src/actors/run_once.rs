@@ -28,7 +28,15 @@ const OUTPUT: &str = "output";
 const STATUS: &str = "status";
 
 /// Takes the command, its seconds and the file for its exit status. A reboot may follow at once.
-const WRAPPER: &str = r#"timeout -k 10 "$2" /bin/sh -c "$1"
+///
+/// It first waits for [`PROCESS`], for a minute at most. Otherwise a daemon that ends just
+/// then would leave a command running that its successor takes for interrupted.
+const WRAPPER: &str = r#"n=0
+until [ -e "${3%/*}/process" ]; do
+  [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit
+  sleep 0.05
+done
+timeout -k 10 "$2" /bin/sh -c "$1"
 echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
 
 /// The end of the output is what explains a failure; the file has the rest.
@@ -145,6 +153,21 @@ mod tests {
         assert!(!begin(&dir).expect("read"));
         let expected = RunProgress { state: RunState::Interrupted, has_rebooted: true };
         assert_eq!(progress(&dir).expect("read"), expected);
+    }
+
+    #[tokio::test]
+    async fn a_command_starts_only_if_its_process_is_recorded() {
+        use gantry_host::{Command, CommandRunner as _, RealRunner};
+        let dir = tempfile::tempdir().expect("made");
+        let has_run = async || {
+            let words = ["-c", WRAPPER, "sh", "true", "60"];
+            let wrapper = Command::new("/bin/sh").args(words).arg(dir.path().join(STATUS));
+            let _fails = RealRunner.run(wrapper.env("GANTRY_PID", i32::MAX.to_string())).await;
+            dir.path().join(STATUS).exists()
+        };
+        assert!(!has_run().await);
+        std::fs::write(dir.path().join(PROCESS), "").expect("written");
+        assert!(has_run().await);
     }
 
     #[test]
