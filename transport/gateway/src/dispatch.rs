@@ -148,7 +148,7 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         let _turn = turn;
         let outcome = match &route.action {
             Action::Job(form) => crate::submit::handle(&call, form).await,
-            Action::Handle(handle) => handle(call).await,
+            Action::Handle(handle) => within_scope(call, handle).await,
         };
         let status = outcome.as_ref().map_or_else(|refusal| refusal.status, Answer::status);
         tracing::Span::current().record("status", status.as_u16());
@@ -164,6 +164,19 @@ async fn routed(gateway: Arc<Gateway>, mut request: Request<Incoming>, peer: &Pe
         _ => tokio::spawn(handling.instrument(span)).await.map_err(Refusal::internal)?,
     };
     Ok(outcome?.with(HeaderName::from_static("gantry-trace"), &trace))
+}
+
+/// What is read of an instance is from after the check, when it may belong to another user.
+async fn within_scope<F: Future<Output = Outcome>>(
+    call: Call,
+    handle: impl Fn(Call) -> F,
+) -> Outcome {
+    let (Some(subject), Need::Instance(level)) = (&call.subject, call.route.need) else {
+        return handle(call).await;
+    };
+    let (client, caller, uuid) = (call.client.clone(), call.caller.clone(), subject.uuid.clone());
+    let outcome = handle(call).await;
+    call::authorize(&client, &caller, &uuid, level).await.and(outcome)
 }
 
 /// Finds the user, checks the rights, and waits for a turn.

@@ -148,13 +148,23 @@ pub(crate) async fn list(call: Call, resource: Resource) -> Outcome {
 pub(crate) async fn instances(call: Call) -> Outcome {
     let (client, resource) = (&call.client, Resource::Instance);
     if !call.caller.rights.has(Level::List) {
-        let all = tables::subjects(client, Vec::new(), None).await?.into_iter();
-        let own = all.filter(|it| call.caller.rights.on(it).is_some());
+        let own = async || {
+            let all = tables::subjects(client, Vec::new(), None).await?.into_iter();
+            Ok::<_, Refusal>(all.filter(|it| call.caller.rights.on(it).is_some()))
+        };
         if !call.flag("bulk") {
-            return links(resource, own.map(|it| it.name.into()).collect());
+            return links(resource, own().await?.map(|it| it.name.into()).collect());
         }
-        let only = Some(own.map(|it| it.uuid).collect());
-        return Ok(answer::bytes(JSON, bulk(client, resource, only).await?));
+        let mut only = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
+        // One that changes hands meanwhile must not be shown. The set shrinks with each round.
+        loop {
+            let shown = bulk(client, resource, Some(only.clone())).await?;
+            let now = BTreeSet::from_iter(own().await?.map(|it| it.uuid));
+            if only.is_subset(&now) {
+                return Ok(answer::bytes(JSON, shown));
+            }
+            only = &only & &now;
+        }
     }
     if !call.flag("bulk") {
         return list(call, resource).await;
