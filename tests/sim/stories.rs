@@ -56,13 +56,15 @@ async fn a_voter_is_told_late_to_forget() -> bool {
         store.is_some_and(|store| store.members().voters.iter().flatten().any(|n| *n == node))
     };
     let first = cluster.leader().expect("somebody leads");
-    let heir = cluster.node(MachineNumber(if first.0 == 2 { 3 } else { 2 }));
     // What is in flight comes later, as long as the connection lives: two seconds.
     cluster.partition_one_way(first, victim);
     cluster.client_at(first).submit_one(drained(true)).await;
     cluster.wait_until("it votes no more", |cluster| !votes(cluster)).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     let store = cluster.store_of(first).expect("it runs");
+    // Of the four that are left, only three vote.
+    let mut voters = store.members().voters.into_iter().flatten();
+    let heir = voters.find(|voter| *voter != cluster.node(first)).expect("there are others");
     store.transfer_leadership(heir, Duration::from_secs(1)).await.expect("it can lead");
     cluster.client().submit_one(drained(false)).await;
     cluster.wait_until("it votes again", votes).await;
