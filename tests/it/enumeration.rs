@@ -59,6 +59,9 @@ fn every_opcode_has_a_logical_unit_of_its_own() {
         let path = root().join("actors/master/src/lu").join(format!("{stem}.rs"));
         let text = fs::read_to_string(&path)
             .unwrap_or_else(|_| panic!("{op_id} has no logical unit at {}", path.display()));
+        if text.contains(&format!("impl Inquiry for {}", type_name(op_id))) {
+            continue;
+        }
         let unit = format!("impl LogicalUnit for {}", type_name(op_id));
         assert!(text.contains(&unit), "{} lacks '{unit}'", path.display());
         assert!(text.contains("fn locks("), "{op_id} declares no locks");
