@@ -5,7 +5,7 @@ use serde_json::json;
 use super::confd::{CONFIGURATION, ConfdArgs, why};
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::output::python::python;
+use crate::output::python::python_str;
 
 /// Read values of the configuration from confd
 ///
@@ -32,7 +32,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let width = args.paths.iter().map(|path| path.chars().count()).max().unwrap_or_default();
     for (path, value) in &values {
-        let text = value.as_str().map_or_else(|| python(value), str::to_owned);
+        let text = python_str(value);
         ctx.say(&format!("{path:width$}\t{text}"))?;
     }
     ctx.set_document(values.into_iter().collect());

@@ -9,7 +9,7 @@ use super::confd::{
 };
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::output::python::python;
+use crate::output::python::python_str;
 use crate::tools::Confd;
 
 /// Items of a list that are printed. `--json` has all.
@@ -39,10 +39,9 @@ async fn check(
     question: (u8, Value),
 ) -> Result<Value, CommandError> {
     let answer = ask(ctx, confd, &format!("the question {title:?}"), question).await?;
-    let text = |value: &Value| value.as_str().map_or_else(|| python(value), str::to_owned);
     let all = answer.as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
     let more = (all.len() > SHOWN_MAX).then(|| format!("and {} more", all.len() - SHOWN_MAX));
-    let shown = Vec::from_iter(all.iter().take(SHOWN_MAX).map(text).chain(more));
+    let shown = Vec::from_iter(all.iter().take(SHOWN_MAX).map(python_str).chain(more));
     let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
     ctx.say(&format!("{title}: OK ({shown})"))?;
     Ok(answer)

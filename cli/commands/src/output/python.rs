@@ -25,6 +25,11 @@ pub fn python(value: &Value) -> String {
     }
 }
 
+/// `str()` of a value: a text has no quotes.
+pub(crate) fn python_str(value: &Value) -> String {
+    value.as_str().map_or_else(|| python(value), str::to_owned)
+}
+
 /// In single quotes, or in double ones when that saves escaping.
 fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
