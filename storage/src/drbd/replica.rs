@@ -174,7 +174,7 @@ async fn connect_once(
 }
 
 /// The kernel does not protect a handshake against a change of options. So a replica that waits for
-/// its peer is left alone, or connects anew.
+/// its peer is left alone, or is reconnected.
 async fn set_network(
     resource: &Resource<'_>,
     network: &Network,
