@@ -32,7 +32,7 @@ use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
 use super::live_copy::Copies;
 use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
-use super::osparams::{OS_IMAGE, check_image};
+use super::osparams::check_new_image;
 use super::policy::check_change;
 use crate::lu::mirror::{Replicas, discard};
 use crate::lu::os;
@@ -161,8 +161,7 @@ impl LogicalUnit for InstanceSetParams {
         if self.pnode.is_some() && !(Self { pnode: None, ..self.clone() }).changes_nothing() {
             return Err(wrong_input("pnode: a new primary node must be the only change"));
         }
-        let image = self.osparams.as_ref().and_then(|all| all.get(OS_IMAGE));
-        image.filter(|it| *it != PARAMETER_DEFAULT).map_or(Ok(()), |it| check_image(it))?;
+        self.osparams.as_ref().map_or(Ok(()), check_new_image)?;
         devices::check_arguments(self)?;
         convert::check_arguments(self)?;
         disks::check_arguments(self)

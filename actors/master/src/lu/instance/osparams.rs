@@ -21,6 +21,11 @@ pub(super) fn check_image(place: &str) -> Result<(), Fault> {
         .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
 }
 
+/// Checks what a change sets [`OS_IMAGE`] to, unless it removes the parameter.
+pub(super) fn check_new_image(changes: &BTreeMap<String, String>) -> Result<(), Fault> {
+    changes.get(OS_IMAGE).filter(|it| *it != PARAMETER_DEFAULT).map_or(Ok(()), |it| check_image(it))
+}
+
 /// The private parameters after a change. A removal counts whichever way it is given.
 pub(super) fn changed_private<'a>(
     old: &PrivateParams,

@@ -22,7 +22,7 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
 use super::imaging::Imaging;
-use super::osparams::{OS_IMAGE, OsParams, changed_private, check_image};
+use super::osparams::{OS_IMAGE, OsParams, changed_private, check_new_image};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input};
@@ -50,10 +50,7 @@ impl LogicalUnit for InstanceReinstall {
 
     fn arguments(&self) -> Result<(), Fault> {
         OsParams::new(&self.osparams, &self.osparams_private, &self.osparams_secret).check()?;
-        self.osparams
-            .get(OS_IMAGE)
-            .filter(|it| *it != PARAMETER_DEFAULT)
-            .map_or(Ok(()), |it| check_image(it))
+        check_new_image(&self.osparams)
     }
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
