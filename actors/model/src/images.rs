@@ -85,12 +85,14 @@ pub fn is_download(place: &str) -> bool {
 
 /// Checks the path or URL of an image. The error is what it must be.
 pub fn check_place(place: &str) -> Result<(), &'static str> {
-    let has_user = || place.split('/').nth(2).is_some_and(|host| host.contains('@'));
     Err(match is_download(place) {
         // The configuration keeps it.
         _ if place.len() > 2048 => "at most 2048 bytes long",
         _ if place.contains(char::is_control) => "free of control characters",
-        true if has_user() => "a URL without a password, because jobs and lists show it",
+        // Anywhere: a password can have slashes, and curl accepts a third one after the scheme.
+        true if place.contains('@') => {
+            "a URL without a password, because jobs and lists show it (write any other @ as %40)"
+        }
         false if !place.starts_with('/') => "an absolute path, or an http, https or ftp URL",
         _ => return Ok(()),
     })
@@ -100,6 +102,23 @@ pub fn check_place(place: &str) -> Result<(), &'static str> {
 #[must_use]
 pub fn without_query(place: &str) -> &str {
     place.split(['?', '#']).next().filter(|_| is_download(place)).unwrap_or(place)
+}
+
+/// A text as the logs of requests and commands keep it: if it has a URL, even a mistyped one, `***`
+/// replaces the login and the query. Where a login cannot be told from a host with a path, both go,
+/// so that a log never names another host than the one that is used.
+#[must_use]
+pub fn without_secrets(text: &str) -> String {
+    let Some((_, rest)) = text.split_once(":/") else { return text.to_owned() };
+    let rest = rest.trim_start_matches('/');
+    let start = &text[..text.len() - rest.len()];
+    let (login, rest) = match rest.rsplit_once('@') {
+        Some((login, host)) if !login.contains(['/', '?', '#']) => ("***@", host),
+        Some((login, _)) if login.contains(':') => ("***", ""),
+        _ => ("", rest),
+    };
+    let (path, query) = rest.split_once('?').map_or((rest, ""), |(path, _)| (path, "?***"));
+    [start, login, path, query].concat()
 }
 
 /// The last part of a path or a URL.
@@ -113,4 +132,26 @@ pub fn file_name(place: &str) -> &str {
 #[must_use]
 pub fn is_checksum(text: &str) -> bool {
     matches!(text.len(), 64 | 128) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_loses_its_secrets_and_never_gets_another_host() {
+        for (given, expected) in [
+            ("s3:https://key:secr@et@host/bucket", "s3:https://***@host/bucket"),
+            ("https://token@host/", "https://***@host/"),
+            ("https:///ann:secret@host/", "https:///***@host/"),
+            ("https:/ann:secret@host/", "https:/***@host/"),
+            ("https://ann:se://cret@host/", "https://***"),
+            ("https://host:8443/image@other", "https://***"),
+            ("https://host/image@2", "https://host/image@2"),
+            ("os-image=https://host/a?token=secret", "os-image=https://host/a?***"),
+            ("oidc:ann@example.org?", "oidc:ann@example.org?"),
+        ] {
+            assert_eq!(without_secrets(given), expected);
+        }
+    }
 }

@@ -2,12 +2,14 @@
 //!
 //! Two lines for each command, in the form of Ganeti's `commands.log`. The second has the trace by
 //! which the same command is found in the logs of all nodes. Secrets do not stand in it: values of
-//! options that carry some, and join tokens, are left out.
+//! options that carry some, join tokens, and the logins and queries of URLs are left out.
 //!
 //! Deliberately absent: the file itself, which is [`Machine`](crate::machine::Machine)'s, and what
 //! the cluster did.
 
 use std::ffi::OsString;
+
+use gantry_model::images::without_secrets;
 
 use crate::context::Context;
 use crate::exit_code::ExitCode;
@@ -78,7 +80,7 @@ fn shown(args: &[OsString]) -> String {
         let arg = match takes_secret(option) {
             true if arg.contains('=') => format!("{option}={REDACTED}"),
             _ if is_secret || arg.starts_with(TOKEN_PREFIX) => REDACTED.to_owned(),
-            _ => quoted(arg),
+            _ => quoted(&without_secrets(arg)),
         };
         is_secret = takes_secret(&arg);
         if place > 0 {
@@ -141,6 +143,7 @@ mod tests {
         assert_eq!(line(&["g", "--os-parameters-s", "key=1"]), "g --os-parameters-s <redacted>");
         assert_eq!(line(&["query-config", "--hmac", "key"]), "query-config --hmac <redacted>");
         assert_eq!(line(&["gantry", "join", "gantry-join-1.00ff"]), "gantry join <redacted>");
+        assert_eq!(line(&["hbal", "-m", "https://ann:secret@c"]), "hbal -m 'https://***@c'");
     }
 
     #[test]

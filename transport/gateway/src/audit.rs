@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use gantry_model::images::without_secrets;
 use serde_json::Value;
 
 use crate::answer::{Outcome, Refusal};
@@ -61,16 +62,8 @@ impl Audit {
 
 /// The master refuses a URL with a password, but only after the request has been recorded.
 fn hide_logins(value: &mut Value) {
-    let hidden = |part: &str| match part.rsplit_once('@') {
-        Some((login, rest)) if login.contains(':') || !login.contains('/') => format!("***@{rest}"),
-        _ => part.to_owned(),
-    };
     match value {
-        Value::String(text) => {
-            let mut parts = text.split("://");
-            let first = parts.next().map(str::to_owned);
-            *text = Vec::from_iter(first.into_iter().chain(parts.map(hidden))).join("://");
-        }
+        Value::String(text) => *text = without_secrets(text),
         Value::Array(values) => values.iter_mut().for_each(hide_logins),
         Value::Object(values) => values.values_mut().for_each(hide_logins),
         _ => {}
@@ -103,20 +96,6 @@ fn append(path: &Path, line: &[u8], is_durable: bool) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_url_loses_its_login_and_nothing_else() {
-        for (given, expected) in [
-            ("s3:https://key:se/cr@et@host/bucket", "s3:https://***@host/bucket"),
-            ("https://token@host/", "https://***@host/"),
-            ("https://host/image@2", "https://host/image@2"),
-            ("oidc:ann@example.org", "oidc:ann@example.org"),
-        ] {
-            let mut entry = serde_json::json!({ "change": [given] });
-            hide_logins(&mut entry);
-            assert_eq!(entry["change"][0], expected);
-        }
-    }
 
     #[test]
     fn a_full_file_is_renamed_and_only_the_oldest_is_lost() {
