@@ -49,7 +49,16 @@ enum Audience {
     Author(String),
     /// Those with rights on this instance.
     Instance(Subject),
+    /// The same, for a change that may have given the instance to someone.
+    Handover(Box<Handover>),
     Everybody,
+}
+
+struct Handover {
+    before: Subject,
+    after: Subject,
+    /// The event without its old values, for those who had no rights before it.
+    for_new_owner: String,
 }
 
 struct Item {
@@ -161,19 +170,39 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
 /// Keeps only what was certainly true of an instance before this event too, so that its new owner
 /// cannot replay the time of the last one.
 fn go_back(subject: &mut Subject, event: &Value) {
-    let mut is_another = event["event"] == "added";
+    let changes = tables::items(&event["changes"]);
+    changes.iter().for_each(|change| undo(subject, change));
+    if event["event"] == "added" || changes.iter().any(|it| it["field"] == "name") {
+        *subject = Subject { name: text(&event["name"]), ..Subject::default() };
+    }
+}
+
+/// The group of the old primary node is not known.
+fn undo(subject: &mut Subject, change: &Value) {
+    let before = &change["before"];
+    match change["field"].as_str() {
+        Some("tags") => subject.tags.retain(|it| tables::items(before).contains(&json!(it))),
+        Some("primary") => subject.group.clear(),
+        Some("name") => subject.name = text(before),
+        _ => {}
+    }
+}
+
+/// Who sees this event of an instance; `after` is what the event has made of it.
+fn audience_of(after: Subject, event: &Value) -> Audience {
+    let mut before = after.clone();
     for change in tables::items(&event["changes"]) {
-        match change["field"].as_str() {
-            Some("tags") => {
-                subject.tags.retain(|it| tables::items(&change["before"]).contains(&json!(it)));
-            }
-            Some("primary") => subject.group.clear(),
-            field => is_another |= field == Some("name"),
-        }
+        undo(&mut before, change);
     }
-    if is_another {
-        (subject.tags, subject.group) = Default::default();
+    if before == after {
+        return Audience::Instance(after);
     }
+    let mut event = event.clone();
+    for change in event["changes"].as_array_mut().into_iter().flatten() {
+        change["before"] = Value::Null;
+    }
+    let for_new_owner = frame("instance", &event);
+    Audience::Handover(Box::new(Handover { before, after, for_new_owner }))
 }
 
 async fn batch(client: &Client, News { events, is_cut, cursor }: News) -> Outcome<Batch> {
@@ -221,7 +250,7 @@ fn addressed(
             "instance" => {
                 let known = subjects.get(&name).cloned();
                 subjects.entry(name.clone()).and_modify(|subject| go_back(subject, &data));
-                Audience::Instance(known.unwrap_or(Subject { name, ..Subject::default() }))
+                audience_of(known.unwrap_or(Subject { name, ..Subject::default() }), &data)
             }
             _ => {
                 // Before this, an instance may have been in another group.
@@ -313,18 +342,22 @@ struct Reader {
 impl Reader {
     fn write<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Bytes {
         let (rights, author) = (&self.caller.rights, self.caller.author());
-        let is_wanted = |item: &&Item| {
+        let may_read = |subject| rights.on(subject) >= Some(Level::Read);
+        let shown = |item: &'a Item| {
             let is_chosen =
                 self.types.as_ref().is_none_or(|all| all.iter().any(|it| it == item.kind));
-            match &item.audience {
+            let is_wanted = match &item.audience {
                 Audience::Everybody => true,
                 _ if !is_chosen || rights.has(Level::Read) => is_chosen,
                 Audience::Author(user) => *user == author,
-                Audience::Instance(subject) => rights.on(subject) >= Some(Level::Read),
+                Audience::Instance(subject) => may_read(subject),
+                Audience::Handover(it) if may_read(&it.before) => may_read(&it.after),
+                Audience::Handover(it) => return may_read(&it.after).then_some(&*it.for_new_owner),
                 Audience::Nobody => false,
-            }
+            };
+            is_wanted.then_some(&*item.frame)
         };
-        let frames: String = items.filter(is_wanted).map(|item| item.frame.as_str()).collect();
+        let frames: String = items.filter_map(shown).collect();
         format!("{frames}id: {}\n\n", id_of(&self.cursor)).into()
     }
 
