@@ -95,6 +95,15 @@ class Access(Rig):
             about = (data for _, data, _ in events(stream) if data and data.get("name") == "reused")
             self.assertEqual(next(data["job"] for data in about if "job" in data), job)
 
+    def test_nor_the_old_values_in_the_event_that_hands_it_over(self):
+        self.api.create("sold", tags=["owner:bob"])
+        with self.api.open("GET /3/events", user="tenant") as stream:
+            for tag in ["owner:ann", "later"]:
+                self.api.do("POST /3/instances/sold/add-tags", {"tags": [tag]})
+            about = (data["changes"] for _, data, _ in events(stream) if data and data.get("name") == "sold")
+            before = (it["before"] for changes in about for it in changes if it["field"] == "tags")
+            self.assertEqual([next(before), next(before)], [None, ["owner:ann", "owner:bob"]])
+
     def test_nor_the_time_before_its_node_came_into_the_group(self):
         self.add_user("developer", "read:group=dev")
         self.api.create("joined", "node3.demo")
@@ -173,6 +182,11 @@ class Access(Rig):
         said = self.gantry("gateway", "add-user", "carl", "--directory", self.api.directory, input=PASSWORD)
         self.assertIn("with the rights operate", said)
 
+    def test_wrong_rights_are_refused_before_the_password_is_read(self):
+        said = self.gantry("gateway", "add-user", "dora", "--rights", "raed", "--directory", self.api.directory, "--json",
+                           input="", codes=range(1, 20))
+        self.assertIn("is not a right", said)
+
     def test_guessing_is_slowed_down_without_locking_others_out(self):
         statuses = [self.api.call("GET /version", user="mallory", password=str(it)).status for it in range(15)]
         self.assertEqual((statuses[0], statuses[-1], self.api.get("/version")), (401, 429, 2))
@@ -210,6 +224,8 @@ class Access(Rig):
     def test_no_job_shows_the_password_of_a_url(self):
         url = "http://user:s3cret@127.0.0.1/image"
         for request, body in [("PATCH /3/instances/own", {"osparams": {"os-image": url}}),
+                              ("PATCH /3/instances/own", {"osparams": {"os-image": url.replace("s3", "3/")}}),
+                              ("PATCH /3/instances/own", {"osparams": {"os-image": url.replace("//", "///")}}),
                               ("PATCH /3/cluster", {"osparams": {"noop": {"os-image": url}}}),
                               ("PATCH /3/cluster", {"install_image": url}), ("PATCH /3/cluster", {"zeroing_image": url})]:
             self.assertEqual(self.api.call(request, body).status, 400, body)

@@ -47,6 +47,17 @@ pub struct OidcArgs {
     pub user_claim: String,
 }
 
+/// A line in the users file of a gateway, without its password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedUser {
+    pub name: String,
+    /// `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
+    pub login: &'static str,
+    pub rights: String,
+    /// Why the line is ignored.
+    pub problem: Option<String>,
+}
+
 /// A user of a gateway.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GatewayUser {
@@ -183,12 +194,22 @@ pub trait Tools {
         user: Option<GatewayUser>,
     ) -> Result<bool, MachineError>;
 
-    /// The name, the kind of login and the rights of each user of a gateway, and why its line is
-    /// ignored; the last is empty for a valid line.
+    /// Checks all of a user of a gateway but its password.
+    ///
+    /// # Errors
+    /// When the name or the rights are invalid.
+    fn check_gateway_user(
+        &self,
+        name: &str,
+        is_oidc: bool,
+        rights: &str,
+    ) -> Result<(), MachineError>;
+
+    /// The users of a gateway, in the order of their lines.
     ///
     /// # Errors
     /// When the file cannot be read.
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 4]>, MachineError>;
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError>;
 
     /// The content of that file.
     ///

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use gantry_client::Client;
 use gantry_commands::machine::{MachineError, MachineErrorKind};
 use gantry_commands::tools::{
-    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, Scenario, Tools,
+    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
 };
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_gateway::UserChange;
@@ -147,8 +147,24 @@ impl Tools for LocalMachine {
         gantry_gateway::change_user(directory, name, change).map_err(gateway::failed)
     }
 
-    fn gateway_users(&self, directory: &Path) -> Result<Vec<[String; 4]>, MachineError> {
-        gantry_gateway::list_users(directory).map_err(gateway::failed)
+    fn check_gateway_user(
+        &self,
+        name: &str,
+        is_oidc: bool,
+        rights: &str,
+    ) -> Result<(), MachineError> {
+        gantry_gateway::check_user(name, is_oidc, rights).map_err(gateway::failed)
+    }
+
+    fn gateway_users(&self, directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
+        let listed = |gantry_gateway::ListedUser { name, login, rights, problem }| ListedUser {
+            name,
+            login,
+            rights,
+            problem,
+        };
+        let all = gantry_gateway::list_users(directory).map_err(gateway::failed)?;
+        Ok(all.into_iter().map(listed).collect())
     }
 
     fn gateway_key(&self, wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {

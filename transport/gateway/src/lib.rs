@@ -41,7 +41,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 pub use self::access::oidc::OidcOptions;
-pub use self::access::users::{UserChange, change_user, list_users};
+pub use self::access::users::{ListedUser, UserChange, change_user, check_user, list_users};
 pub use self::error::GatewayError;
 pub use self::ganeti::confd_client::ask_confd;
 pub use self::ganeti::mond::collect_once;

@@ -14,12 +14,13 @@ const PASSWORD_LENGTHS: std::ops::RangeInclusive<usize> = 8..=1024;
 
 /// Add a user of the remote API and the web interface, or replace one
 ///
-/// It asks for the password, or reads one line from standard input. The change takes effect with
-/// the next request. Each gateway has its own file, `users`, in Ganeti's format.
+/// It asks for a password of at least 8 characters, or reads one line from standard input. The
+/// change takes effect with the next request. Each gateway has its own file, `users`, in Ganeti's
+/// format; to change only the rights of a user, edit its line there.
 ///
 /// Rights: `list` is what Ganeti shows to anyone; `read` is everything else to read; `operate` adds
 /// start, stop, reboot and consoles; `write` is everything, which amounts to root on all nodes.
-/// `read` and `operate` can be limited to instances with :name=PATTERN, :tag=TAG or :group=GROUP.
+/// All but `write` can be limited to instances with :name=PATTERN, :tag=TAG or :group=GROUP.
 ///
 /// Example: gantry gateway add-user ann --rights read,operate:tag=web
 #[derive(Clone, Debug, clap::Args)]
@@ -50,6 +51,8 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
         match ctx.io.stdin.read_u8().await {
             Ok(b'\r' | b'\n') | Err(_) => break,
             Ok(0x03 | 0x04) if is_typed => {
+                drop(hidden);
+                ctx.prompt("\n")?;
                 return Err(CommandError::argument("nothing was changed"));
             }
             Ok(0x7f | 0x08) if is_typed => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
@@ -68,16 +71,23 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { name, rights, oidc, directory: DirectoryArgs { directory } } = args;
     // A name at the provider and the same one here can be two people.
-    let is_same = |[own, login, ..]: &[String; 4]| *own == name && (login == "oidc") == oidc;
-    let known = ctx.machine.gateway_users(&directory)?.into_iter().rfind(is_same);
-    let rights =
-        rights.or(known.map(|[_, _, rights, _]| rights)).unwrap_or_else(|| "read".to_owned());
+    let users = ctx.machine.gateway_users(&directory)?;
+    let find = |oidc| users.iter().rfind(|it| it.name == name && (it.login == "oidc") == oidc);
+    let kept = find(oidc).filter(|_| rights.is_none()).map(|it| it.rights.clone());
+    let hint = kept.as_ref().map(|_| "the users file has this already; replace it with --rights");
+    let rights = rights.or(kept).unwrap_or_else(|| "read".to_owned());
+    let checked = ctx.machine.check_gateway_user(&name, oidc, &rights);
+    checked.map_err(|why| hint.into_iter().fold(CommandError::from(why), CommandError::hint))?;
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
     if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
         return Err(CommandError::argument("the passwords differ"));
     }
     let user = GatewayUser { password, rights: rights.clone() };
     let existed = ctx.machine.change_gateway_user(&directory, &name, Some(user))?;
+    if let Some(old) = find(!oidc) {
+        let login = if oidc { "with a password" } else { "at the provider" };
+        ctx.warn(&format!("{name} no longer logs in {login}; that login had {}", old.rights))?;
+    }
     ctx.set_document(json!({ "name": name, "rights": rights, "is_replaced": existed }));
     let verb = if existed { "Replaced" } else { "Added" };
     ctx.say(&format!("{verb} the user {name}, with the rights {rights}."))

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::CommandError;
 use crate::options::ListArgs;
 use crate::rows::{Column, column, show_rows};
+use crate::tools::ListedUser;
 
 /// List the users of the remote API and the web interface
 ///
@@ -20,16 +21,20 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-const COLUMNS: &[Column<[String; 4]>] = &[
-    column!("name", "User", Text, |row| Cell::Value(json!(row[0]))),
-    column!("login", "Login", Text, |row| Cell::Value(json!(row[1]))),
-    column!("rights", "Rights", Text, |row| match row[3].as_str() {
-        "" => Cell::Value(json!(row[2])),
-        problem => Cell::Value(json!(format!("ignored: {problem}"))),
+const COLUMNS: &[Column<ListedUser>] = &[
+    column!("name", "User", Text, |row| Cell::Value(json!(row.name))),
+    column!("login", "Login", Text, |row| Cell::Value(json!(row.login))),
+    column!("rights", "Rights", Text, |row| match &row.problem {
+        None => Cell::Value(json!(row.rights)),
+        Some(problem) => Cell::Value(json!(format!("ignored: {problem}"))),
     }),
 ];
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &Args) -> Result<(), CommandError> {
-    let rows = ctx.machine.gateway_users(&args.directory.directory)?;
+    let directory = &args.directory.directory;
+    let rows = ctx.machine.gateway_users(directory)?;
+    if rows.is_empty() {
+        ctx.warn(&format!("there are no users in {}", directory.display()))?;
+    }
     show_rows(ctx, COLUMNS, &rows, &args.list)
 }

@@ -12,7 +12,7 @@ use gantry_commands::machine::{
     JoinArgs, Joined, KeptState, Machine, MachineError, MachineErrorKind, Verdict,
 };
 use gantry_commands::tools::{
-    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, Scenario, Tools,
+    Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
 };
 use gantry_model::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
@@ -113,8 +113,17 @@ impl Tools for FakeMachine {
         noted.now_or_never().expect("it waits for nothing")
     }
 
-    fn gateway_users(&self, _directory: &Path) -> Result<Vec<[String; 4]>, MachineError> {
-        Ok(vec![["ann", "argon2", "read", ""].map(str::to_owned)])
+    fn check_gateway_user(&self, _: &str, _: bool, _: &str) -> Result<(), MachineError> {
+        Ok(())
+    }
+
+    fn gateway_users(&self, _directory: &Path) -> Result<Vec<ListedUser>, MachineError> {
+        Ok(vec![ListedUser {
+            name: "ann".into(),
+            login: "argon2",
+            rights: "read".into(),
+            problem: None,
+        }])
     }
 
     fn gateway_key(&self, _wanted: GatewayKey) -> Result<Vec<u8>, MachineError> {

@@ -150,6 +150,25 @@ fn text_of(directory: &Path) -> Result<String, GatewayError> {
     }
 }
 
+fn check_name(name: &str) -> Result<(), GatewayError> {
+    let is_odd = |c: char| c.is_whitespace() || c.is_control();
+    if name.is_empty() || name.starts_with('#') || name.contains(is_odd) {
+        let text = format!("the name {name:?} must be one word that does not begin with #");
+        return Err(GatewayError::Input(text));
+    }
+    Ok(())
+}
+
+/// Checks all of a user but its password. `is_oidc` is for a user or `@group` of the provider.
+///
+/// # Errors
+/// When the name or the rights are invalid.
+pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), GatewayError> {
+    check_name(name)?;
+    let password = if is_oidc { OIDC } else { "any" };
+    Users::default().add([name, password, rights]).map_err(GatewayError::Input)
+}
+
 /// Changes the users file of a gateway's directory, and returns whether it had the name. All other
 /// lines stay as they are.
 ///
@@ -157,22 +176,17 @@ fn text_of(directory: &Path) -> Result<String, GatewayError> {
 /// When the name or the rights are invalid, or the file cannot be written.
 pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<bool, GatewayError> {
     let input = GatewayError::Input;
-    let is_odd = |c: char| c.is_whitespace() || c.is_control();
-    if name.is_empty() || name.starts_with('#') || name.contains(is_odd) {
-        return Err(input(format!(
-            "the name {name:?} must be one word that does not begin with #"
-        )));
-    }
+    check_name(name)?;
     let mut new = String::new();
     if let UserChange::Set { password, rights } = change {
+        let rights = rights.replace(char::is_control, " ");
+        check_user(name, password.is_none(), &rights)?;
         let hash = |it: String| {
             Argon2::default()
                 .hash_password_with_salt(it.as_bytes(), uuid::Uuid::new_v4().as_bytes())
         };
         let hash = password.map(hash).transpose().map_err(|why| input(why.to_string()))?;
         let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
-        let rights = rights.replace(char::is_control, " ");
-        Users::default().add([name, &password, &rights]).map_err(input)?;
         new = format!("{name} {password} {rights}\n");
         files::make_directory(directory, 0o700)?;
     }
@@ -188,17 +202,30 @@ pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<b
     Ok(!own.is_empty())
 }
 
-/// The name, the kind of login and the rights of each user, and why its line is ignored, if it is.
+/// A line of the users file, without its password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedUser {
+    /// For the OIDC provider, also `@group`.
+    pub name: String,
+    /// `argon2`, `HA1`, `cleartext`, `oidc` or `unknown`.
+    pub login: &'static str,
+    /// Such as `read,operate:tag=web`.
+    pub rights: String,
+    /// Why the line is ignored.
+    pub problem: Option<String>,
+}
+
+/// The users of a gateway's directory, in the order of their lines.
 ///
 /// # Errors
 /// When the file cannot be read.
-pub fn list_users(directory: &Path) -> Result<Vec<[String; 4]>, GatewayError> {
+pub fn list_users(directory: &Path) -> Result<Vec<ListedUser>, GatewayError> {
     let text = text_of(directory)?;
     let lines = Vec::from_iter(text.lines().filter_map(words));
     let is_oidc = |password: &str| password.eq_ignore_ascii_case(OIDC);
     let row = |(place, &words): (usize, &[&str; 3])| {
         let [name, password, options] = words;
-        let kind = match Password::read(password) {
+        let login = match Password::read(password) {
             _ if is_oidc(password) => "oidc",
             Ok(Password::Plain(_)) => "cleartext",
             Ok(Password::Ha1(_)) => "HA1",
@@ -208,10 +235,10 @@ pub fn list_users(directory: &Path) -> Result<Vec<[String; 4]>, GatewayError> {
         let rights = if options.is_empty() { "list" } else { options };
         let is_same = |it: &[&str; 3]| it[0] == name && is_oidc(it[1]) == is_oidc(password);
         let problem = match lines[place + 1..].iter().any(is_same) {
-            true => "a later line has the same name".to_owned(),
-            false => Users::default().add(words).err().unwrap_or_default(),
+            true => Some("a later line has the same name".to_owned()),
+            false => Users::default().add(words).err(),
         };
-        [name, kind, rights, &problem].map(str::to_owned)
+        ListedUser { name: name.to_owned(), login, rights: rights.to_owned(), problem }
     };
     Ok(lines.iter().enumerate().map(row).collect())
 }
