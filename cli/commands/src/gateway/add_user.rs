@@ -46,14 +46,13 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
     if is_typed {
         ctx.prompt(prompt)?;
     }
-    let mut typed = Vec::new();
+    let (mut typed, mut is_canceled) = (Vec::new(), false);
     while typed.len() <= size_of::<char>() * PASSWORD_LENGTHS.end() {
         match ctx.io.stdin.read_u8().await {
             Ok(b'\r' | b'\n') | Err(_) => break,
             Ok(0x03 | 0x04) if is_typed => {
-                drop(hidden);
-                ctx.prompt("\n")?;
-                return Err(CommandError::argument("nothing was changed"));
+                is_canceled = true;
+                break;
             }
             Ok(0x7f | 0x08) if is_typed => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
             Ok(byte) => typed.push(byte),
@@ -62,6 +61,9 @@ async fn line(ctx: &mut Context<'_>, prompt: &str) -> Result<String, CommandErro
     if let Some(hidden) = hidden {
         drop(hidden);
         ctx.prompt("\n")?;
+    }
+    if is_canceled {
+        return Err(CommandError::argument("nothing was changed"));
     }
     let password = String::from_utf8(typed).ok();
     let password = password.filter(|it| PASSWORD_LENGTHS.contains(&it.chars().count()));
@@ -74,10 +76,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let users = ctx.machine.gateway_users(&directory)?;
     let find = |oidc| users.iter().rfind(|it| it.name == name && (it.login == "oidc") == oidc);
     let kept = find(oidc).filter(|_| rights.is_none()).map(|it| it.rights.clone());
-    let hint = kept.as_ref().map(|_| "the users file has this already; replace it with --rights");
+    let is_kept = kept.is_some();
     let rights = rights.or(kept).unwrap_or_else(|| "read".to_owned());
-    let checked = ctx.machine.check_gateway_user(&name, oidc, &rights);
-    checked.map_err(|why| hint.into_iter().fold(CommandError::from(why), CommandError::hint))?;
+    if let Err(why) = ctx.machine.check_gateway_user(&name, oidc, &rights) {
+        let hint = "the users file has this already; replace it with --rights";
+        return Err(if is_kept { CommandError::from(why).hint(hint) } else { why.into() });
+    }
     let password = if oidc { None } else { Some(line(ctx, "Password: ").await?) };
     if !oidc && ctx.io.stdin_is_terminal && Some(line(ctx, "Again: ").await?) != password {
         return Err(CommandError::argument("the passwords differ"));

@@ -175,21 +175,25 @@ pub fn check_user(name: &str, is_oidc: bool, rights: &str) -> Result<(), Gateway
 /// # Errors
 /// When the name or the rights are invalid, or the file cannot be written.
 pub fn change_user(directory: &Path, name: &str, change: UserChange) -> Result<bool, GatewayError> {
-    let input = GatewayError::Input;
-    check_name(name)?;
-    let mut new = String::new();
-    if let UserChange::Set { password, rights } = change {
-        let rights = rights.replace(char::is_control, " ");
-        check_user(name, password.is_none(), &rights)?;
-        let hash = |it: String| {
-            Argon2::default()
-                .hash_password_with_salt(it.as_bytes(), uuid::Uuid::new_v4().as_bytes())
-        };
-        let hash = password.map(hash).transpose().map_err(|why| input(why.to_string()))?;
-        let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
-        new = format!("{name} {password} {rights}\n");
-        files::make_directory(directory, 0o700)?;
-    }
+    let new = match change {
+        UserChange::Set { password, rights } => {
+            let rights = rights.replace(char::is_control, " ");
+            check_user(name, password.is_none(), &rights)?;
+            let hash = |it: String| {
+                Argon2::default()
+                    .hash_password_with_salt(it.as_bytes(), uuid::Uuid::new_v4().as_bytes())
+            };
+            let hash = password.map(hash).transpose();
+            let hash = hash.map_err(|why| GatewayError::Input(why.to_string()))?;
+            let password = hash.map_or(OIDC.to_owned(), |hash| format!("{{argon2}}{hash}"));
+            files::make_directory(directory, 0o700)?;
+            format!("{name} {password} {rights}\n")
+        }
+        UserChange::Remove => {
+            check_name(name)?;
+            String::new()
+        }
+    };
     // Two commands at once would each drop the other's line.
     let turn = std::fs::File::open(directory).and_then(|it| it.lock().map(|()| it));
     let _turn = turn.map_err(GatewayError::file(directory))?;
