@@ -142,6 +142,7 @@ mod tests {
     fn a_url_loses_its_secrets_and_never_gets_another_host() {
         for (given, expected) in [
             ("s3:https://key:secr@et@host/bucket", "s3:https://***@host/bucket"),
+            ("s3:https://key:se/cr@et@host/bucket", "s3:https://***"),
             ("https://token@host/", "https://***@host/"),
             ("https:///ann:secret@host/", "https:///***@host/"),
             ("https:/ann:secret@host/", "https:/***@host/"),
