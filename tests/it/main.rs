@@ -2,7 +2,6 @@
 
 mod architecture;
 mod cluster;
-mod enumeration;
 mod schema;
 mod simulation;
 mod tidy;
