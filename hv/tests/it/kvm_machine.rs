@@ -3,9 +3,6 @@
 //!
 //! covers: H16 H18 H165
 
-mod kvm_bench;
-mod kvm_guest;
-
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
@@ -14,10 +11,11 @@ use gantry_hv::{Device, HvError};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{FirmwareDisk, GuestSpec, Volume};
 use gantry_model::units::MiB;
-use kvm_bench::KvmBench;
-use kvm_guest::{boot, with};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{boot, with};
 
 #[tokio::test]
 async fn a_guest_grows_up_to_its_limits_and_stays_the_machine_that_its_configuration_describes() {

@@ -1,9 +1,5 @@
 //! Post-copy under real QEMU, with a guest that writes faster than its memory is sent.
 
-mod kvm_bench;
-#[expect(dead_code, reason = "this guest is not the tiny one")]
-mod kvm_guest;
-
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,11 +11,12 @@ use gantry_model::node_calls::MigrationLimits;
 use gantry_model::objects::GuestSpec;
 use gantry_model::report::GuestState;
 use gantry_model::units::MiB;
-use kvm_bench::KvmBench;
-use kvm_guest::{PATIENCE, with};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{PATIENCE, with};
 
 /// A network that breaks when it has carried `budget` more bytes to the new node.
 struct Network {
@@ -93,7 +90,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let (spec, disks) = first.guest();
     let Device::Path(disk) = &disks[0] else { panic!("a file") };
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
-    disk.write_all_at(include_bytes!("../guest/busy.img"), 0).expect("written");
+    disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
     // QEMU 7.2 can handle page faults only as root; `tests/lab/kvm` has isolated guests.
     let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
         (it.migration_caps, it.security_model) = ("postcopy-ram".into(), "none".into());

@@ -5,6 +5,8 @@
 //!
 //! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
 
+mod lvm;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

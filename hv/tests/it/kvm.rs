@@ -2,9 +2,6 @@
 //!
 //! covers: H1 H6 H32 H130 H132 H136 H138 H150 H157 H167 H170
 
-mod kvm_bench;
-mod kvm_guest;
-
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,9 +16,10 @@ use gantry_model::node_calls::{InstanceStart, Recovery};
 use gantry_model::objects::{GuestSpec, Nic, NicOverrides};
 use gantry_model::params::KvmParams;
 use gantry_model::report::GuestState;
-use kvm_bench::KvmBench;
-use kvm_guest::{PATIENCE, boot, with};
 use uuid::Uuid;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{PATIENCE, boot, with};
 
 fn run_dir(bench: &KvmBench, instance: InstanceUuid) -> PathBuf {
     bench.base().join("run/kvm").join(instance.to_string())

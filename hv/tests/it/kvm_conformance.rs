@@ -2,8 +2,6 @@
 //!
 //! covers: H130 H131 H132 H133 H135 H145 H152 H154 H157 H159 H167
 
-mod kvm_bench;
-
-use kvm_bench::KvmBench;
+use crate::kvm_bench::KvmBench;
 
 gantry_hv::conformance_tests!(KvmBench::new; console reset pause hotplug);

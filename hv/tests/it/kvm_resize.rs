@@ -2,8 +2,6 @@
 //!
 //! covers: H162
 
-mod kvm_bench;
-
 use std::time::Duration;
 
 use gantry_hv::conformance::Bench;
@@ -11,12 +9,13 @@ use gantry_hv::{ConsoleStream, Device, HvError, Hypervisor};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::units::MiB;
-use kvm_bench::KvmBench;
 use tokio::io::AsyncReadExt;
 use uuid::Uuid;
 
+use crate::kvm_bench::KvmBench;
+
 /// A guest that says how large its disk is (`hv/guest/sizes.S`).
-const SIZES_IMAGE: &[u8] = include_bytes!("../guest/sizes.img");
+const SIZES_IMAGE: &[u8] = include_bytes!("../../guest/sizes.img");
 
 /// How long the guest may take to say something. Only a failure takes as long.
 const PATIENCE: Duration = Duration::from_secs(180);

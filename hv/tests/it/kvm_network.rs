@@ -3,8 +3,6 @@
 //!
 //! covers: C221 H48 H49 H65 H145 H153 H154
 
-mod kvm_bench;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,8 +14,9 @@ use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_model::ids::NicUuid;
 use gantry_model::objects::{GuestSpec, Nic, NicMode, NicOverrides};
 use gantry_model::params::KvmParams;
-use kvm_bench::KvmBench;
 use uuid::Uuid;
+
+use crate::kvm_bench::KvmBench;
 
 /// Set in the process that is inside of the namespace.
 const INSIDE: &str = "GANTRY_TEST_NETNS";
@@ -40,7 +39,7 @@ async fn inside(test: &str) -> bool {
     let command = Command::new("/usr/bin/unshare")
         .args(["--net", "--mount", "/bin/sh", "-c", script])
         .arg(own)
-        .arg(test)
+        .arg(format!("kvm_network::{test}"))
         .env(INSIDE, "1")
         .timeout(PATIENCE);
     match RealRunner.run(command).await {

@@ -1,8 +1,5 @@
 //! Guests under real QEMU that move between two nodes. Says aloud when there is no QEMU.
 
-mod kvm_bench;
-mod kvm_guest;
-
 use std::sync::Arc;
 
 use gantry_hv::conformance::Bench;
@@ -14,11 +11,12 @@ use gantry_model::node_calls::MigrationLimits;
 use gantry_model::objects::GuestSpec;
 use gantry_model::report::GuestState;
 use gantry_model::units::MiB;
-use kvm_bench::KvmBench;
-use kvm_guest::{PATIENCE, boot, with};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{PATIENCE, boot, with};
 
 struct KvmPair([KvmBench; 2]);
 

@@ -2,17 +2,15 @@
 //!
 //! covers: H9 H13 H14 H27 H28 H33 H35 H41 H43 H44 H53 H54 H56 H59 H60 H61 H62 H153 H154
 
-mod kvm_bench;
-mod kvm_guest;
-
 use std::path::Path;
 
 use gantry_hv::conformance::Bench;
 use gantry_model::params::KvmParams;
-use kvm_bench::KvmBench;
-use kvm_guest::{boot, with};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{boot, with};
 
 /// What a case changes.
 type Change = Box<dyn Fn(&mut KvmParams)>;

@@ -5,9 +5,6 @@
 //!
 //! covers: H45 H50 H158
 
-mod kvm_bench;
-mod kvm_guest;
-
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
@@ -17,9 +14,10 @@ use gantry_hv::{Device, NewDevice};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::params::KvmParams;
-use kvm_bench::KvmBench;
-use kvm_guest::{PATIENCE, boot, with};
 use serde_json::json;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{PATIENCE, boot, with};
 
 #[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
 fn bench() -> Option<KvmBench> {

@@ -10,10 +10,6 @@
 //! covers: H1 H2 H3 H6 H7 H9 H10 H11 H12 H13 H14 H27 H28 H29 H30 H31 H32 H33 H34 H35 H41 H43 H44
 //! covers: H45 H52 H53 H54 H55 H56 H57 H58 H59 H60 H61 H62 H63
 
-mod kvm_bench;
-mod kvm_guest;
-mod kvm_media;
-
 use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, TcpListener};
 use std::path::PathBuf;
@@ -24,9 +20,11 @@ use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::objects::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::params::{KvmOverrides, KvmParams, ParamKind, ParamSpec, ParameterSet};
 use gantry_model::units::MiB;
-use kvm_bench::KvmBench;
-use kvm_guest::{boot, with};
 use uuid::Uuid;
+
+use crate::kvm_bench::KvmBench;
+use crate::kvm_guest::{boot, with};
+use crate::kvm_media;
 
 /// Ports of displays; the first is 5900.
 const VNC_PORTS: std::ops::Range<u16> = 11_100..11_900;

@@ -21,9 +21,9 @@ async fn the_images_equal_their_sources() {
     let dir = tempfile::tempdir().expect("tempdir");
     let built = dir.path().join("built.img");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/build.sh");
-    let sizes = include_bytes!("../guest/sizes.img").as_slice();
-    let writer = include_bytes!("../guest/writer.img").as_slice();
-    let busy = include_bytes!("../guest/busy.img").as_slice();
+    let sizes = include_bytes!("../../guest/sizes.img").as_slice();
+    let writer = include_bytes!("../../guest/writer.img").as_slice();
+    let busy = include_bytes!("../../guest/busy.img").as_slice();
     for (name, image) in
         [("tiny", TINY_GUEST_IMAGE), ("busy", busy), ("sizes", sizes), ("writer", writer)]
     {

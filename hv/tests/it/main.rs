@@ -1,0 +1,20 @@
+//! Integration tests of the hypervisors. Those in `lab` only run in a lab machine.
+
+mod fake_conformance;
+mod fake_migration;
+mod fake_world;
+mod kvm;
+mod kvm_bench;
+mod kvm_conformance;
+mod kvm_guest;
+mod kvm_isolation;
+mod kvm_machine;
+mod kvm_matrix;
+mod kvm_media;
+mod kvm_migration;
+mod kvm_network;
+mod kvm_params;
+mod kvm_post_copy;
+mod kvm_resize;
+mod lab;
+mod tiny_guest;

@@ -1,0 +1,7 @@
+//! Integration tests of the storage backends. Those in `lab` only run in a lab machine.
+
+mod fake;
+mod fake_mirrored;
+mod file;
+mod images;
+mod lab;
