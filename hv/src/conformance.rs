@@ -58,12 +58,13 @@ pub trait Bench: Send {
 }
 
 /// Makes one test per case: `conformance_tests!(bench; console reset pause balloon hotplug)`, with
-/// the capabilities that the hypervisor has. `bench()` gives `Some` [`Bench`], or `None` after it
-/// has said why it cannot run here. The cases for `reset` and `pause` watch the guest's console.
+/// the capabilities that the hypervisor has. `bench()` returns a [`Bench`]. If the tests need a
+/// tool or a lab, write `bench, ignore = "needs QEMU"; ...`. The cases for `reset` and `pause`
+/// watch the guest's console.
 #[macro_export]
 macro_rules! conformance_tests {
-    (@console $bench:expr) => {
-        $crate::conformance_cases! { $bench;
+    (@console $bench:tt) => {
+        $crate::conformance_cases! { $bench; conformance:
             an_obedient_guest_shuts_down_when_asked
             a_deaf_guest_is_killed_in_time
             a_deaf_guest_is_killed_as_soon_as_somebody_wants_that
@@ -72,32 +73,32 @@ macro_rules! conformance_tests {
             all_readers_of_a_console_see_all
         }
     };
-    (@reset $bench:expr) => {
-        $crate::conformance_cases! { $bench;
+    (@reset $bench:tt) => {
+        $crate::conformance_cases! { $bench; conformance:
             a_reboot_resets_and_keeps_the_process
             a_lost_reset_is_resolved
         }
     };
-    (@pause $bench:expr) => {
-        $crate::conformance_cases! { $bench;
+    (@pause $bench:tt) => {
+        $crate::conformance_cases! { $bench; conformance:
             a_paused_guest_executes_nothing
             a_paused_guest_goes_on_when_it_is_started
             half_a_start_is_taken_back
         }
     };
-    (@balloon $bench:expr) => {
-        $crate::conformance_cases! { $bench;
+    (@balloon $bench:tt) => {
+        $crate::conformance_cases! { $bench; conformance:
             memory_shrinks_and_grows_up_to_its_initial_size
         }
     };
-    (@hotplug $bench:expr) => {
-        $crate::conformance_cases! { $bench;
+    (@hotplug $bench:tt) => {
+        $crate::conformance_cases! { $bench; conformance:
             devices_come_and_go_once
         }
     };
-    ($bench:expr; $($capability:ident)*) => {
+    (@all $bench:tt $($capability:ident)*) => {
         $($crate::conformance_tests!(@$capability $bench);)*
-        $crate::conformance_cases! { $bench;
+        $crate::conformance_cases! { $bench; conformance:
             a_started_guest_runs_and_is_reported
             the_same_start_again_changes_nothing
             another_epoch_is_refused_while_one_runs
@@ -111,20 +112,28 @@ macro_rules! conformance_tests {
             a_lost_stop_is_resolved
         }
     };
+    ($bench:expr $(, ignore = $reason:literal)?; $($capability:ident)*) => {
+        $crate::conformance_tests!(@all [$bench $(, ignore = $reason)?] $($capability)*);
+    };
 }
 
 /// Used by [`conformance_tests!`](crate::conformance_tests).
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_cases {
-    ($bench:expr; $($case:ident)*) => { $(
+    ($bench:tt; $($module:ident)::+: $($case:ident)*) => {
+        $crate::conformance_cases! { @each $bench [$($module)::+] $($case)* }
+    };
+    (@each $bench:tt $module:tt $($case:ident)*) => {
+        $($crate::conformance_cases! { @one $bench $module $case })*
+    };
+    (@one [$bench:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
         #[tokio::test]
+        $(#[ignore = $reason])?
         async fn $case() {
-            if let Some(mut bench) = ($bench)() {
-                $crate::conformance::$case(&mut bench).await;
-            }
+            $crate::$($module)::+::$case(&mut ($bench)()).await;
         }
-    )* };
+    };
 }
 
 /// A guest that has been started.

@@ -48,12 +48,12 @@ pub trait Bench: Send {
     fn half_make<'a>(&'a mut self, disk: &'a Volume) -> BoxFuture<'a, ()>;
 }
 
-/// Makes one test per case: `conformance_tests!(bench)` where `bench()` gives `Some` [`Bench`], or
-/// `None` after having said why it cannot here.
+/// Makes one test per case: `conformance_tests!(bench)` where `bench()` returns a [`Bench`]. If the
+/// tests need a tool or a lab, write `conformance_tests!(bench, ignore = "needs LVM")`.
 #[macro_export]
 macro_rules! conformance_tests {
-    ($bench:expr) => {
-        $crate::conformance_cases! { $bench; conformance:
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance:
             a_created_disk_has_its_full_size_and_is_as_reported
             created_again_it_keeps_its_content
             another_size_under_the_same_name_is_refused
@@ -69,7 +69,7 @@ macro_rules! conformance_tests {
             images_and_disks_that_are_not_there_are_named
             an_attached_disk_is_found_the_same_way_twice
             what_was_done_is_there_after_a_restart
-            replica_a_disk_is_no_disk
+            a_partly_created_disk_is_not_found
             a_lost_creation_is_resolved
             a_lost_removal_is_resolved
             free_space_is_part_of_all_space
@@ -82,18 +82,17 @@ macro_rules! conformance_tests {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_cases {
-    ($bench:expr; $($module:ident)::+: $($case:ident)*) => {
-        $crate::conformance_cases! { @each $bench; [$($module)::+] $($case)* }
+    ($bench:tt; $($module:ident)::+: $($case:ident)*) => {
+        $crate::conformance_cases! { @each $bench [$($module)::+] $($case)* }
     };
-    (@each $bench:expr; $module:tt $($case:ident)*) => {
-        $($crate::conformance_cases! { @one $bench; $module $case })*
+    (@each $bench:tt $module:tt $($case:ident)*) => {
+        $($crate::conformance_cases! { @one $bench $module $case })*
     };
-    (@one $bench:expr; [$($module:ident)::+] $case:ident) => {
+    (@one [$bench:expr $(, ignore = $reason:literal)?] [$($module:ident)::+] $case:ident) => {
         #[tokio::test]
+        $(#[ignore = $reason])?
         async fn $case() {
-            if let Some(mut bench) = ($bench)() {
-                $crate::$($module)::+::$case(&mut bench).await;
-            }
+            $crate::$($module)::+::$case(&mut ($bench)()).await;
         }
     };
 }
@@ -369,7 +368,7 @@ pub async fn what_was_done_is_there_after_a_restart(bench: &mut dyn Bench) {
 }
 
 /// What a crash leaves of a creation is not found, is not in the way, and is cleaned up.
-pub async fn replica_a_disk_is_no_disk(bench: &mut dyn Bench) {
+pub async fn a_partly_created_disk_is_not_found(bench: &mut dyn Bench) {
     for resolve_first in [true, false] {
         let disk = bench.disk(SIZE);
         bench.half_make(&disk).await;

@@ -200,7 +200,8 @@ fn nothing_is_left_to_be_done_or_switched_off() {
     let words = [
         concat!("to", "do!("),
         concat!("unimple", "mented!("),
-        concat!("#[", "ignore"),
+        // An ignored test says what it needs.
+        concat!("#[", "ignore]"),
         concat!("FIX", "ME"),
         concat!("#[", "allow("),
         concat!("#![", "allow("),

@@ -34,8 +34,8 @@ pub trait Pair: Send {
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
 macro_rules! migration_conformance_tests {
-    ($pair:expr) => {
-        $crate::migration_conformance_cases! { $pair;
+    ($pair:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$pair $(, ignore = $reason)?]; conformance::migration:
             a_guest_executes_in_one_place_at_any_time
             a_guest_that_does_not_arrive_continues_where_it_was
             a_canceled_migration_leaves_the_guest_where_it_is
@@ -44,20 +44,6 @@ macro_rules! migration_conformance_tests {
             a_lost_migration_is_resolved
         }
     };
-}
-
-/// Used by [`migration_conformance_tests!`](crate::migration_conformance_tests).
-#[doc(hidden)]
-#[macro_export]
-macro_rules! migration_conformance_cases {
-    ($pair:expr; $($case:ident)*) => { $(
-        #[tokio::test]
-        async fn $case() {
-            if let Some(mut pair) = ($pair)() {
-                $crate::conformance::migration::$case(&mut pair).await;
-            }
-        }
-    )* };
 }
 
 /// A guest that runs on the old node, and that the new one has accepted.

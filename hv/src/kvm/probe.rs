@@ -246,3 +246,24 @@ fn programs_in(allowed: &PathList) -> Result<Vec<PathBuf>, HvError> {
     let listed = allowed.read().map_err(io_error("read", allowed.file()))?;
     Ok(listed.unwrap_or_else(|| USUAL_PROGRAMS.map(PathBuf::from).to_vec()))
 }
+
+#[cfg(test)]
+mod trial_tests {
+    use gantry_host::RealRunner;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_trial_ends_the_guest_that_a_dead_daemon_has_left() {
+        let scratch = tempfile::tempdir().expect("tempdir");
+        let serial = format!("file:{}", scratch.path().join("serial").display());
+        let command = Command::new("/bin/sh").args(["-c", "kill -STOP $$", "-serial", &serial]);
+        let log = scratch.path().join("orphan");
+        let orphan = Trial(RealRunner.spawn_daemon(command, &log).await.expect("starts"));
+
+        let trial = boot_under_kvm(&RealRunner, Path::new("/bin/false"), scratch.path()).await;
+
+        trial.expect_err("that is not QEMU");
+        assert!(orphan.0.wait_gone(Duration::from_secs(60)).await.expect("/proc"));
+    }
+}

@@ -92,9 +92,9 @@ impl Bench for FakeBench {
 mod in_memory {
     use super::*;
 
-    fn bench() -> Option<FakeBench> {
+    fn bench() -> FakeBench {
         let world = FakeWorld::in_memory();
-        Some(FakeBench::new(Box::new(move || world.clone())))
+        FakeBench::new(Box::new(move || world.clone()))
     }
 
     gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);
@@ -104,11 +104,11 @@ mod in_a_directory {
     use super::*;
 
     /// Each restart opens the world anew, as another process would.
-    fn bench() -> Option<FakeBench> {
+    fn bench() -> FakeBench {
         let dir = tempfile::tempdir().expect("tempdir");
-        Some(FakeBench::new(Box::new(move || {
+        FakeBench::new(Box::new(move || {
             FakeWorld::in_directory(dir.path(), Arc::new(Pool)).expect("made")
-        })))
+        }))
     }
 
     gantry_hv::conformance_tests!(bench; console reset pause balloon hotplug);

@@ -47,9 +47,9 @@ const NO_DISKS: &[Device] = &[];
 struct FakePair([Arc<dyn Hypervisor>; 2]);
 
 impl FakePair {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let world = FakeWorld::in_memory();
-        Some(Self(["node1", "node2"].map(|node| Arc::new(FakeHypervisor::new(&world, node)) as _)))
+        Self(["node1", "node2"].map(|node| Arc::new(FakeHypervisor::new(&world, node)) as _))
     }
 }
 

@@ -26,8 +26,9 @@ fn run_dir(bench: &KvmBench, instance: InstanceUuid) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn qemus_own_words_tell_why_a_start_failed_and_nothing_is_left() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (good, disks) = bench.guest();
     let bad = with(good.clone(), |params| params.kvm_extra = "-device nosuch".into());
     let hv = bench.hypervisor();
@@ -41,8 +42,9 @@ async fn qemus_own_words_tell_why_a_start_failed_and_nothing_is_left() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn two_guests_cannot_have_the_same_disk() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (one, disks) = bench.guest();
     let (two, _) = bench.guest();
     boot(&bench, &one, &disks).await;
@@ -68,8 +70,9 @@ fn program(bench: &KvmBench, name: &str, script: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_missing_program_names_its_package() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.kvm_path = "/nonexistent/qemu".into());
     allow_program(&bench, "/nonexistent/qemu");
@@ -85,8 +88,9 @@ async fn a_missing_program_names_its_package() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_program_that_the_node_does_not_allow_is_never_executed() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let trace = bench.base().join("executed");
     let program = program(&bench, "qemu", &format!("touch {}", trace.display()));
     let (spec, disks) = bench.guest();
@@ -111,8 +115,9 @@ async fn a_program_that_the_node_does_not_allow_is_never_executed() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let base = bench.base().join("d".repeat(60));
     let hv = KvmHypervisor::new(KvmConfig { base: base.clone(), ..bench.config() });
@@ -124,8 +129,9 @@ async fn a_directory_too_long_for_sockets_is_refused_before_anything_happens() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_disk_that_is_not_there_is_refused_before_anything_happens() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, _) = bench.guest();
     let disks = [gantry_hv::Device::Path(bench.base().join("missing"))];
     let error = bench.hypervisor().start(&spec, &disks).await.expect_err("missing");
@@ -137,8 +143,9 @@ async fn a_disk_that_is_not_there_is_refused_before_anything_happens() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn without_acpi_a_guest_is_not_asked() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.acpi = false);
     boot(&bench, &spec, &disks).await;
@@ -148,8 +155,9 @@ async fn without_acpi_a_guest_is_not_asked() {
 
 // covers: H53 H134
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_that_a_reset_would_end_is_not_reset() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.reboot_behavior = "exit".into());
     boot(&bench, &spec, &disks).await;
@@ -162,8 +170,9 @@ async fn a_guest_that_a_reset_would_end_is_not_reset() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn without_a_serial_console_there_is_none() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.serial_console = false);
     let hv = bench.hypervisor();
@@ -174,8 +183,9 @@ async fn without_a_serial_console_there_is_none() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn other_disks_machines_and_interfaces_boot_too() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let changes: [fn(&mut KvmParams); 3] = [
         |params| params.disk_type = "ide".into(),
         |params| params.machine_version = "q35".into(),
@@ -200,8 +210,9 @@ async fn other_disks_machines_and_interfaces_boot_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_qemu_that_dies_while_watched_is_told() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     let hv = bench.hypervisor();
@@ -221,9 +232,10 @@ async fn a_qemu_that_dies_while_watched_is_told() {
 
 /// Every user can read the command line of QEMU and start something with the same arguments.
 #[tokio::test]
+#[ignore = "needs QEMU"]
 #[expect(clippy::disallowed_methods, reason = "it runs beside the test until that is over")]
 async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     let pid_file = run_dir(&bench, spec.instance).join("pid");
@@ -244,8 +256,9 @@ async fn a_process_with_the_arguments_of_a_guest_is_no_guest() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_qemu_that_hangs_is_still_there_and_can_be_killed() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     let hv = bench.hypervisor();
@@ -260,8 +273,9 @@ async fn a_qemu_that_hangs_is_still_there_and_can_be_killed() {
 
 /// Its machine swaps, or waits for a disk: it is not killed because it could not be asked.
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     let hv = bench.hypervisor();
@@ -278,8 +292,9 @@ async fn a_guest_whose_qemu_does_not_answer_keeps_its_time() {
 
 /// QEMU says so for a moment before it ends, and for ever with this option.
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_that_is_off_while_its_qemu_is_there_has_shut_down() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.kvm_extra = "-no-shutdown".into());
     boot(&bench, &spec, &disks).await;
@@ -288,8 +303,9 @@ async fn a_guest_that_is_off_while_its_qemu_is_there_has_shut_down() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     bench.crash();
@@ -307,8 +323,9 @@ async fn a_guest_whose_identity_was_not_written_is_found_by_its_command_line() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     bench.crash();
@@ -323,9 +340,10 @@ async fn a_guest_whose_record_is_unreadable_is_not_started_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn the_directory_of_a_guest_is_closed_to_others_and_emptied_at_its_end() {
     use std::os::unix::fs::PermissionsExt;
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     let dir = run_dir(&bench, spec.instance);
@@ -339,8 +357,9 @@ async fn the_directory_of_a_guest_is_closed_to_others_and_emptied_at_its_end() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn what_guests_get_is_said_aloud() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let hv = bench.hypervisor();
     let facts = hv.node_facts().await;
@@ -355,8 +374,9 @@ async fn what_guests_get_is_said_aloud() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn kvm_counts_only_where_a_guest_executes_under_it() {
-    let Some(bench) = KvmBench::new() else { return };
+    let bench = KvmBench::new();
     let accelerator = AcceleratorChoice::Probe;
     let hv: Arc<dyn Hypervisor> =
         Arc::new(KvmHypervisor::new(KvmConfig { accelerator, ..bench.config() }));
@@ -382,8 +402,9 @@ async fn kvm_counts_only_where_a_guest_executes_under_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_program_without_kvm_is_noticed_by_the_probe() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     // A program that has a version, as QEMU has, but ends when it shall run a guest.
     let script = "[ \"$1\" = --version ] && echo 'QEMU emulator 0' && exit 0\n\
                   echo 'no kvm in here' >&2; exit 1";
@@ -417,11 +438,10 @@ fn uid_of(pid: u32) -> u32 {
 
 // covers: H45 H46
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
-    let Some(mut bench) = KvmBench::new() else { return };
-    if gantry_host::accounts::own_uid() != 0 {
-        return eprintln!("SKIPPED: only root can start guests as another user");
-    }
+    let mut bench = KvmBench::new();
+    assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     let nobody = gantry_host::accounts::account_named("nobody").expect("looked up");
     let nobody = nobody.expect("every machine has it").uid;
     let (spec, disks) = bench.guest();
@@ -441,11 +461,10 @@ async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
 
 // covers: H45
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn guests_of_a_pool_run_as_users_of_their_own() {
-    let Some(mut bench) = KvmBench::new() else { return };
-    if gantry_host::accounts::own_uid() != 0 {
-        return eprintln!("SKIPPED: only root can start guests as another user");
-    }
+    let mut bench = KvmBench::new();
+    assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can start guests as another user");
     // What the first users of every machine are called differs; that they exist does not.
     let pool = vec![(1, 20)];
     let hv = bench.hypervisor();
@@ -475,8 +494,9 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
 
 // covers: H45 H46
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     for (model, domain, named) in
         [("user", "gantry-no-such-user", "gantry-no-such-user"), ("pool", "", "pool")]
     {
@@ -493,8 +513,9 @@ async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn the_last_output_of_a_guest_survives_the_daemon() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     boot(&bench, &spec, &disks).await;
     bench.hypervisor().kill(spec.instance).await.expect("killed");

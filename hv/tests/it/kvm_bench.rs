@@ -26,18 +26,13 @@ pub(crate) struct KvmBench {
 }
 
 impl KvmBench {
-    /// A new one, or `None` where QEMU is not installed.
-    #[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-    pub(crate) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Self {
         let program = KvmParams::default().kvm_path;
-        if !Path::new(&program).exists() {
-            eprintln!("SKIPPED: {program} is not installed (package qemu-system-x86)");
-            return None;
-        }
+        assert!(Path::new(&program).exists(), "install the Debian package qemu-system-x86");
         let dir = tempfile::Builder::new().prefix("gh").tempdir_in("/tmp").expect("tempdir");
         let mut bench = Self { dir, hypervisor: None, n_guests: 0 };
         bench.restart();
-        Some(bench)
+        bench
     }
 
     /// The state directory.

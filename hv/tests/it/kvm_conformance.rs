@@ -1,7 +1,7 @@
-//! The conformance suite over real QEMU, emulated. Says aloud when there is no QEMU.
+//! The conformance suite over real QEMU, emulated.
 //!
 //! covers: H130 H131 H132 H133 H135 H145 H152 H154 H157 H159 H167
 
 use crate::kvm_bench::KvmBench;
 
-gantry_hv::conformance_tests!(KvmBench::new; console reset pause hotplug);
+gantry_hv::conformance_tests!(KvmBench::new, ignore = "needs QEMU"; console reset pause hotplug);

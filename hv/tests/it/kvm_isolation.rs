@@ -19,12 +19,8 @@ use serde_json::json;
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{PATIENCE, boot, with};
 
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-fn bench() -> Option<KvmBench> {
-    if gantry_host::accounts::own_uid() != 0 {
-        eprintln!("SKIPPED: only root can isolate a guest");
-        return None;
-    }
+fn bench() -> KvmBench {
+    assert_eq!(gantry_host::accounts::own_uid(), 0, "only root can isolate a guest");
     KvmBench::new()
 }
 
@@ -62,8 +58,9 @@ async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) ->
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
-    let Some(mut bench) = bench() else { return };
+    let mut bench = bench();
     let (one, other) = (booted(&mut bench, |_| {}).await.1, booted(&mut bench, |_| {}).await.1);
     for field in ["Uid:", "Gid:"] {
         let ids = status(one, field).join(" ");
@@ -84,8 +81,9 @@ async fn by_default_each_guest_is_a_user_of_its_own_without_privileges() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
-    let Some(mut bench) = bench() else { return };
+    let mut bench = bench();
     let pid = booted(&mut bench, |_| {}).await.1;
     for place in ["root", "cwd"].map(|link| format!("/proc/{pid}/{link}/")) {
         assert_eq!(std::fs::read_dir(&place).expect("reads").count(), 0, "{place}");
@@ -97,8 +95,9 @@ async fn its_world_is_an_empty_directory_that_it_cannot_write_to() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
-    let Some(mut bench) = bench() else { return };
+    let mut bench = bench();
     let (public, private) = (Path::new("/etc/passwd"), bench.base().join("private"));
     std::fs::write(&private, "of another guest").expect("written");
     std::fs::set_permissions(&private, PermissionsExt::from_mode(0o600)).expect("set");
@@ -126,8 +125,9 @@ async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn a_disk_that_is_taken_from_an_isolated_guest_is_closed() {
-    let Some(mut bench) = bench() else { return };
+    let mut bench = bench();
     let (spec, pid) = booted(&mut bench, |_| {}).await;
     let ((mut other, devices), hv) = (bench.guest(), bench.hypervisor());
     let Device::Path(path) = &devices[0] else { panic!("a file") };

@@ -18,8 +18,9 @@ use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{boot, with};
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_grows_up_to_its_limits_and_stays_the_machine_that_its_configuration_describes() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| (params.max_vcpus, params.max_memory) = (4, 300));
     boot(&bench, &spec, &disks).await;
@@ -51,8 +52,9 @@ async fn a_guest_grows_up_to_its_limits_and_stays_the_machine_that_its_configura
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_without_a_balloon_driver_is_reported_with_all_its_memory() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = GuestSpec { balloon: Some(MiB(8)), ..spec };
     boot(&bench, &spec, &disks).await;
@@ -78,8 +80,9 @@ fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn variables_are_made_once_and_a_store_without_keys_is_named() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks, store) = with_uefi(&mut bench);
     let hv = bench.hypervisor();
     hv.start_paused(&spec, &disks).await.expect("starts");
@@ -100,8 +103,9 @@ async fn variables_are_made_once_and_a_store_without_keys_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_large_disk_is_never_overwritten_with_variables() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (mut spec, disks, store) = with_uefi(&mut bench);
     spec.disks[1].size = MiB(1_024);
     let before = std::fs::read(&store).expect("reads");
@@ -143,8 +147,9 @@ async fn log_in(bench: &KvmBench, spec: &GuestSpec, password: &str) -> Option<Un
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_one_time_password_opens_the_display_once() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let directory = bench.base().to_string_lossy().into_owned();
     let spec = with(spec, |it| (it.vnc_bind_address, it.one_time_password) = (directory, true));
@@ -165,8 +170,9 @@ async fn a_one_time_password_opens_the_display_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn spice_answers_and_gives_tickets_only_if_it_was_started_for_them() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     for wants_tickets in [false, true] {
         let (spec, disks) = bench.guest();
         let directory = bench.base().to_string_lossy().into_owned();

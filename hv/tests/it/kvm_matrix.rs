@@ -82,8 +82,8 @@ struct Matrix {
 }
 
 impl Matrix {
-    fn new() -> Option<Self> {
-        let bench = KvmBench::new()?;
+    fn new() -> Self {
+        let bench = KvmBench::new();
         let place = bench.base();
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let media = Media {
@@ -95,7 +95,7 @@ impl Matrix {
             certificates: text(kvm_media::certificates(place)),
             directory: text(place.to_owned()),
         };
-        Some(Self { bench, media, n_started: 0, refused: BTreeSet::new() })
+        Self { bench, media, n_started: 0, refused: BTreeSet::new() }
     }
 
     /// Values of a parameter: all where they can be counted, else some of each kind.
@@ -260,8 +260,9 @@ impl Matrix {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_starts_with_every_value_that_is_accepted() {
-    let Some(mut matrix) = Matrix::new() else { return };
+    let mut matrix = Matrix::new();
     for spec in KvmParams::SPECS {
         for value in matrix.values(spec) {
             matrix.try_values(&[(spec.name, &value)]).await;
@@ -278,8 +279,9 @@ async fn a_guest_starts_with_every_value_that_is_accepted() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_starts_with_as_much_as_is_accepted() {
-    let Some(mut matrix) = Matrix::new() else { return };
+    let mut matrix = Matrix::new();
     let everything = [
         ("vnc_bind_address", "127.0.0.1"),
         ("soundhw", "ac97,es1370,hda"),
@@ -316,8 +318,9 @@ async fn a_guest_starts_with_as_much_as_is_accepted() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_starts_with_pairs_of_values_that_share_something() {
-    let Some(mut matrix) = Matrix::new() else { return };
+    let mut matrix = Matrix::new();
     let specs: Vec<&ParamSpec> =
         KvmParams::SPECS.iter().filter(|spec| NEIGHBOURS.contains(&spec.name)).collect();
     assert_eq!(specs.len(), NEIGHBOURS.len());
@@ -346,8 +349,9 @@ async fn a_guest_starts_with_pairs_of_values_that_share_something() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn the_firmware_boots_from_what_the_boot_order_names() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
     let (cd, floppy) = (text(kvm_media::cd(bench.base())), text(kvm_media::floppy(bench.base())));
     for machine in ["pc", "q35"] {
@@ -370,8 +374,9 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_display_without_a_password_in_its_file_is_refused() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     for text in ["", "\nsecret7\n", "  \n"] {
         let file = kvm_media::text(bench.base(), "password", text);
         let (spec, disks) = bench.guest();

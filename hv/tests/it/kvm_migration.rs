@@ -21,8 +21,8 @@ use crate::kvm_guest::{PATIENCE, boot, with};
 struct KvmPair([KvmBench; 2]);
 
 impl KvmPair {
-    fn new() -> Option<Self> {
-        Some(Self([KvmBench::new()?, KvmBench::new()?]))
+    fn new() -> Self {
+        Self([KvmBench::new(), KvmBench::new()])
     }
 }
 
@@ -36,7 +36,7 @@ impl Pair for KvmPair {
     }
 }
 
-gantry_hv::migration_conformance_tests!(KvmPair::new);
+gantry_hv::migration_conformance_tests!(KvmPair::new, ignore = "needs QEMU");
 
 fn departure(spec: &GuestSpec, live: bool) -> Departure {
     Departure {
@@ -73,9 +73,10 @@ async fn console_says(hv: &dyn Hypervisor, spec: &GuestSpec, text: &str) -> Stri
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_counts_on_where_it_was_without_a_boot() {
     for live in [true, false] {
-        let Some(mut pair) = KvmPair::new() else { return };
+        let mut pair = KvmPair::new();
         let (spec, disks) = pair.guest();
         boot(&pair.0[0], &spec, &disks).await;
         let [old, new] = pair.hypervisors();
@@ -100,8 +101,9 @@ async fn a_guest_counts_on_where_it_was_without_a_boot() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     let [floppy, cd] = ["floppy", "cd"].map(|name| {
         let path = pair.0[0].base().join(name);
@@ -117,8 +119,9 @@ async fn an_isolated_guest_migrates_with_a_floppy_and_a_cd() {
 
 // The source need not know: it may have written everything when the other finds the difference.
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();
@@ -144,8 +147,9 @@ async fn qemus_own_words_tell_why_a_guest_did_not_arrive_and_it_continues() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn only_what_the_guest_sees_must_be_as_it_was_started() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
@@ -159,8 +163,9 @@ async fn only_what_the_guest_sees_must_be_as_it_was_started() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_migration_under_way_can_be_canceled_or_lose_its_connection() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
@@ -205,8 +210,9 @@ async fn hang(hv: &dyn Hypervisor, spec: &GuestSpec) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, _] = pair.hypervisors();
@@ -229,8 +235,9 @@ async fn a_migration_can_be_canceled_while_its_qemu_hangs() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_failure_to_resume_is_never_certain_once_the_guest_has_run_on_the_new_node() {
-    let Some(mut pair) = KvmPair::new() else { return };
+    let mut pair = KvmPair::new();
     let (spec, disks) = pair.guest();
     boot(&pair.0[0], &spec, &disks).await;
     let [old, new] = pair.hypervisors();

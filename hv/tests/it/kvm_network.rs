@@ -24,31 +24,22 @@ const INSIDE: &str = "GANTRY_TEST_NETNS";
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Runs this test again in a namespace of its own; true if this process is the one inside.
-#[expect(clippy::print_stderr, reason = "says aloud why a test is skipped")]
 async fn inside(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    if let Err(why) = may_make_taps() {
-        eprintln!("skipped: {why}");
-        return false;
-    }
+    may_make_taps().expect("this user can create taps");
     let own = std::env::current_exe().expect("has a path");
     // What /sys says of networks belongs to the namespace in which it was mounted.
-    let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --nocapture \"$1\"";
+    let script = "mount -t sysfs sysfs /sys && exec \"$0\" --exact --ignored \"$1\"";
     let command = Command::new("/usr/bin/unshare")
         .args(["--net", "--mount", "/bin/sh", "-c", script])
         .arg(own)
         .arg(format!("kvm_network::{test}"))
         .env(INSIDE, "1")
         .timeout(PATIENCE);
-    match RealRunner.run(command).await {
-        Ok(_) => {}
-        Err(error) if error.to_string().contains("unshare failed") => {
-            eprintln!("skipped: {error}");
-        }
-        Err(error) => panic!("{error}"),
-    }
+    let output = RealRunner.run(command).await.expect("passes in its namespace").text();
+    assert!(output.contains(" 1 passed"), "there is no test {test}: {output}");
     false
 }
 
@@ -83,8 +74,9 @@ fn net(name: &str) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU, iproute2 and root"]
 async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     if !inside("an_interface_is_on_its_bridge_while_the_guest_runs").await {
         return;
     }
@@ -105,8 +97,9 @@ async fn an_interface_is_on_its_bridge_while_the_guest_runs() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_connects_with_ganetis_environment() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     if !inside("a_script_connects_with_ganetis_environment").await {
         return;
     }
@@ -143,8 +136,9 @@ async fn a_script_connects_with_ganetis_environment() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU, iproute2 and root"]
 async fn a_script_that_fails_ends_the_start_and_leaves_nothing() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     if !inside("a_script_that_fails_ends_the_start_and_leaves_nothing").await {
         return;
     }

@@ -2,8 +2,6 @@
 //!
 //! covers: H9 H13 H14 H27 H28 H33 H35 H41 H43 H44 H53 H54 H56 H59 H60 H61 H62 H153 H154
 
-use std::path::Path;
-
 use gantry_hv::conformance::Bench;
 use gantry_model::params::KvmParams;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,8 +17,9 @@ type Change = Box<dyn Fn(&mut KvmParams)>;
 type PlainChange = fn(&mut KvmParams);
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn all_kinds_of_devices_boot() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let image = bench.base().join("medium.img");
     std::fs::write(&image, vec![0; 1_474_560]).expect("writes");
     let medium = image.to_string_lossy().into_owned();
@@ -82,8 +81,9 @@ async fn all_kinds_of_devices_boot() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn machines_and_processors_that_qemu_does_not_have_are_refused_in_its_words() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let cases: [(&str, &str, PlainChange); 5] = [
         ("machine_version", "unsupported machine type", |p| {
             p.machine_version = "pc-i440fx-99.0".into();
@@ -102,8 +102,9 @@ async fn machines_and_processors_that_qemu_does_not_have_are_refused_in_its_word
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_display_asks_for_its_password() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let password = bench.base().join("vnc-password");
     std::fs::write(&password, "secret7\n").expect("writes");
     let (spec, disks) = bench.guest();
@@ -133,8 +134,9 @@ async fn free_port() -> u16 {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_display_can_be_a_socket_and_the_agents_channel_is_one() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let directory = bench.base().to_owned();
     let spec = with(spec, |params| {
@@ -154,11 +156,9 @@ async fn a_display_can_be_a_socket_and_the_agents_channel_is_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_guest_runs_on_the_processors_of_its_mask() {
-    let Some(mut bench) = KvmBench::new() else { return };
-    if !Path::new("/usr/bin/taskset").exists() {
-        return eprintln!("skipped: there is no taskset here");
-    }
+    let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| params.cpu_mask = "0".into());
     boot(&bench, &spec, &disks).await;
@@ -171,8 +171,9 @@ async fn a_guest_runs_on_the_processors_of_its_mask() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn what_the_node_does_not_have_is_refused_before_a_start() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let hv = bench.hypervisor();
     let (spec, _) = bench.guest();
     let cases: [(&str, PlainChange); 4] = [

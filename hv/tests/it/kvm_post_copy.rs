@@ -85,8 +85,10 @@ async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
 
 // covers: H64 H163
 #[tokio::test]
+#[ignore = "needs QEMU and root"]
 async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
-    let Some((mut first, second)) = KvmBench::new().zip(KvmBench::new()) else { return };
+    let mut first = KvmBench::new();
+    let second = KvmBench::new();
     let (spec, disks) = first.guest();
     let Device::Path(disk) = &disks[0] else { panic!("a file") };
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
@@ -101,12 +103,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let [leaves, arrives] = [&old, &new].map(|hv| hv.capabilities().live_migration.expect("moves"));
     let [sends, fetches] = [leaves, arrives].map(|it| it.post_copy().expect("kvm has it"));
     let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
-    let endpoint = match arrives.accept(&coming, &disks).await {
-        Err(error) if gantry_host::accounts::own_uid() != 0 => {
-            return eprintln!("SKIPPED: {error}");
-        }
-        accepted => accepted.expect("accepted"),
-    };
+    let endpoint = arrives.accept(&coming, &disks).await.expect("root may use userfaultfd");
     let (budget, n_opened, is_broken) = Default::default();
     let (target, instance) = (Arc::clone(&new), spec.instance);
     let network = Network { endpoint, target, coming: coming.clone(), budget, n_opened, is_broken };

@@ -59,8 +59,9 @@ async fn resize(hv: &dyn Hypervisor, disk: &Volume, size: MiB) -> Result<(), HvE
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn a_running_guest_sees_the_new_size_also_after_a_restart_of_the_daemon() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks, mut console) = started(&mut bench).await;
     extend(&disks, MiB(3));
     for _ in 0..2 {
@@ -80,8 +81,9 @@ async fn a_running_guest_sees_the_new_size_also_after_a_restart_of_the_daemon() 
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks, _console) = started(&mut bench).await;
     let hv = bench.hypervisor();
     let known = &spec.disks[0];
@@ -100,8 +102,9 @@ async fn an_image_is_never_cut_and_an_unknown_disk_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU"]
 async fn the_views_of_a_lost_backup_are_no_obstacle() {
-    let Some(mut bench) = KvmBench::new() else { return };
+    let mut bench = KvmBench::new();
     let (spec, disks, mut console) = started(&mut bench).await;
     let (hv, scratch) = (bench.hypervisor(), tempfile::tempdir().expect("made"));
     let viewed = [gantry_hv::ViewedDisk { disk: spec.disks[0].uuid, since: None }];

@@ -28,16 +28,12 @@ struct Lab {
     hypervisor: Option<Arc<dyn Hypervisor>>,
 }
 
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-fn lab(make: fn(ManagedConfig) -> Managed, hvparams: HvParams) -> Option<Lab> {
-    let Some(image) = std::env::var_os("GANTRY_TEST_GUEST") else {
-        eprintln!("SKIPPED: this test runs in the lab");
-        return None;
-    };
+fn lab(make: fn(ManagedConfig) -> Managed, hvparams: HvParams) -> Lab {
+    let image = std::env::var_os("GANTRY_TEST_GUEST").expect("the lab sets GANTRY_TEST_GUEST");
     let dir = tempfile::tempdir_in("/var/tmp").expect("tempdir");
     let mut lab = Lab { dir, image: image.into(), make, hvparams, hypervisor: None };
     lab.restart();
-    Some(lab)
+    lab
 }
 
 impl Bench for Lab {
@@ -108,33 +104,35 @@ impl Bench for Lab {
 mod xen {
     use super::*;
 
-    fn hvm() -> Option<Lab> {
+    fn hvm() -> Lab {
         let params = XenHvmParams { tsc_mode: "native".into(), ..XenHvmParams::default() };
         lab(gantry_hv::xen::hvm, params.into())
     }
 
-    gantry_hv::conformance_tests!(hvm; console reset pause);
+    gantry_hv::conformance_tests!(hvm, ignore = "needs a lab machine"; console reset pause);
 }
 
 mod lxc {
     use super::*;
 
     /// The guest reboots itself, which needs sys_boot.
-    fn lxc() -> Option<Lab> {
+    fn lxc() -> Lab {
         let params = LxcParams { drop_capabilities: "sys_admin".into(), ..LxcParams::default() };
         lab(gantry_hv::container::lxc, params.into())
     }
 
-    gantry_hv::conformance_tests!(lxc; console reset balloon);
+    gantry_hv::conformance_tests!(lxc, ignore = "needs a lab machine"; console reset balloon);
 }
 
 mod chroot {
     use super::*;
 
-    fn chroot() -> Option<Lab> {
+    fn chroot() -> Lab {
         lab(gantry_hv::container::chroot, ChrootParams::default().into())
     }
 
-    gantry_hv::conformance_tests!(chroot; balloon);
-    gantry_hv::conformance_cases!(chroot; a_lost_reset_is_resolved);
+    gantry_hv::conformance_tests!(chroot, ignore = "needs a lab machine"; balloon);
+    gantry_hv::conformance_cases! { [chroot, ignore = "needs a lab machine"]; conformance:
+        a_lost_reset_is_resolved
+    }
 }

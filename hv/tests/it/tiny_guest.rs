@@ -10,14 +10,8 @@ fn it_is_a_boot_sector() {
 }
 
 #[tokio::test]
+#[ignore = "needs binutils for x86"]
 async fn the_images_equal_their_sources() {
-    if let Some(missing) = ["/usr/bin/as", "/usr/bin/ld"]
-        .iter()
-        .find(|program| !gantry_host::may_execute(program.as_ref()))
-    {
-        eprintln!("SKIPPED: {missing} is not installed (package binutils)");
-        return;
-    }
     let dir = tempfile::tempdir().expect("tempdir");
     let built = dir.path().join("built.img");
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/guest/build.sh");

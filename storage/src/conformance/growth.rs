@@ -11,8 +11,8 @@ use crate::error::StorageError;
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
 macro_rules! growth_tests {
-    ($bench:expr) => {
-        $crate::conformance_cases! { $bench; conformance::growth:
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::growth:
             a_grown_disk_keeps_its_content_and_the_rest_is_as_reported
             a_disk_never_shrinks
             a_growth_without_room_leaves_the_disk_as_it_was

@@ -11,8 +11,8 @@ use crate::kept::KeptSnapshots;
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
 macro_rules! kept_snapshot_tests {
-    ($bench:expr) => {
-        $crate::conformance_cases! { $bench; conformance::kept:
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::kept:
             a_disk_goes_back_and_forth_between_its_snapshots
             a_reverted_disk_keeps_its_size
             a_discarded_snapshot_is_missing_and_its_disk_stays

@@ -22,11 +22,11 @@ use crate::error::StorageError;
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Makes one test per case: `mirror_tests!(pair)` where `pair()` gives `Some` [`Pair`].
+/// Makes one test per case: `mirror_tests!(pair)` where `pair()` returns a [`Pair`].
 #[macro_export]
 macro_rules! mirror_tests {
-    ($pair:expr) => {
-        $crate::conformance_cases! { $pair; conformance::mirror:
+    ($pair:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$pair $(, ignore = $reason)?]; conformance::mirror:
             a_replica_is_primary_while_it_is_attached
             two_replicas_are_in_use_only_while_both_are_shared
             an_outdated_replica_is_not_used_until_it_has_caught_up

@@ -11,8 +11,8 @@ use crate::error::StorageError;
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
 macro_rules! rename_tests {
-    ($bench:expr) => {
-        $crate::conformance_cases! { $bench; conformance::rename:
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::rename:
             a_renamed_disk_keeps_its_content
             a_name_that_is_taken_is_refused
             a_lost_renaming_is_resolved

@@ -11,8 +11,8 @@ use crate::error::StorageError;
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
 macro_rules! snapshot_tests {
-    ($bench:expr) => {
-        $crate::conformance_cases! { $bench; conformance::snapshot:
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::snapshot:
             a_snapshot_survives_overwriting_the_whole_disk
             a_repeated_snapshot_is_the_first_one
             removing_a_snapshot_leaves_its_disk

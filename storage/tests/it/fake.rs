@@ -24,26 +24,26 @@ struct FakeBench {
 }
 
 impl FakeBench {
-    fn in_memory() -> Option<Self> {
+    fn in_memory() -> Self {
         Self::over(false, false)
     }
 
     /// Of replicas, without the others.
-    fn mirrored() -> Option<Self> {
+    fn mirrored() -> Self {
         Self::over(false, true)
     }
 
-    fn in_directory() -> Option<Self> {
+    fn in_directory() -> Self {
         Self::over(true, false)
     }
 
-    fn over(in_directory: bool, mirrored: bool) -> Option<Self> {
+    fn over(in_directory: bool, mirrored: bool) -> Self {
         let dir = tempfile::tempdir().expect("tempdir");
         let world = FakeStore::in_memory();
         let storage = Arc::new(FakeStorage::new(&world, "node1"));
         let mut bench = Self { dir, in_directory, mirrored, world, storage, n_files: 0 };
         bench.restart();
-        Some(bench)
+        bench
     }
 
     fn on(&self, node: &str) -> FakeStorage {
@@ -148,7 +148,7 @@ mod in_a_directory {
 
 #[tokio::test]
 async fn the_same_disk_on_two_nodes_is_a_violation() {
-    let mut bench = FakeBench::in_memory().expect("always");
+    let mut bench = FakeBench::in_memory();
     let disk = bench.disk(MiB(1));
     bench.on("node1").create(&new_disk(&disk)).await.expect("made");
     bench.on("node1").create(&new_disk(&disk)).await.expect("is there");
@@ -161,7 +161,7 @@ async fn the_same_disk_on_two_nodes_is_a_violation() {
 
 #[tokio::test]
 async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
-    let mut bench = FakeBench::in_memory().expect("always");
+    let mut bench = FakeBench::in_memory();
     let disk = bench.disk(MiB(1));
     let image = bench.image(&bootable(1, 512));
     let storage = bench.storage();
@@ -174,7 +174,7 @@ async fn removing_or_overwriting_a_disk_in_use_is_a_violation() {
 
 #[tokio::test]
 async fn injected_failures_leave_no_disk() {
-    let mut bench = FakeBench::in_memory().expect("always");
+    let mut bench = FakeBench::in_memory();
     for effect in [FakeStoreEffect::Reserve, FakeStoreEffect::Create] {
         let disk = bench.disk(MiB(1));
         bench.world.injector().fail_next(effect, 1);
@@ -188,7 +188,7 @@ async fn injected_failures_leave_no_disk() {
 
 #[tokio::test]
 async fn an_agent_that_dies_after_the_effect_finds_it_done() {
-    let mut bench = FakeBench::in_memory().expect("always");
+    let mut bench = FakeBench::in_memory();
     let disk = bench.disk(MiB(1));
     bench.die_at(FakeStoreEffect::Create, CrashPoint::AfterEffect);
     let whole = async {
@@ -209,7 +209,7 @@ async fn an_agent_that_dies_after_the_effect_finds_it_done() {
 
 #[tokio::test]
 async fn diskless_refuses_every_disk() {
-    let mut bench = FakeBench::in_memory().expect("always");
+    let mut bench = FakeBench::in_memory();
     let disk = bench.disk(MiB(1));
     let error = DisklessStorage.create(&new_disk(&disk)).await.expect_err("one too many");
     assert_eq!(

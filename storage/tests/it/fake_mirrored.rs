@@ -185,4 +185,4 @@ impl suite::Pair for Pair {
     }
 }
 
-gantry_storage::mirror_tests!(|| Some(Pair::without_disk()));
+gantry_storage::mirror_tests!(Pair::without_disk);

@@ -26,12 +26,12 @@ struct FileBench {
 impl FileBench {
     /// On a file system in memory where there is one: there a disk larger than all of it is refused
     /// without first filling it, so that being full can be tested for real and quickly.
-    fn over(blocking: Arc<dyn Blocking>, shared: bool) -> Option<Self> {
+    fn over(blocking: Arc<dyn Blocking>, shared: bool) -> Self {
         let shm = Path::new("/dev/shm");
         let place = if shm.is_dir() { shm.to_owned() } else { std::env::temp_dir() };
         let dir = tempfile::tempdir_in(place).expect("tempdir");
         let storage = Self::open(dir.path().join("disks"), Arc::clone(&blocking), shared);
-        Some(Self { dir, blocking, storage, n_files: 0, shared })
+        Self { dir, blocking, storage, n_files: 0, shared }
     }
 
     fn open(directory: PathBuf, blocking: Arc<dyn Blocking>, shared: bool) -> Arc<dyn Storage> {
@@ -42,15 +42,15 @@ impl FileBench {
         Arc::new(opened.expect("absolute"))
     }
 
-    fn on_shared() -> Option<Self> {
+    fn on_shared() -> Self {
         Self::over(Arc::new(Inline), true)
     }
 
-    fn pool() -> Option<Self> {
+    fn pool() -> Self {
         Self::over(Arc::new(Pool), false)
     }
 
-    fn inline() -> Option<Self> {
+    fn inline() -> Self {
         Self::over(Arc::new(Inline), false)
     }
 
@@ -143,7 +143,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn the_space_of_a_disk_is_reserved_at_its_creation() {
     use std::os::unix::fs::MetadataExt;
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let disk = bench.disk(MiB(4));
     bench.storage().create(&new_disk(&disk)).await.expect("has room");
     let blocks = std::fs::metadata(FileBench::path_of(&disk)).expect("is there").blocks();
@@ -152,7 +152,7 @@ async fn the_space_of_a_disk_is_reserved_at_its_creation() {
 
 #[tokio::test]
 async fn the_directory_of_an_instance_goes_with_its_last_disk() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let disk = bench.disk(MiB(1));
     let storage = bench.storage();
     storage.create(&new_disk(&disk)).await.expect("has room");
@@ -163,7 +163,7 @@ async fn the_directory_of_an_instance_goes_with_its_last_disk() {
 
 #[tokio::test]
 async fn without_room_no_file_is_left_under_any_name() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let disk = bench.too_large();
     bench.storage().create(&new_disk(&disk)).await.expect_err("no room");
     let parent = FileBench::path_of(&disk).parent().expect("has one").to_owned();
@@ -172,7 +172,7 @@ async fn without_room_no_file_is_left_under_any_name() {
 
 #[tokio::test]
 async fn a_size_beyond_all_files_is_no_room() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let disk = bench.disk(MiB(u64::MAX));
     let error = bench.storage().create(&new_disk(&disk)).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
@@ -180,7 +180,7 @@ async fn a_size_beyond_all_files_is_no_room() {
 
 #[tokio::test]
 async fn paths_outside_the_directory_are_refused_and_named() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let outside = bench.dir.path().join("outside.raw");
     std::fs::write(&outside, b"not ours").expect("writes");
     let inside = bench.directory();
@@ -210,7 +210,7 @@ async fn paths_outside_the_directory_are_refused_and_named() {
 
 #[tokio::test]
 async fn symbolic_links_do_not_lead_outside() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let outside = bench.dir.path().join("outside");
     std::fs::create_dir_all(bench.directory()).expect("made");
     std::fs::create_dir(&outside).expect("made");
@@ -229,7 +229,7 @@ async fn symbolic_links_do_not_lead_outside() {
 
 #[tokio::test]
 async fn a_directory_in_place_of_a_disk_or_image_is_refused() {
-    let mut bench = FileBench::pool().expect("always");
+    let mut bench = FileBench::pool();
     let disk = bench.disk(MiB(1));
     let storage = bench.storage();
     storage.create(&new_disk(&disk)).await.expect("has room");
@@ -254,7 +254,7 @@ fn a_relative_directory_is_refused() {
 // covers: S33
 #[tokio::test]
 async fn a_disk_is_made_only_where_the_node_allows_it() {
-    let mut bench = FileBench::inline().expect("a bench");
+    let mut bench = FileBench::inline();
     let list = bench.dir.path().join("file-storage-paths");
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
     let storage = FileStorage::new(bench.directory(), blocking)
@@ -272,7 +272,7 @@ async fn a_disk_is_made_only_where_the_node_allows_it() {
 
 #[tokio::test]
 async fn a_disk_of_the_other_kind_of_file_is_not_touched() {
-    let mut bench = FileBench::on_shared().expect("a bench");
+    let mut bench = FileBench::on_shared();
     let disk = bench.disk(MiB(1));
     let blocking: Arc<dyn Blocking> = Arc::new(Inline);
     let own = FileStorage::new(bench.directory(), blocking).expect("absolute");
@@ -283,7 +283,7 @@ async fn a_disk_of_the_other_kind_of_file_is_not_touched() {
 // covers: D5
 #[tokio::test]
 async fn nodes_that_share_a_directory_have_the_same_disks() {
-    let mut bench = FileBench::on_shared().expect("a bench");
+    let mut bench = FileBench::on_shared();
     let disk = bench.disk(MiB(1));
     let sector = [&[7; 510][..], &[0x55, 0xaa]].concat();
     let image = bench.image(&sector);

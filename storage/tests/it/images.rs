@@ -1,7 +1,7 @@
 //! Images of every format, made by the programs that people make them with.
 
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use gantry_host::{Command, CommandRunner, ImagePaths, Pool, RealRunner};
@@ -20,16 +20,6 @@ struct Bench {
     dir: tempfile::TempDir,
     storage: FileStorage,
     disk: Volume,
-}
-
-/// Says so if this machine lacks the program.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-fn has(program: &str) -> bool {
-    let exists = Path::new(program).exists();
-    if !exists {
-        eprintln!("skipped: there is no {program}");
-    }
-    exists
 }
 
 impl Bench {
@@ -104,10 +94,8 @@ impl Bench {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn images_of_other_hypervisors_are_converted() {
-    if !has(QEMU_IMG) {
-        return;
-    }
     let bench = Bench::with_disk(MiB(9)).await;
     let raw = bench.raw(8 * MIB);
     for (options, format) in [
@@ -125,6 +113,7 @@ async fn images_of_other_hypervisors_are_converted() {
 }
 
 #[tokio::test]
+#[ignore = "needs xz and zstd"]
 async fn compressed_images_are_unpacked() {
     let bench = Bench::with_disk(MiB(9)).await;
     let raw = bench.raw(8 * MIB);
@@ -133,18 +122,14 @@ async fn compressed_images_are_unpacked() {
         ("/usr/bin/xz", ImageFormat::Xz),
         ("/usr/bin/zstd", ImageFormat::Zstd),
     ] {
-        if has(program) {
-            std::fs::write(bench.path("packed"), bench.run(program, "-c raw").await).expect("kept");
-            bench.check(&raw, format).await;
-        }
+        std::fs::write(bench.path("packed"), bench.run(program, "-c raw").await).expect("kept");
+        bench.check(&raw, format).await;
     }
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn a_converted_disk_keeps_its_space() {
-    if !has(QEMU_IMG) {
-        return;
-    }
     let bench = Bench::with_disk(MiB(8)).await;
     bench.raw(8 * MIB);
     bench.run(QEMU_IMG, "convert -f raw -O qcow2 raw packed").await;
@@ -154,10 +139,8 @@ async fn a_converted_disk_keeps_its_space() {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn images_that_refer_to_other_files_write_nothing() {
-    if !has(QEMU_IMG) {
-        return;
-    }
     let bench = Bench::with_disk(MiB(8)).await;
     bench.raw(8 * MIB);
     for arguments in [
@@ -175,10 +158,8 @@ async fn images_that_refer_to_other_files_write_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn an_image_whose_virtual_size_is_too_large_writes_nothing() {
-    if !has(QEMU_IMG) {
-        return;
-    }
     let bench = Bench::with_disk(MiB(8)).await;
     bench.run(QEMU_IMG, "create -f qcow2 large 9M").await;
     let error = bench.write("large").await.expect_err("too large");
@@ -199,19 +180,18 @@ async fn more_data_than_the_disk_has_is_an_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn a_damaged_image_is_an_error_that_names_it() {
     let bench = Bench::with_disk(MiB(8)).await;
     bench.raw(8 * MIB);
-    let mut makers = vec![("/usr/bin/gzip", "-k raw", "raw.gz")];
-    if has(QEMU_IMG) {
-        makers.extend([
-            (QEMU_IMG, "convert -f raw -O qcow2 raw raw.qcow2", "raw.qcow2"),
-            (QEMU_IMG, "convert -f raw -O vdi raw raw.vdi", "raw.vdi"),
-            (QEMU_IMG, "convert -f raw -O vhdx raw raw.vhdx", "raw.vhdx"),
-            (QEMU_IMG, "convert -f raw -O vmdk raw raw.vmdk", "raw.vmdk"),
-            (QEMU_IMG, "convert -f raw -O vmdk -o subformat=streamOptimized raw s.vmdk", "s.vmdk"),
-        ]);
-    }
+    let makers = [
+        ("/usr/bin/gzip", "-k raw", "raw.gz"),
+        (QEMU_IMG, "convert -f raw -O qcow2 raw raw.qcow2", "raw.qcow2"),
+        (QEMU_IMG, "convert -f raw -O vdi raw raw.vdi", "raw.vdi"),
+        (QEMU_IMG, "convert -f raw -O vhdx raw raw.vhdx", "raw.vhdx"),
+        (QEMU_IMG, "convert -f raw -O vmdk raw raw.vmdk", "raw.vmdk"),
+        (QEMU_IMG, "convert -f raw -O vmdk -o subformat=streamOptimized raw s.vmdk", "s.vmdk"),
+    ];
     for (program, arguments, name) in makers {
         bench.run(program, arguments).await;
         let whole = std::fs::read(bench.path(name)).expect("reads");

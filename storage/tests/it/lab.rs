@@ -37,13 +37,9 @@ struct LabBench {
 }
 
 impl LabBench {
-    #[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-    fn new(template: DiskTemplate) -> Option<Self> {
-        let Ok(group) = std::env::var("GANTRY_TEST_VG") else {
-            eprintln!("skipped: GANTRY_TEST_VG names no volume group");
-            return None;
-        };
-        Some(Self { template, dir: tempfile::tempdir().expect("tempdir"), group, n_files: 0 })
+    fn new(template: DiskTemplate) -> Self {
+        let group = std::env::var("GANTRY_TEST_VG").expect("the lab sets GANTRY_TEST_VG");
+        Self { template, dir: tempfile::tempdir().expect("tempdir"), group, n_files: 0 }
     }
 
     fn locate(&self, uuid: Uuid) -> DiskLocation {
@@ -151,8 +147,11 @@ macro_rules! suites {
     ($($module:ident: $template:ident $($more:ident)*;)*) => {
         $(mod $module {
             use super::*;
-            gantry_storage::conformance_tests!(|| LabBench::new(DiskTemplate::$template));
-            $(gantry_storage::$more!(|| LabBench::new(DiskTemplate::$template));)*
+            fn bench() -> LabBench {
+                LabBench::new(DiskTemplate::$template)
+            }
+            gantry_storage::conformance_tests!(bench, ignore = "needs a lab machine");
+            $(gantry_storage::$more!(bench, ignore = "needs a lab machine");)*
         })*
     };
 }
@@ -179,14 +178,14 @@ mod pair {
 
     struct Machines(LabBench, Volume);
 
-    fn machines() -> Option<Machines> {
-        let mut bench = LabBench::new(DiskTemplate::Drbd)?;
+    fn machines() -> Machines {
+        let mut bench = LabBench::new(DiskTemplate::Drbd);
         let mut disk = bench.disk(MiB(8));
         let link = disk.location.link_mut().expect("is DRBD");
         link.addresses = ENDS.map(Into::into);
         // By default it takes ten seconds to notice a cut link, and as long to try again.
         link.parameters.insert("net-custom".into(), "--ping-int=2 --connect-int=2".into());
-        Some(Machines(bench, disk))
+        Machines(bench, disk)
     }
 
     async fn read<T: serde::de::DeserializeOwned>(stream: &mut TcpStream) -> T {
@@ -223,8 +222,9 @@ mod pair {
 
     /// It runs until it is killed.
     #[tokio::test]
+    #[ignore = "needs a lab machine"]
     async fn serves_the_peer() {
-        let Some(bench) = LabBench::new(DiskTemplate::Drbd) else { return };
+        let bench = LabBench::new(DiskTemplate::Drbd);
         let storage = bench.storage();
         let listener = TcpListener::bind(PEER).await.expect("listens");
         loop {
@@ -234,5 +234,5 @@ mod pair {
         }
     }
 
-    gantry_storage::mirror_tests!(machines);
+    gantry_storage::mirror_tests!(machines, ignore = "needs a lab machine");
 }

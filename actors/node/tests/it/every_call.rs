@@ -113,7 +113,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     calls
 }
 
-/// Snapshots need LVM, which `tests/lab/run` has.
+/// Snapshots need LVM, which the lab has.
 fn capture() -> gantry_model::node_calls::InstanceCapture {
     let (hypervisor, disks) = (HypervisorKind::Fake, Vec::new());
     gantry_model::node_calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }

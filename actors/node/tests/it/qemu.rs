@@ -89,6 +89,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 // covers: D57
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs QEMU"]
 async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() {
     let dir = StateDir(tempfile::Builder::new().prefix("gn").tempdir_in("/tmp").expect("made"));
     let (path, leader) = (dir.0.path(), Leader::default());
@@ -120,12 +121,10 @@ async fn a_disk_has_links_while_it_is_attached_and_the_machine_has_not_booted() 
 
 /// covers: H130 H131 H132
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs QEMU"]
 async fn a_real_guest_outlives_its_agent() {
     let program = KvmParams::default().kvm_path;
-    if !Path::new(&program).exists() {
-        eprintln!("SKIPPED: {program} is not installed (package qemu-system-x86)");
-        return;
-    }
+    assert!(Path::new(&program).exists(), "install the Debian package qemu-system-x86");
     let dir = tempfile::Builder::new().prefix("gn").tempdir_in("/tmp").expect("a directory");
     let dir = StateDir(dir);
     let path = dir.0.path();

@@ -1,5 +1,5 @@
-//! Exports and imports between real daemons. `tests/lab/run` has those from snapshots, and
-//! `tests/lab/exchange` those with a real Ganeti.
+//! Exports and imports between real daemons. The lab has those from snapshots, and
+//! `tests/lab/scripts/exchange` those with a real Ganeti.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::PathBuf;
@@ -266,6 +266,7 @@ fn an_instance_whose_copy_fails_runs_again() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn an_export_returns_from_an_ova() {
     let cluster = Cluster::of_one();
     let data = add(&cluster, "--no-install -B vcpus=3");

@@ -1,12 +1,11 @@
 //! A command that dies while it waits: its job does not care.
 
-use crate::rig::{Cluster, eventually, has_qemu};
+use crate::rig::{Cluster, eventually, require_qemu};
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_job_goes_on_without_the_command_that_asked_for_it() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of_one();
     let words = cluster.add_words(1, "web1.t", &["--print-jobid"]);
     let mut client = cluster.spawn(1, &words.iter().map(String::as_str).collect::<Vec<_>>());

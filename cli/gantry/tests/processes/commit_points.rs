@@ -8,7 +8,7 @@ use gantry_host::Pool;
 use gantry_hv::fake::FakeWorld;
 use gantry_storage::fake::FakeStore;
 
-use crate::rig::{Cluster, Finished, Launch, Program, eventually, has_qemu};
+use crate::rig::{Cluster, Finished, Launch, Program, eventually, require_qemu};
 
 /// Commits after which a test gives up: no command here has half as many.
 const COMMITS_MAX: u64 = 60;
@@ -186,9 +186,7 @@ fn removing_dies_after_every_commit() {
 
 /// With a real guest, where a second boot would be counted on its disk.
 fn a_real_guest_at(number: u64, moment: &str) {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = Cluster::made();
     cluster.start_as(1, &Launch::crash_at("commit", &format!("{number}:{moment}")));
     let words = cluster.add_words(1, NAME, &[]);
@@ -205,11 +203,13 @@ fn a_real_guest_at(number: u64, moment: &str) {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_real_guest_survives_a_death_before_the_third_commit() {
     a_real_guest_at(3, "before");
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_real_guest_survives_a_death_after_the_sixth_commit() {
     a_real_guest_at(6, "after");
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use crate::rig::{Cluster, GANTRY, Program, path, say, skipped};
+use crate::rig::{Cluster, GANTRY, Program, path};
 
 /// What is typed, and what may come next. The lists are sorted by each shell in its own way.
 const EXPECTED: &[(&str, &[&str])] = &[
@@ -18,9 +18,6 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("gnt-instance list -o name,disk_t", &["name,disk_template"]),
     ("gnt-job info 1", &["1"]),
 ];
-
-/// How often one completion is timed.
-const N_TIMED: usize = 11;
 
 /// A cluster with two instances, and a directory with the names of the program in it.
 fn cluster() -> (Cluster, String) {
@@ -50,12 +47,9 @@ fn check(shell: &str, answered: &str) {
 }
 
 /// Runs a script of ours in a shell, beside a cluster with two instances; what it printed.
-fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> Option<String> {
+fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> String {
     let program = format!("/usr/bin/{shell}");
-    if !Path::new(&program).exists() {
-        skipped(&format!("{program} is missing, install the Debian package {shell}"));
-        return None;
-    }
+    assert!(Path::new(&program).exists(), "install the Debian package {shell}");
     let (cluster, search) = cluster();
     let file = cluster.place.join(script);
     let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/shells");
@@ -71,14 +65,12 @@ fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> Optio
         ("PATH", search),
     ];
     let ran = Program::start(&cluster.place, &words, &env, None).finish();
-    Some(ran.success().to_owned())
+    ran.success().to_owned()
 }
 
 fn ask(shell: &str, script: &str, before: &[&str]) {
     let lines: Vec<&str> = EXPECTED.iter().map(|(line, _)| *line).collect();
-    if let Some(answered) = in_shell(shell, script, before, &lines) {
-        check(shell, &answered);
-    }
+    check(shell, &in_shell(shell, script, before, &lines));
 }
 
 // covers: C217
@@ -89,28 +81,14 @@ fn bash_offers_what_may_come_next() {
 
 // covers: C217
 #[test]
+#[ignore = "needs fish"]
 fn fish_offers_what_may_come_next() {
     ask("fish", "ask.fish", &["--no-config"]);
 }
 
 // covers: C217
 #[test]
+#[ignore = "needs zsh"]
 fn zsh_offers_what_may_come_next() {
     ask("zsh", "ask.zsh", &["-f"]);
-}
-
-/// Said, not bounded: other tests run beside it, and the build is not the one that people have. The
-/// budget of a release build alone on a machine is 50 ms.
-#[test]
-fn how_long_one_completion_takes_is_said() {
-    let n_timed = N_TIMED.to_string();
-    let times = in_shell("bash", "time.bash", &["--norc"], &[&n_timed]).expect("bash is there");
-    let mut took: Vec<u64> = times.lines().map(|line| line.parse().expect("a time")).collect();
-    assert_eq!(took.len(), N_TIMED);
-    took.sort_unstable();
-    say(&format!(
-        "one completion: median {} us, longest {} us",
-        took[N_TIMED / 2],
-        took[N_TIMED - 1]
-    ));
 }

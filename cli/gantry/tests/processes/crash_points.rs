@@ -1,7 +1,7 @@
 //! A daemon, leader and node in one, dies at every point of every node call of an instance's life
 //! and is started again. The command that waited goes on waiting and hears the end of its job.
 
-use crate::rig::{Cluster, Launch, eventually, has_qemu};
+use crate::rig::{Cluster, Launch, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -38,9 +38,7 @@ fn assert_runs_once(cluster: &Cluster) {
 }
 
 fn create(call: &str, at: &str) {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = Cluster::made();
     cluster.start_as(1, &Launch::crash_at(call, at));
     let words = cluster.add_words(1, NAME, &[]);
@@ -49,9 +47,7 @@ fn create(call: &str, at: &str) {
 }
 
 fn startup(call: &str, at: &str) {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = Cluster::made();
     cluster.start_as(1, &Launch::crash_at(call, at));
     cluster.add(NAME, &["--no-start"]).success();
@@ -60,9 +56,7 @@ fn startup(call: &str, at: &str) {
 }
 
 fn remove(call: &str, at: &str) {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = Cluster::made();
     cluster.start_as(1, &Launch::crash_at(call, at));
     cluster.add(NAME, &[]).success();
@@ -73,9 +67,7 @@ fn remove(call: &str, at: &str) {
 
 // covers: I21
 fn grow(call: &str, at: &str) {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = Cluster::made();
     cluster.start_as(1, &Launch::crash_at(call, at));
     cluster.add(NAME, &[]).success();
@@ -90,12 +82,16 @@ macro_rules! at_every_point {
     ($scenario:ident: $($name:ident = $call:literal),* $(,)?) => {
         $(mod $name {
             #[test]
+            #[ignore = "needs QEMU"]
             fn before_intent() { super::super::$scenario($call, "before-intent"); }
             #[test]
+            #[ignore = "needs QEMU"]
             fn after_intent() { super::super::$scenario($call, "after-intent"); }
             #[test]
+            #[ignore = "needs QEMU"]
             fn after_effect() { super::super::$scenario($call, "after-effect"); }
             #[test]
+            #[ignore = "needs QEMU"]
             fn after_record() { super::super::$scenario($call, "after-record"); }
         })*
     };

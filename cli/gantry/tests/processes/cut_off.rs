@@ -32,8 +32,9 @@ fn submit(cluster: &Cluster, at: usize, end: &AtomicBool, n_told: &AtomicBool) -
 
 // covers: Q20 C14
 #[test]
+#[ignore = "needs iproute2 and root"]
 fn another_takes_over_and_the_old_leader_follows_when_its_interface_is_back() {
-    let Some(machines) = Machines::made(N_NODES) else { return };
+    let machines = Machines::made(N_NODES);
     let cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     let machines = cluster.machines.as_ref().expect("just made");
     let old = cluster.agreed_master([1, 2]);

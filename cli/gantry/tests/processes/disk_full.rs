@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use crate::rig::{Cluster, Launch, Program, eventually, is_root, path, skipped};
+use crate::rig::{Cluster, Launch, Program, eventually, is_root, path};
 
 /// How a daemon is started so that a limit on the size of its files is an error to it, as a full
 /// disk is, and not its death: the signal that comes with the error is ignored.
@@ -25,6 +25,7 @@ fn limit_files(cluster: &Cluster, pid: u32, bytes: &str) {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_disk_that_cannot_be_written_is_taken_back() {
     let mut cluster = Cluster::made();
     // Enough for the log, too little for the image.
@@ -38,12 +39,13 @@ fn a_disk_that_cannot_be_written_is_taken_back() {
 }
 
 #[test]
+#[ignore = "needs root or user namespaces"]
 fn a_file_system_without_space_refuses_and_keeps_nothing() {
     let mut cluster = Cluster::made();
     let disks = cluster.disks();
     std::fs::create_dir_all(&disks).expect("a place to mount on");
     let mount = format!("mount -t tmpfs -o size=12m tmpfs {}", disks.display());
-    let Some(launch) = mounted(&cluster, &mount) else { return };
+    let launch = mounted(&cluster, &mount);
     cluster.start_as(1, &launch);
     let fill = |name: &str| cluster.add_sized(name, "8M", &["--no-start"]);
     fill("web1.t").success();
@@ -59,13 +61,14 @@ fn a_file_system_without_space_refuses_and_keeps_nothing() {
 }
 
 #[test]
+#[ignore = "needs root or user namespaces"]
 fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
     let mut cluster = Cluster::made();
     let disks = cluster.disks();
     std::fs::create_dir_all(&disks).expect("a place to mount on");
     // Space enough for the check before, but files only for the top, a directory and one disk.
     let mount = format!("mount -t tmpfs -o size=64m,nr_inodes=3 tmpfs {}", disks.display());
-    let Some(launch) = mounted(&cluster, &mount) else { return };
+    let launch = mounted(&cluster, &mount);
     cluster.start_as(1, &launch);
     let add = |name: &str, disks: &[&str]| {
         let mut words = vec!["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file"];
@@ -86,9 +89,8 @@ fn a_file_system_that_is_full_in_the_middle_gets_back_what_was_made() {
     add("web2.t", &["0:size=4M"]).success();
 }
 
-/// A daemon with mounts of its own, made by this script; `None` where that is not possible, which
-/// is said aloud.
-fn mounted(cluster: &Cluster, script: &str) -> Option<Launch> {
+/// A daemon with mounts of its own, made by this script.
+fn mounted(cluster: &Cluster, script: &str) -> Launch {
     let script = format!("{script} && exec \"$@\"");
     // Whoever is not root is root in a user namespace of their own, if the system lets them.
     let own =
@@ -100,11 +102,8 @@ fn mounted(cluster: &Cluster, script: &str) -> Option<Launch> {
     let mut words: Vec<_> = through.iter().map(Into::into).collect();
     words.push("/bin/true".into());
     let tried = Program::start(&cluster.place, &words, &[], None).finish();
-    if tried.code() != Some(0) {
-        skipped(&format!("nothing can be mounted here: {tried}"));
-        return None;
-    }
-    Some(Launch { through, ..Launch::default() })
+    assert!(tried.is_success(), "nothing can be mounted here: {tried}");
+    Launch { through, ..Launch::default() }
 }
 
 fn copy(cluster: &Cluster, from: &Path, to: &Path) {
@@ -122,6 +121,7 @@ fn fill(file: &Path) {
 }
 
 #[test]
+#[ignore = "needs root or user namespaces"]
 fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
     let mut cluster = Cluster::made();
     let log = cluster.node(1).state_dir.join("log");
@@ -132,7 +132,7 @@ fn a_log_on_a_full_file_system_goes_on_with_its_reserve_and_loses_no_job() {
         "mount -t tmpfs -o size=12m tmpfs {log_text} && cp -a {}/. {log_text}/",
         aside.display()
     );
-    let Some(launch) = mounted(&cluster, &script) else { return };
+    let launch = mounted(&cluster, &script);
     cluster.start_as(1, &launch);
     cluster.gantry(&["debug", "delay", "0.01"]).success();
 

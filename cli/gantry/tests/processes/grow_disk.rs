@@ -1,7 +1,7 @@
 //! A disk of a running guest grows, from the command down to what the guest sees.
 
 use crate::console;
-use crate::rig::{Cluster, has_qemu};
+use crate::rig::{Cluster, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -30,10 +30,9 @@ fn disk_bytes(cluster: &Cluster) -> u64 {
 
 // covers: C80 I21 H162
 #[test]
+#[ignore = "needs QEMU"]
 fn a_running_guest_sees_the_new_size_of_its_disk() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = cluster_with_guest();
     let console = console::open(&cluster, 1, NAME, "");
     console::wait_says(&console, "SECTORS 8192\r");

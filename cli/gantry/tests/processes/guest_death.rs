@@ -1,9 +1,7 @@
 //! Guests that end by themselves, and guests that outlive their daemon.
 
-use gantry_host::find_by_arguments;
-
 use crate::console;
-use crate::rig::{Cluster, Launch, eventually, has_qemu, now_us, skipped};
+use crate::rig::{Cluster, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -17,10 +15,9 @@ fn cluster_with_guest() -> Cluster {
 
 // covers: S62 S176
 #[test]
+#[ignore = "needs QEMU"]
 fn a_killed_qemu_is_noticed_and_started_again() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = cluster_with_guest();
     let first = cluster.one_qemu(1);
     assert!(first.kill().expect("our guest"));
@@ -31,10 +28,9 @@ fn a_killed_qemu_is_noticed_and_started_again() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_powers_itself_off_is_down_by_its_user() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = cluster_with_guest();
     let console = console::open(&cluster, 1, NAME, "q");
     cluster.wait_status(NAME, "USER_down");
@@ -50,10 +46,9 @@ fn a_guest_that_powers_itself_off_is_down_by_its_user() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_goes_on_without_its_daemon() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = cluster_with_guest();
     let before = cluster.one_qemu(1);
     cluster.kill(1);
@@ -68,10 +63,9 @@ fn a_guest_goes_on_without_its_daemon() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_dies_while_its_daemon_is_dead_is_seen_afterwards() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let mut cluster = cluster_with_guest();
     let guest = cluster.one_qemu(1);
     cluster.kill(1);
@@ -79,33 +73,4 @@ fn a_guest_that_dies_while_its_daemon_is_dead_is_seen_afterwards() {
     cluster.start(1);
     cluster.wait_status(NAME, "running");
     assert_ne!(cluster.one_qemu(1), guest);
-}
-
-#[test]
-fn a_trial_guest_does_not_outlive_the_daemons() {
-    if !has_qemu() {
-        return;
-    }
-    let mut cluster = Cluster::made();
-    let serial = cluster.node(1).state_dir.join("run").join("kvm-probe").join("serial");
-    let wanted = format!("file:{}", serial.display());
-    let trials = || find_by_arguments(&["-serial", &wanted]).expect("/proc");
-    let mut daemon = cluster.launch(1, &Launch::default());
-    // Where there is no /dev/kvm nothing is tried, and where it works it is over very soon.
-    let deadline = now_us() + 5_000_000;
-    let orphan = loop {
-        if let Some(trial) = trials().pop() {
-            break trial;
-        }
-        if now_us() > deadline {
-            skipped("no trial guest was seen, /dev/kvm is missing or quick");
-            return;
-        }
-    };
-    daemon.kill();
-    cluster.start(1);
-    eventually("the trial guest of the dead daemon ends", || {
-        (!orphan.is_alive().expect("/proc")).then_some(())
-    });
-    eventually("the trial is over", || trials().is_empty().then_some(()));
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use crate::console;
-use crate::rig::{Cluster, eventually, has_qemu};
+use crate::rig::{Cluster, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -42,6 +42,7 @@ fn assert_refused_first(cluster: &Cluster) {
 
 // covers: I1
 #[test]
+#[ignore = "needs QEMU"]
 fn a_missing_qemu_is_said_with_the_package_that_has_it() {
     let cluster = Cluster::of_one();
     let refused = cluster.add(NAME, &["-H", &allowed(&cluster, "/nonexistent")]);
@@ -53,6 +54,7 @@ fn a_missing_qemu_is_said_with_the_package_that_has_it() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_qemu_that_does_not_run_at_all_is_quoted() {
     let cluster = Cluster::of_one();
     let qemu = false_qemu(&cluster, "echo 'no such luck' >&2; exit 1");
@@ -63,6 +65,7 @@ fn a_qemu_that_does_not_run_at_all_is_quoted() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_qemu_that_dies_at_the_start_of_a_guest_is_quoted() {
     let cluster = Cluster::of_one();
     let script = "case \"$1\" in --version) echo 'QEMU emulator version 7.2.0';; \
@@ -75,10 +78,9 @@ fn a_qemu_that_dies_at_the_start_of_a_guest_is_quoted() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_ignores_the_power_button_is_killed_and_that_is_said() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of_one();
     cluster.add(NAME, &[]).success();
     eventually("the guest is up", || (cluster.n_boots() == 1).then_some(()));
@@ -93,10 +95,9 @@ fn a_guest_that_ignores_the_power_button_is_killed_and_that_is_said() {
 
 // covers: C76 H53 H134
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_a_reset_would_end_runs_again_after_a_reboot() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of_one();
     cluster.add(NAME, &["-H", "kvm:reboot_behavior=exit"]).success();
     for (n_boots, kind) in [(1, "soft"), (2, "hard"), (3, "full")] {
@@ -108,6 +109,7 @@ fn a_guest_that_a_reset_would_end_runs_again_after_a_reboot() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_gets_no_file_that_the_node_does_not_allow() {
     let cluster = Cluster::of_one();
     let words = ["instance", "add", "-n", "node1.t", "--no-nics", "-t", "file", "-s", "4M"];

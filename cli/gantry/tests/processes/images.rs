@@ -24,6 +24,8 @@ struct Server(TcpListener);
 
 impl Server {
     fn new() -> Self {
+        // Otherwise the test would wait for a request for ever.
+        assert!(PathBuf::from("/usr/bin/curl").exists(), "install the Debian package curl");
         Self(TcpListener::bind("127.0.0.1:0").expect("binds"))
     }
 
@@ -70,6 +72,7 @@ fn write_at(path: &PathBuf, bytes: &[u8], offset: u64) {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
     let cluster = with_image(2);
     assert_eq!((listed(&cluster).as_str(), stored(&cluster, 2).len()), ("tiny:3:node1.t\n", 0));
@@ -83,6 +86,7 @@ fn an_image_is_stored_once_copied_on_demand_and_removed_everywhere() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn one_command_fetches_a_published_image_and_only_the_first_one_does() {
     let (cluster, mirror) = (Cluster::of(1), "--image-mirror");
     let (name, server) = ("debian-13-generic-amd64.qcow2", Server::new());
@@ -113,10 +117,9 @@ fn one_command_fetches_a_published_image_and_only_the_first_one_does() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_compressed_qcow2_image_is_converted() {
-    if !crate::rig::has_qemu() {
-        return;
-    }
+    crate::rig::require_qemu();
     let cluster = Cluster::of(1);
     let raw = cluster.place.join("tiny");
     std::fs::write(&raw, image()).expect("written");
@@ -132,6 +135,7 @@ fn a_compressed_qcow2_image_is_converted() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
     let (cluster, server, wrong) = (Cluster::of(1), Server::new(), "0".repeat(64));
     for (checksum, n_bytes, why) in
@@ -145,6 +149,7 @@ fn a_wrong_checksum_or_a_cut_download_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_slow_download_reports_its_progress_and_can_be_canceled() {
     let (cluster, server) = (Cluster::of(1), Server::new());
     let job = download(&cluster, &server, CHECKSUM);
@@ -160,6 +165,7 @@ fn a_slow_download_reports_its_progress_and_can_be_canceled() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
     let (cluster, server) = (Cluster::of(1), Server::new());
     let add = "instance add --submit --print-jobid -t file -s 4M -H fake --no-nics --image";
@@ -174,6 +180,7 @@ fn the_download_of_an_os_image_reports_its_progress_and_can_be_canceled() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_download_begins_again_after_the_death_of_its_daemon() {
     let (mut cluster, server) = (Cluster::of(1), Server::new());
     let job = download(&cluster, &server, CHECKSUM);
@@ -186,6 +193,7 @@ fn a_download_begins_again_after_the_death_of_its_daemon() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_damaged_copy_does_not_spread() {
     let cluster = with_image(3);
     run(&cluster, &format!("{ADD} -o image:tiny -n node2.t web1.t")).success();
@@ -209,6 +217,7 @@ fn a_template_is_copied_as_it_is_whatever_its_first_bytes_say() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_cloud_guest_is_exported_and_imported_without_its_image() {
     let cluster = with_image(1);
     run(&cluster, &format!("{ADD} -o image:tiny -O user=admin -n node1.t web1.t")).success();

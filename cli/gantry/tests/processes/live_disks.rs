@@ -2,7 +2,7 @@
 //! way. The guest (`hv/guest/writer.S`) checks every block before it overwrites it.
 
 use crate::console;
-use crate::rig::{Cluster, Finished, Launch, eventually, has_qemu};
+use crate::rig::{Cluster, Finished, Launch, eventually, require_qemu};
 
 const WRITER: &[u8] = include_bytes!("../../../../hv/guest/writer.img");
 
@@ -17,15 +17,16 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
 }
 
 /// It runs on node 2, from the first of two disks.
-fn with_writer() -> Option<Cluster> {
-    let cluster = has_qemu().then(|| Cluster::of(3))?;
+fn with_writer() -> Cluster {
+    require_qemu();
+    let cluster = Cluster::of(3);
     let image = std::path::Path::new(&cluster.image()).with_file_name("writer.img");
     std::fs::write(&image, WRITER).expect("the image");
     let add = "instance add -n node2.t --no-nics -t file --disk 0:size=4M --disk 1:size=8M";
     let guest = format!("-H kvm -B memory=32 --image {}", image.display());
     run(&cluster, &format!("{add} {guest} web1.t")).success();
     assert_writes(&cluster);
-    Some(cluster)
+    cluster
 }
 
 /// The numbers in the complete lines with this word.
@@ -71,8 +72,9 @@ fn crash(cluster: &mut Cluster, line: &str, (node, call, at): (usize, &str, &str
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
-    let Some(cluster) = with_writer() else { return };
+    let cluster = with_writer();
     let before = last_block(&cluster);
     assert!(run(&cluster, "instance snapshot web1.t").success().contains("snap1"));
     let after = last_block(&cluster);
@@ -91,8 +93,9 @@ fn a_snapshot_of_a_running_guest_has_the_blocks_of_one_moment() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_snapshot_whose_result_is_lost_is_taken_again() {
-    let Some(mut cluster) = with_writer() else { return };
+    let mut cluster = with_writer();
     crash(&mut cluster, "instance snapshot web1.t a", (2, "instance.snapshot", "after-effect"))
         .success();
     assert_eq!(cluster.disk_files().len(), 4);
@@ -103,8 +106,9 @@ fn a_snapshot_whose_result_is_lost_is_taken_again() {
 
 // covers: I14
 #[test]
+#[ignore = "needs QEMU"]
 fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_back() {
-    let Some(cluster) = with_writer() else { return };
+    let cluster = with_writer();
     let process = cluster.one_qemu(2);
     run(&cluster, CONVERT).success();
     assert_eq!((cluster.one_qemu(2), cluster.disk_files().len()), (process, 0));
@@ -120,8 +124,9 @@ fn a_running_guest_changes_its_template_and_can_then_grow_migrate_and_change_bac
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_conversion_continues_after_a_crash_of_the_daemon() {
-    let Some(mut cluster) = with_writer() else { return };
+    let mut cluster = with_writer();
     crash(&mut cluster, CONVERT, (2, "instance.copy-disks", "after-effect")).success();
     assert_eq!(listed(&cluster, "disk_template"), "sharedfile");
     assert_writes(&cluster);
@@ -129,8 +134,9 @@ fn a_conversion_continues_after_a_crash_of_the_daemon() {
 
 // covers: S95
 #[test]
+#[ignore = "needs QEMU"]
 fn a_running_guest_moves_with_its_disks_and_back() {
-    let Some(cluster) = with_writer() else { return };
+    let cluster = with_writer();
     for (node, line) in [(3, MOVE), (2, &MOVE.replace("node3", "node2"))] {
         run(&cluster, line).success();
         cluster.one_qemu(node);
@@ -141,7 +147,7 @@ fn a_running_guest_moves_with_its_disks_and_back() {
 
 /// The connection of the copy dies with either daemon.
 fn assert_move_is_taken_back(at: (usize, &str, &str)) {
-    let Some(mut cluster) = with_writer() else { return };
+    let mut cluster = with_writer();
     crash(&mut cluster, MOVE, at).failure(1);
     assert_eq!(listed(&cluster, "pnode"), "node2.t");
     assert_eq!((cluster.qemus(3).len(), cluster.disk_files().len()), (0, 2));
@@ -152,18 +158,21 @@ fn assert_move_is_taken_back(at: (usize, &str, &str)) {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_stays_if_its_copies_break_before_its_memory_is_sent() {
     assert_move_is_taken_back((2, "instance.migrate", "before-intent"));
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_stays_if_the_new_node_forgets_it() {
     assert_move_is_taken_back((3, "instance.accept", "after-record"));
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_belongs_to_the_new_node_continues_there_after_a_crash() {
-    let Some(mut cluster) = with_writer() else { return };
+    let mut cluster = with_writer();
     crash(&mut cluster, MOVE, (3, "instance.resume", "after-intent")).success();
     assert_eq!(listed(&cluster, "pnode"), "node3.t");
     assert_writes(&cluster);

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{Cluster, Launch, is_root, skipped};
+use crate::rig::{Cluster, Launch, is_root};
 
 /// Somebody with no rights: `nobody` and `nogroup` on Debian.
 const NOBODY: u32 = 65_534;
@@ -37,10 +37,9 @@ fn the_daemons_own_user_needs_no_certificate() {
 
 // covers: C210
 #[test]
+#[ignore = "needs root"]
 fn a_member_of_the_readers_group_looks_and_changes_nothing() {
-    if !is_root() {
-        return skipped("only root can run commands as somebody else");
-    }
+    assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
     cluster.start_as(1, &groups("gantry-no-such-group", "nogroup"));
@@ -54,10 +53,9 @@ fn a_member_of_the_readers_group_looks_and_changes_nothing() {
 
 // covers: C210
 #[test]
+#[ignore = "needs root"]
 fn a_member_of_the_admins_group_may_do_everything() {
-    if !is_root() {
-        return skipped("only root can run commands as somebody else");
-    }
+    assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
     cluster.start_as(1, &groups("nogroup", "gantry-no-such-group"));
@@ -66,10 +64,9 @@ fn a_member_of_the_admins_group_may_do_everything() {
 
 // covers: C210 C213
 #[test]
+#[ignore = "needs root"]
 fn others_are_told_what_they_lack() {
-    if !is_root() {
-        return skipped("only root can run commands as somebody else");
-    }
+    assert!(is_root(), "only root can run commands as somebody else");
     let mut cluster = Cluster::made();
     open_place(&cluster);
     cluster.start_as(1, &groups("root", "gantry-no-such-group"));

@@ -84,6 +84,7 @@ fn a_command_runs_once_although_its_client_and_its_daemon_are_killed() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn two_clients_at_once_run_the_command_once() {
     let cluster = Cluster::of(2);
     let (log, go) = (cluster.place.join("log"), cluster.place.join("go"));

@@ -36,8 +36,9 @@ fn wait_for_another(cluster: &Cluster, former: usize) -> usize {
 
 // covers: S5 P63 P81 C265 C26 C29 C30
 #[test]
+#[ignore = "needs iproute2 and root"]
 fn the_address_is_where_the_master_is_and_nowhere_else() {
-    let Some(machines) = Machines::made(N_NODES) else { return };
+    let machines = Machines::made(N_NODES);
     let mut cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     assert_eq!(holders(&cluster), [0; 0]);
     cluster.gantry(&["cluster", "modify", "--master-ip", MASTER_IP]).success();

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::rig::{Cluster, Finished, eventually, has_qemu, path};
+use crate::rig::{Cluster, Finished, eventually, path, require_qemu};
 
 /// The old cluster has three voters, `east1.t` to `east3.t`, and the plain node `east4.t`.
 struct Two {
@@ -49,10 +49,9 @@ fn add(cluster: &Cluster, options: &str) {
 
 // covers: C258
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_boots_from_its_disk_in_the_new_cluster() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let two = Two::new();
     let words = two.old.add_words(4, "real.t", &[]);
     two.old.gantry(&words.iter().map(String::as_str).collect::<Vec<_>>()).success();
@@ -82,6 +81,7 @@ fn conflicts_are_listed_before_anything_changes() {
 
 /// The last node is moved when the old cluster has long lost its majority.
 #[test]
+#[ignore = "needs QEMU"]
 fn a_merge_continues_after_a_node_was_down() {
     let mut two = Two::new();
     add(&two.old, "-n east3.t web1.t");

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use crate::console;
-use crate::rig::{Cluster, Finished, eventually, has_qemu};
+use crate::rig::{Cluster, Finished, eventually, require_qemu};
 
 const NAME: &str = "web1.t";
 
@@ -59,10 +59,9 @@ fn assert_runs_on(cluster: &Cluster, node: usize, other: usize) {
 
 // covers: I17
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     let moved = migrate(&cluster, "node3.t");
     assert!(moved.success().contains("* memory transfer complete"), "{moved}");
@@ -80,10 +79,9 @@ fn a_guest_moves_between_nodes_that_know_only_the_master_and_back() {
 
 // covers: I17
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|cluster| format!("kvm:kvm_path={}", forgetful_qemu(cluster)));
     let refused = migrate(&cluster, "node3.t");
     assert!(refused.failure(1).contains("did not arrive"), "{refused}");
@@ -94,10 +92,9 @@ fn a_guest_that_its_new_node_cannot_use_continues_on_the_old_one() {
 
 // covers: I17
 #[test]
+#[ignore = "needs QEMU"]
 fn a_migration_ends_with_its_job_and_the_guest_stays() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     // Memory that is not empty takes longer at 1 MiB per second than anybody needs to cancel.
     let cluster = with_guest(|cluster| {
         let path = cluster.place.join("memory");
@@ -120,10 +117,9 @@ fn a_migration_ends_with_its_job_and_the_guest_stays() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn the_console_follows_a_guest_that_has_left_the_node_of_the_command() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     migrate(&cluster, "node1.t").success();
     migrate(&cluster, "node3.t").success();
@@ -133,10 +129,9 @@ fn the_console_follows_a_guest_that_has_left_the_node_of_the_command() {
 
 // covers: C107 Q9
 #[test]
+#[ignore = "needs QEMU"]
 fn an_evacuation_waits_for_the_migrations_that_it_submits() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     cluster.gantry(&["node", "modify", "--vm-capable", "no", "node1.t"]).success();
     let moved = cluster.gantry(&["node", "evacuate", "-f", "node2.t"]);
@@ -146,10 +141,9 @@ fn an_evacuation_waits_for_the_migrations_that_it_submits() {
 
 // covers: Z24
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_whose_disks_have_come_and_gone_moves_with_them() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     for change in ["add:size=2M", "add:size=2M", "1:remove"] {
         let changed = cluster.gantry(&["instance", "modify", "--disk", change, NAME]);
@@ -165,10 +159,9 @@ fn a_guest_whose_disks_have_come_and_gone_moves_with_them() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     cluster.gantry(&["node", "modify", "--drained", "yes", "node3.t"]).success();
     let left = cluster.gantry(&["node", "maintain", "-f", "node2.t"]);
@@ -179,10 +172,9 @@ fn a_guest_leaves_its_node_for_a_maintenance_and_comes_back() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_start_without_the_master_has_the_disks_that_were_plugged() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = with_guest(|_| "kvm".to_owned());
     for change in ["add:size=2M", "add:size=2M", "1:remove"] {
         cluster.gantry(&["instance", "modify", "--disk", change, NAME]).success();
@@ -194,10 +186,9 @@ fn a_start_without_the_master_has_the_disks_that_were_plugged() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_cloud_guest_takes_its_seed_along_also_after_its_parameters_have_changed() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of(2);
     cluster.gantry(&["image", "add", &cluster.image()]).success();
     let add =

@@ -1,6 +1,6 @@
 //! Groups, networks, changes of instances and the queue, through the commands and real daemons.
 
-use crate::rig::{Cluster, Finished, has_qemu};
+use crate::rig::{Cluster, Finished, require_qemu};
 
 /// Runs a command line whose words contain no spaces.
 fn run(cluster: &Cluster, line: &str) -> Finished {
@@ -39,10 +39,9 @@ fn an_instance_keeps_its_address_and_gets_the_link_of_its_new_group() {
 
 // covers: C71 C73
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_boots_from_its_disk_after_it_was_changed_and_renamed() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of_one();
     cluster.add("web1.t", &[]).success();
     let changed = run(&cluster, "instance modify -B memory=48 --disk add:size=8M web1");

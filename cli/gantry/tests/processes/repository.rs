@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt as _;
 
 use crate::backup::{content, disk_of, run};
 use crate::console;
-use crate::rig::{Cluster, Launch, eventually, has_qemu, path};
+use crate::rig::{Cluster, Launch, eventually, path, require_qemu};
 
 fn add_repository(cluster: &Cluster, name: &str, place: &std::path::Path) {
     let key = place.with_extension("key");
@@ -154,10 +154,9 @@ fn a_backup_is_made_once_if_the_daemon_dies_before_it_has_recorded_that() {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn of_a_running_guest_only_the_changes_are_read() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of_one();
     add_repository(&cluster, "main", &cluster.place.join("main"));
     cluster.add("web1.t", &["--no-nics"]).success();

@@ -1,14 +1,13 @@
 //! Any node answers questions about any other, and the master's commands act on all.
 
 use crate::console;
-use crate::rig::{Cluster, has_qemu};
+use crate::rig::{Cluster, require_qemu};
 
 // covers: C60 C62 C70
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_is_reached_through_whichever_node_is_asked() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of(3);
     let words = cluster.add_words(2, "web1.t", &[]);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::rig::{Cluster, Machines, eventually, has_qemu, now_us, say};
+use crate::rig::{Cluster, Machines, eventually, now_us, require_qemu, say};
 
 const N_NODES: usize = 5;
 
@@ -98,8 +98,10 @@ fn take_over(cluster: &mut Cluster, trouble: Trouble) -> (Duration, BTreeSet<u64
 
 // covers: Q20 C14
 #[test]
+#[ignore = "needs QEMU, iproute2 and root"]
 fn no_takeover_loses_a_job_or_touches_a_guest() {
-    let Some(machines) = Machines::made(N_NODES).filter(|_| has_qemu()) else { return };
+    require_qemu();
+    let machines = Machines::made(N_NODES);
     let n_each = std::env::var("GANTRY_TAKEOVERS").map_or(1, |n| n.parse().expect("a number"));
     let mut cluster = Cluster::of_voters_on(Some(machines), N_NODES);
     for node in HOMES {

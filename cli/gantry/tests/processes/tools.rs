@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::rig::{Cluster, Finished, Program, eventually, has_qemu, path};
+use crate::rig::{Cluster, Finished, Program, eventually, path, require_qemu};
 
 const SMALL: &str = "--mem-size 32 --vcpu-count 1 --disk-size 4M --disk-growth 4M --no-nics";
 
@@ -26,10 +26,9 @@ fn skipped(burnt: &str) -> Vec<&str> {
 
 // covers: C250 S243 S244
 #[test]
+#[ignore = "needs QEMU"]
 fn burnin_takes_a_real_guest_through_all_phases_and_leaves_nothing() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = Cluster::of(2);
     let options = format!("{SMALL} --shutdown-timeout 0 -O os-image={}", cluster.image());
     let burnt = cluster.line(&format!("cluster burnin -t sharedfile {options} --rename other one"));

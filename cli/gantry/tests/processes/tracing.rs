@@ -1,6 +1,6 @@
 //! One command is one trace, from the command line down to the monitor of a guest.
 
-use crate::rig::{Cluster, Finished, Launch, has_qemu};
+use crate::rig::{Cluster, Finished, Launch, require_qemu};
 
 /// The trace that a command with `-d` said it has.
 fn trace_of(ran: &Finished) -> String {
@@ -22,10 +22,9 @@ fn daemon_log(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "needs QEMU"]
 fn a_start_is_found_by_its_trace_down_to_qmp() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let cluster = started_with(&["--log-level", "debug"]);
     let added = cluster.add("web1.t", &["-d"]);
     added.success();

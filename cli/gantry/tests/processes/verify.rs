@@ -15,6 +15,7 @@ fn follow_advice(cluster: &Cluster, code: &str) {
 
 // covers: C10 C11 C12 S166 S168 O4 O7 V50 V57
 #[test]
+#[ignore = "needs QEMU"]
 fn a_truncated_and_a_deleted_disk_are_found_and_repaired() {
     let cluster = Cluster::of_one();
     cluster.line("instance add -t file -s 20M --no-nics -o noop --no-install --no-start web1.t");

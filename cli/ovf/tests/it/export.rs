@@ -32,6 +32,7 @@ fn rig() -> Rig {
 
 // covers: C259
 #[test]
+#[ignore = "needs qemu-img"]
 fn a_round_trip_keeps_parameters_interfaces_and_disks() {
     for format in ["raw", "vmdk", "qcow2"] {
         for options in ["", "--ova", "--compress", "--ova --compress"] {
@@ -57,6 +58,7 @@ fn a_round_trip_keeps_parameters_interfaces_and_disks() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn other_programs_can_read_the_package_and_find_no_secret() {
     let mut rig = rig();
     let package = rig.run("export @in/config.ini -f vmdk -n vm --output-dir @out").unwrap();
@@ -73,6 +75,7 @@ fn other_programs_can_read_the_package_and_find_no_secret() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn only_complete_whole_disks_are_exported() {
     let mut rig = rig();
     rig.refuses("export @in -f cow", "use qcow2");

@@ -5,6 +5,7 @@ use crate::rig::{Rig, descriptor};
 const IMPORT: &str = "import @in/vm.ovf";
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn references_stay_in_the_package() {
     let mut rig = Rig::with_package();
     rig.shell("ln -s ../plain link; mkfifo pipe");
@@ -26,6 +27,7 @@ fn references_stay_in_the_package() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn images_that_name_other_files_or_are_cut_short_are_refused() {
     let mut rig = Rig::with_package();
     for (script, words) in [
@@ -45,6 +47,7 @@ fn images_that_name_other_files_or_are_cut_short_are_refused() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn members_stay_in_the_archive() {
     let mut rig = Rig::with_package();
     rig.shell("ln -s ../plain soft; ln a.vmdk hard; cp vm.ovf other.ovf");
@@ -69,6 +72,7 @@ fn members_stay_in_the_archive() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn descriptors_are_limited() {
     let mut rig = Rig::with_package();
     let good = descriptor("a.vmdk");
@@ -93,6 +97,7 @@ fn descriptors_are_limited() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn a_raw_image_that_is_shorter_than_its_disk_is_refused() {
     let mut rig = Rig::with_package();
     rig.shell("head -c 600000 ../plain > x.raw");

@@ -16,6 +16,7 @@ fn check(config: &ExportConfig, section: &str, pairs: &str) {
 
 // covers: C259
 #[test]
+#[ignore = "needs qemu-img"]
 fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
     let mut rig = Rig::with_package();
     let export = rig.run("import @in/vm.ovf").unwrap();
@@ -37,6 +38,7 @@ fn a_foreign_package_becomes_an_export_of_whole_sparse_disks() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn options_override_the_package() {
     let mut rig = Rig::with_package();
     let line = "import @in/vm.ovf -n web -o debian -O a=1\\,2 -B maxmem=0.5G,no_auto_balance \
@@ -57,6 +59,7 @@ fn options_override_the_package() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn wrong_options_are_named() {
     let mut rig = Rig::with_package();
     for (options, words) in [
@@ -74,6 +77,7 @@ fn wrong_options_are_named() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn each_kind_of_checksum_is_verified() {
     let mut rig = Rig::with_package();
     for bits in [1, 256, 512] {
@@ -90,6 +94,7 @@ fn each_kind_of_checksum_is_verified() {
 }
 
 #[test]
+#[ignore = "needs qemu-img"]
 fn archives_of_tar_are_read() {
     let mut rig = Rig::with_package();
     for (name, flags) in [("gnu", "-H gnu"), ("pax", "-H pax"), ("gzip", "-z")] {

@@ -25,14 +25,10 @@ struct LvmBench {
 }
 
 impl LvmBench {
-    #[expect(clippy::print_stderr, reason = "a test that is skipped says so aloud")]
-    fn new() -> Option<Self> {
-        let Ok(group) = std::env::var("GANTRY_TEST_VG") else {
-            eprintln!("skipped: GANTRY_TEST_VG names no volume group");
-            return None;
-        };
+    fn new() -> Self {
+        let group = std::env::var("GANTRY_TEST_VG").expect("the lab sets GANTRY_TEST_VG");
         let dir = tempfile::tempdir().expect("tempdir");
-        Some(Self { dir, group, storage: Self::open(), n_files: 0 })
+        Self { dir, group, storage: Self::open(), n_files: 0 }
     }
 
     fn open() -> Arc<dyn Storage> {
@@ -83,28 +79,29 @@ impl Bench for LvmBench {
 
 mod all_storages {
     use super::LvmBench;
-    gantry_storage::conformance_tests!(LvmBench::new);
+    gantry_storage::conformance_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 mod growth {
     use super::LvmBench;
-    gantry_storage::growth_tests!(LvmBench::new);
+    gantry_storage::growth_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 mod renaming {
     use super::LvmBench;
-    gantry_storage::rename_tests!(LvmBench::new);
+    gantry_storage::rename_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 mod snapshots {
     use super::LvmBench;
-    gantry_storage::snapshot_tests!(LvmBench::new);
+    gantry_storage::snapshot_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 // covers: D52
 #[tokio::test]
+#[ignore = "needs a lab machine"]
 async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
-    let Some(mut bench) = LvmBench::new() else { return };
+    let mut bench = LvmBench::new();
     let disk = bench.disk(MiB(1));
     bench.storage().create(&new_disk(&disk)).await.expect("has room");
     let name = disk.location.id().into_iter().map(|(_, part)| part).collect::<Vec<_>>().join("/");

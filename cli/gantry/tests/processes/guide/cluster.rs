@@ -5,6 +5,7 @@ use crate::rig::Cluster;
 
 // covers: S161 S162 S163
 #[test]
+#[ignore = "needs QEMU"]
 fn info_shows_what_modify_has_set() {
     let shell = Shell::new(Cluster::of_one());
     shell.ok("gnt-cluster modify -H kvm:root_path=/dev/sda7 -B vcpus=3 --candidate-pool-size 7");

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::Shell;
-use crate::rig::{Cluster, eventually, has_qemu};
+use crate::rig::{Cluster, eventually, require_qemu};
 
 // covers: S46 S48 S50 S51 S52 S55 S56
 #[test]
@@ -77,10 +77,9 @@ pub(super) fn with_guest(cluster: Cluster) -> Shell {
 
 // covers: S91 S94
 #[test]
+#[ignore = "needs QEMU"]
 fn a_migration_goes_to_the_node_that_is_named_or_chosen() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let shell = with_guest(Cluster::of(2));
     shell.confirmed("gnt-instance migrate instance1");
     assert_eq!(shell.list("instance", "pnode,status"), "node2.t running");
@@ -90,10 +89,9 @@ fn a_migration_goes_to_the_node_that_is_named_or_chosen() {
 
 // covers: S117 S118 S119
 #[test]
+#[ignore = "needs QEMU"]
 fn a_guest_shows_its_console_and_boots_again() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let shell = Shell::new(Cluster::of_one());
     let image = shell.cluster.image();
     shell.ok(&format!("gnt-instance add -H kvm -t file -s 4M {SMALL} --image {image} instance1"));
@@ -104,10 +102,9 @@ fn a_guest_shows_its_console_and_boots_again() {
 
 // covers: S21 S162 P13
 #[test]
+#[ignore = "needs QEMU"]
 fn an_instance_follows_the_clusters_hypervisor_parameters_unless_it_has_its_own() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let shell = with_guest(Cluster::of_one());
     let values = || shell.list("instance", "hv/cpu_type,hv/boot_order");
     // An emulated processor lacks some features of this model.

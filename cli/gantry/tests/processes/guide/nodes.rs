@@ -2,7 +2,7 @@
 
 use super::Shell;
 use super::instances::with_guest;
-use crate::rig::{Cluster, eventually, has_qemu};
+use crate::rig::{Cluster, eventually, require_qemu};
 
 /// Does on the new machine what `gnt-node add` has printed.
 fn join(shell: &mut Shell, node: usize, printed: &str) {
@@ -60,10 +60,9 @@ fn a_node_takes_each_role() {
 
 // covers: S144 C107 C108 C109
 #[test]
+#[ignore = "needs QEMU"]
 fn each_bulk_command_moves_the_instances_off_a_node() {
-    if !has_qemu() {
-        return;
-    }
+    require_qemu();
     let shell = with_guest(Cluster::of(2));
     for (line, node) in [
         ("gnt-node migrate node1", "node2.t"),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::place::Place;
 use super::program::{Finished, Program};
-use super::{is_root, say, skipped};
+use super::{is_root, say};
 
 /// Where Debian has iproute2.
 const IP: &str = "/usr/sbin/ip";
@@ -32,26 +32,19 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Makes so many; `None`, said aloud, where that is not possible.
-    pub(crate) fn made(n_nodes: usize) -> Option<Self> {
-        if !is_root() || !Path::new(IP).exists() {
-            skipped("network namespaces need root and the Debian package iproute2");
-            return None;
-        }
+    pub(crate) fn made(n_nodes: usize) -> Self {
+        assert!(is_root(), "network namespaces need root");
+        assert!(Path::new(IP).exists(), "install the Debian package iproute2");
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("gt{}-{number}-", std::process::id());
         let machines = Self { prefix, n_nodes, place: Place::new() };
-        let first = machines.ip(&["netns", "add", &machines.name(0)]);
-        if !first.is_success() {
-            skipped(&format!("network namespaces cannot be made here: {first}"));
-            return None;
-        }
         let switch = machines.name(0);
+        machines.change(&["netns", "add", &switch]);
         machines.change(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
         machines.change(&["-n", &switch, "link", "set", "switch", "up"]);
         machines.change(&["-n", &switch, "address", "add", "10.77.0.254/24", "dev", "switch"]);
         (1..=n_nodes).for_each(|node| machines.plug_in(node));
-        Some(machines)
+        machines
     }
 
     fn plug_in(&self, node: usize) {
