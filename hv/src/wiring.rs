@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_host::{Command, CommandError, CommandRunner, may_execute};
+use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::objects::{GuestSpec, Nic, NicMode};
 
 use crate::error::{HvError, invalid};
@@ -29,8 +29,12 @@ pub(crate) struct Wiring<'a> {
 }
 
 /// The first of these programs that is installed.
-pub(crate) fn program(places: &[&str], package: &'static str) -> Result<PathBuf, HvError> {
-    let found = places.iter().map(PathBuf::from).find(|path| may_execute(path));
+pub(crate) fn program(
+    runner: &dyn CommandRunner,
+    places: &[&str],
+    package: &'static str,
+) -> Result<PathBuf, HvError> {
+    let found = places.iter().map(PathBuf::from).find(|path| runner.has_program(path));
     found.ok_or_else(|| HvError::ProgramMissing { program: places[0].into(), package })
 }
 
@@ -65,7 +69,9 @@ impl Wiring<'_> {
                 "none",
                 &format!("an address, because interface {nic_idx} is routed"),
             )),
-            NicMode::Openvswitch => program(&OVS_PROGRAMS, "openvswitch-switch").map(|_| ()),
+            NicMode::Openvswitch => {
+                program(self.runner, &OVS_PROGRAMS, "openvswitch-switch").map(|_| ())
+            }
             NicMode::Bridged | NicMode::Routed => Ok(()),
         }
     }
@@ -91,7 +97,7 @@ impl Wiring<'_> {
         if self.script.is_some() || nic.nicparams.mode != Some(NicMode::Openvswitch) {
             return Ok(());
         }
-        let command = Command::new(program(&OVS_PROGRAMS, "openvswitch-switch")?);
+        let command = Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?);
         let command = command.args(["--if-exists", "del-port", tap]).timeout(NETWORK_TIME_MAX);
         self.runner.run(command).await.map(drop).map_err(failed("take from its switch", tap))
     }
@@ -119,10 +125,11 @@ impl Wiring<'_> {
                 self.ip(words).await?.map_err(failed("route to", tap))
             }
             Some(NicMode::Openvswitch) => {
-                let mut command = Command::new(program(&OVS_PROGRAMS, "openvswitch-switch")?)
-                    // A port outlives its interface and the machine's reboot, with its old VLANs.
-                    .args(["--if-exists", "del-port", tap, "--", "add-port", link, tap])
-                    .timeout(NETWORK_TIME_MAX);
+                let mut command =
+                    Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
+                        // A port outlives its interface and a reboot, with its old VLANs.
+                        .args(["--if-exists", "del-port", tap, "--", "add-port", link, tap])
+                        .timeout(NETWORK_TIME_MAX);
                 command = command.args(ovs_vlan(vlan));
                 let added = self.runner.run(command).await;
                 added.map(|_| ()).map_err(failed("put on its switch", tap))
@@ -152,8 +159,9 @@ impl Wiring<'_> {
         &self,
         words: impl IntoIterator<Item = &'w str>,
     ) -> Result<Result<(), CommandError>, HvError> {
-        let command =
-            Command::new(program(&IP_PROGRAMS, "iproute2")?).args(words).timeout(NETWORK_TIME_MAX);
+        let command = Command::new(program(self.runner, &IP_PROGRAMS, "iproute2")?)
+            .args(words)
+            .timeout(NETWORK_TIME_MAX);
         Ok(self.runner.run(command).await.map(|_| ()))
     }
 }

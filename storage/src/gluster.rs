@@ -63,13 +63,14 @@ impl GlusterStorage {
     async fn source_at(&self, point: &Path) -> Result<Option<String>, StorageError> {
         let (path, allowed, attempt) =
             (point.to_owned(), self.allowed.clone(), "mount a volume at");
+        let runner = Arc::clone(&self.runner);
         let look = move || {
             if path.parent() != Some(Path::new(GLUSTER_DIRECTORY)) {
                 allowed.check(&path)?;
             }
             let find = |parent: &Path, name| {
                 std::fs::create_dir_all(parent)?;
-                let mounts = std::fs::read_to_string("/proc/self/mounts")?;
+                let mounts = runner.read_kernel_file(Path::new("/proc/self/mounts"))?;
                 match mounted(&mounts, &parent.canonicalize()?.join(name)) {
                     Some(source) => Ok(Some(source.to_owned())),
                     None => std::fs::create_dir_all(&path).map(|()| None),

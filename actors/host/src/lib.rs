@@ -34,7 +34,6 @@ mod own_program;
 mod path_list;
 mod process;
 pub mod progress;
-mod recording;
 mod records;
 mod resources;
 mod runner;
@@ -62,7 +61,6 @@ pub use process::{
     ProcessError, ProcessIdentity, ProcessLimits, check_writable, command_line, find_by_arguments,
     limits_of, may_execute, users_at_work, values_of_argument, was_started_with,
 };
-pub use recording::{Recorded, RecordingRunner};
 pub use records::{RecordStore, Records};
 pub use resources::{
     DiskSpace, NodeResources, ResourceError, cpu_level, has_loop_device, is_xen_dom0,

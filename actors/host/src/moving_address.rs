@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::announce::announce;
-use crate::{Command, CommandError, CommandRunner, may_execute};
+use crate::{Command, CommandError, CommandRunner};
 
 /// Places of iproute2.
 const IP_PROGRAMS: [&str; 4] = ["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip", "/bin/ip"];
@@ -204,16 +204,16 @@ impl MovingAddress {
         attempted: &'static str,
         words: &[&str],
     ) -> Result<String, AddressError> {
-        let command = Command::new(program()?).args(words).timeout(IP_TIME_MAX);
+        let command = Command::new(program(runner)?).args(words).timeout(IP_TIME_MAX);
         let ran = runner.run(command).await;
         let output = ran.map_err(|source| AddressError::Ip { attempted, ip: self.ip, source })?;
         Ok(output.text())
     }
 }
 
-fn program() -> Result<PathBuf, AddressError> {
+fn program(runner: &dyn CommandRunner) -> Result<PathBuf, AddressError> {
     let mut places = IP_PROGRAMS.iter().map(Path::new);
-    places.find(|path| may_execute(path)).map(Path::to_owned).ok_or(AddressError::NoProgram)
+    places.find(|path| runner.has_program(path)).map(Path::to_owned).ok_or(AddressError::NoProgram)
 }
 
 /// A line of `ip -o address show`: `2: eth0    inet 192.0.2.9/32 scope global deprecated …`.
@@ -252,16 +252,12 @@ mod tests {
         MovingAddress { ip, prefix: 24, interface: interface.map(str::to_owned) }
     }
 
-    /// Answers of `ip` to these words; nothing where it is missing, said aloud.
-    fn script(lines: &[(&str, &str)]) -> Option<ScriptedRunner> {
-        let Ok(program) = program() else {
-            eprintln!("SKIPPED: the Debian package iproute2 is missing");
-            return None;
-        };
+    /// Answers of `ip` to these words.
+    fn script(lines: &[(&str, &str)]) -> ScriptedRunner {
         let line = |runner: ScriptedRunner, (words, says): &(&str, &str)| {
-            runner.prints(format!("{} {words}", program.display()), says)
+            runner.prints(format!("{} {words}", IP_PROGRAMS[0]), says)
         };
-        Some(lines.iter().fold(ScriptedRunner::new(), line))
+        lines.iter().fold(ScriptedRunner::new(), line)
     }
 
     fn shown(interface: &str, prefix: u8, mark: &str) -> String {
@@ -274,7 +270,7 @@ mod tests {
     #[tokio::test]
     async fn it_is_put_on_the_interface_through_which_it_is_reached() {
         let way = ("-o route get 192.0.2.9", "192.0.2.9 dev eth0 src 192.0.2.1 uid 0 \\    cache ");
-        let Some(runner) = script(&[(SHOW, ""), way, (PUT, "")]) else { return };
+        let runner = script(&[(SHOW, ""), way, (PUT, "")]);
         assert_eq!(address(None).hold(&runner, TERM).await.expect("put up"), "eth0");
     }
 
@@ -282,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_there_is_prolonged_and_nothing_else() {
         let there = shown("eth0", 24, "deprecated dynamic");
-        let Some(runner) = script(&[(SHOW, &there), (PUT, "")]) else { return };
+        let runner = script(&[(SHOW, &there), (PUT, "")]);
         address(Some("eth0")).hold(&runner, TERM).await.expect("prolonged");
     }
 
@@ -296,14 +292,14 @@ mod tests {
             ("address del 192.0.2.9/32 dev eth0", ""),
             (PUT, ""),
         ];
-        let Some(runner) = script(&lines) else { return };
+        let runner = script(&lines);
         address(Some("eth0")).hold(&runner, TERM).await.expect("moved");
     }
 
     #[tokio::test]
     async fn the_machines_own_address_is_never_touched() {
         let own = shown("eth0", 24, "");
-        let Some(runner) = script(&[(SHOW, &own), (SHOW, &own)]) else { return };
+        let runner = script(&[(SHOW, &own), (SHOW, &own)]);
         let refused = address(None).hold(&runner, TERM).await.expect_err("its own");
         assert!(matches!(refused, AddressError::Own { .. }), "{refused}");
         address(None).release(&runner).await.expect("nothing to take down");
@@ -311,7 +307,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_taken_down_where_it_is_not() {
-        let Some(runner) = script(&[(SHOW, "")]) else { return };
+        let runner = script(&[(SHOW, "")]);
         address(None).release(&runner).await.expect("it is not there");
     }
 

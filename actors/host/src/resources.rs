@@ -211,10 +211,10 @@ impl DiskSpace {
 
 /// Whether this system controls a Xen hypervisor. Blocks.
 #[must_use]
-pub fn is_xen_dom0() -> bool {
+pub fn is_xen_dom0(runner: &dyn crate::CommandRunner) -> bool {
     // XENFEAT_dom0. Unlike /proc/xen, this is there before Xen's services have started.
     const DOM0: u32 = 1 << 11;
-    let features = std::fs::read_to_string("/sys/hypervisor/properties/features");
+    let features = runner.read_kernel_file("/sys/hypervisor/properties/features".as_ref());
     let features = features.unwrap_or_default();
     let lowest = features.trim().get(features.trim().len().saturating_sub(8)..);
     lowest.and_then(|hex| u32::from_str_radix(hex, 16).ok()).is_some_and(|bits| bits & DOM0 != 0)

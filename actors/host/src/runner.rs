@@ -42,6 +42,25 @@ pub trait CommandRunner: Send + Sync + 'static {
         command: Command,
         log: &Path,
     ) -> BoxFuture<'_, Result<ProcessIdentity, CommandError>>;
+
+    /// Whether a program is installed on the machine where this runner runs it.
+    fn has_program(&self, program: &Path) -> bool {
+        crate::may_execute(program)
+    }
+
+    /// Whether that machine has a path in `/proc`, `/sys` or `/run`.
+    fn has_path(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    /// Reads a file in `/proc` or `/sys` of that machine. Backends learn the kernel's state this
+    /// way, so that a recording has it together with the commands that have changed it.
+    ///
+    /// # Errors
+    /// Fails if the file does not exist or cannot be read.
+    fn read_kernel_file(&self, path: &Path) -> std::io::Result<String> {
+        std::fs::read_to_string(path)
+    }
 }
 
 /// Runs programs on this machine.

@@ -94,6 +94,10 @@ impl ScriptedRunner {
 }
 
 impl CommandRunner for ScriptedRunner {
+    fn has_program(&self, _program: &Path) -> bool {
+        true
+    }
+
     fn run(&self, command: Command) -> BoxFuture<'_, Result<Output, CommandError>> {
         Box::pin(async move {
             match self.take(&command, false)? {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, OUTPUT_BYTES_MAX, Output, ProcessIdentity,
-    RealRunner, RecordingRunner, ScriptedRunner, command_line, find_by_arguments, may_execute,
+    RealRunner, ScriptedRunner, command_line, find_by_arguments, may_execute,
 };
 
 fn shell(script: &str) -> Command {
@@ -159,19 +159,6 @@ async fn a_daemon_writes_to_its_log_and_has_its_own_group() {
 async fn waiting_for_one_that_lives_ends_in_time() {
     let me = ProcessIdentity::of(std::process::id()).expect("proc").expect("alive");
     assert!(!me.wait_gone(Duration::from_millis(30)).await.expect("proc"));
-}
-
-#[tokio::test]
-async fn a_recorder_keeps_what_ran_and_how_it_ended() {
-    let runner = RecordingRunner::new(RealRunner);
-    let shared = runner.clone();
-    shared.run(Command::new("/bin/echo").arg("hi")).await.expect("succeeds");
-    shared.run(Command::new("/bin/false")).await.expect_err("fails");
-    let recorded = runner.recorded();
-    assert_eq!(recorded[0].command.line(), "/bin/echo hi");
-    assert_eq!(recorded[0].result.as_ref().map(Output::text).as_deref(), Ok("hi\n"));
-    let text = recorded[1].result.as_ref().expect_err("failed");
-    assert!(text.contains("/bin/false") && text.contains("exit code 1"), "{text}");
 }
 
 #[tokio::test]

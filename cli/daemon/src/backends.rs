@@ -37,7 +37,7 @@ pub(crate) fn hypervisors(
         Arc::new(container::chroot(config)),
     ];
     // The first one reports the node's resources, and dom0's kernel sees only its own.
-    if !gantry_host::is_xen_dom0() {
+    if !gantry_host::is_xen_dom0(&RealRunner) {
         all.rotate_left(2);
     }
     Ok(all.into_iter().fold(HypervisorRegistry::new(), HypervisorRegistry::with))

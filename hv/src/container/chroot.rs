@@ -89,7 +89,7 @@ impl Driver for Chroot {
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
-        Box::pin(async { enclosure::check_node().map(|()| "chroot".to_owned()) })
+        Box::pin(async { enclosure::check_node(&self.config).map(|()| "chroot".to_owned()) })
     }
 
     fn accelerator(&self) -> &'static str {

@@ -48,11 +48,13 @@ pub(super) async fn on_cgroup<T: Send + 'static>(
 }
 
 /// Whether this node can run containers.
-pub(super) fn check_node() -> Result<(), HvError> {
+pub(super) fn check_node(config: &ManagedConfig) -> Result<(), HvError> {
     let known = Cgroup::controllers();
     let why = match CONTROLLERS.iter().all(|name| known.iter().any(|it| it == name)) {
         _ if gantry_host::accounts::own_uid() != 0 => "the daemon must run as root",
-        _ if gantry_host::is_xen_dom0() => "it would take dom0's memory, which Xen does not count",
+        _ if gantry_host::is_xen_dom0(&*config.runner) => {
+            "it would take dom0's memory, which Xen does not count"
+        }
         false => "it needs cgroup 2 with the controllers cpu, cpuset and memory",
         true => return Ok(()),
     };
@@ -91,7 +93,7 @@ pub(super) async fn launch(
 ) -> Result<(), HvError> {
     let (disk, path) = (&guest.spec.disks[0], &guest.disks[0]);
     // As the daemon's child a guest would inherit the system call filters of its unit.
-    let command = match Path::new("/run/systemd/system").is_dir() {
+    let command = match config.runner.has_path(Path::new("/run/systemd/system")) {
         true => Command::new("/usr/bin/systemd-run").args([
             "--quiet",
             "--collect",

@@ -109,8 +109,9 @@ impl Lxc {
     }
 
     async fn probe(&self) -> Result<String, HvError> {
-        let command = Command::new(program(&["/usr/bin/lxc-start"], "lxc")?).arg("--version");
-        enclosure::check_node()?;
+        let command = Command::new(program(&*self.config.runner, &["/usr/bin/lxc-start"], "lxc")?)
+            .arg("--version");
+        enclosure::check_node(&self.config)?;
         let version = self.config.run("ask LXC for its version", command).await?.text();
         let version = version.trim();
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {

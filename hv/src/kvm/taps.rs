@@ -143,7 +143,7 @@ impl Wiring<'_> {
                 format!("an IP address, a directory, or an interface that has an {kind} address");
             invalid(field, interface, &accepted)
         };
-        let command = Command::new(program(&IP_PROGRAMS, "iproute2")?)
+        let command = Command::new(program(self.runner, &IP_PROGRAMS, "iproute2")?)
             .args((version > 0).then(|| format!("-{version}")))
             .args(["-o", "addr", "show", "dev", interface])
             .timeout(NETWORK_TIME_MAX);

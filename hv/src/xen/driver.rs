@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::terminal::Terminal;
-use gantry_host::{Command, ImagePaths, Meter, PathList, durable, find_by_arguments, may_execute};
+use gantry_host::{
+    Command, CommandRunner, ImagePaths, Meter, PathList, durable, find_by_arguments, may_execute,
+};
 use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
@@ -63,8 +65,8 @@ pub(super) struct Xen {
     info: OnceCell<Info>,
 }
 
-pub(super) fn xl_program() -> Result<PathBuf, HvError> {
-    program(&XL, "xen-utils")
+pub(super) fn xl_program(runner: &dyn CommandRunner) -> Result<PathBuf, HvError> {
+    program(runner, &XL, "xen-utils")
 }
 
 pub(super) fn config_path(guest: &Guest) -> PathBuf {
@@ -73,11 +75,12 @@ pub(super) fn config_path(guest: &Guest) -> PathBuf {
 
 impl Xen {
     pub(super) fn new(kind: HypervisorKind, config: ManagedConfig) -> Self {
-        Self { kind, config, is_dom0: gantry_host::is_xen_dom0(), info: OnceCell::new() }
+        let is_dom0 = gantry_host::is_xen_dom0(&*config.runner);
+        Self { kind, config, is_dom0, info: OnceCell::new() }
     }
 
     pub(super) async fn xl(&self, attempt: &'static str, args: &[&str]) -> Result<String, HvError> {
-        let mut command = Command::new(xl_program()?).args(args);
+        let mut command = Command::new(xl_program(&*self.config.runner)?).args(args);
         if matches!(args, ["create" | "destroy", ..]) {
             command = command.timeout(BUILD_TIME_MAX);
         }
@@ -85,7 +88,8 @@ impl Xen {
     }
 
     async fn xenstore(&self, args: &[&str]) -> Result<String, HvError> {
-        let command = Command::new(program(&XENSTORE, "xenstore-utils")?).args(args);
+        let command =
+            Command::new(program(&*self.config.runner, &XENSTORE, "xenstore-utils")?).args(args);
         Ok(self.config.run("use Xenstore", command).await?.text().trim().to_owned())
     }
 

@@ -79,7 +79,10 @@ fn start(
         end.into_std().and_then(|end| end.set_nonblocking(false).map(|()| OwnedFd::from(end)));
     let end =
         end.map_err(|source| HvError::Io { attempt: "connect", path: log.clone(), source })?;
-    let command = Command::new(SHELL).args(["-c", script]).arg(xl_program()?).arg(argument);
+    let command = Command::new(SHELL)
+        .args(["-c", script])
+        .arg(xl_program(&gantry_host::RealRunner)?)
+        .arg(argument);
     Connected::start(&command, end, &log)
         .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
 }

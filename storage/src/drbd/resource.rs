@@ -70,33 +70,34 @@ fn unusable(why: impl Into<String>) -> StorageError {
     StorageError::DrbdUnusable { why: why.into() }
 }
 
-fn of_module(file: &str) -> Option<String> {
-    let text = std::fs::read_to_string(Path::new(MODULE).join(file)).ok()?;
+fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String> {
+    let text = runner.read_kernel_file(&Path::new(MODULE).join(file)).ok()?;
     Some(text.trim().to_owned())
 }
 
 /// Whether the loaded module is DRBD 9. It names a peer by its id, where 8.4 takes the addresses.
-fn is_9() -> bool {
-    of_module("version").is_some_and(|version| version.starts_with("9."))
+fn is_9(runner: &dyn CommandRunner) -> bool {
+    of_module(runner, "version").is_some_and(|version| version.starts_with("9."))
 }
 
 /// Loads the module if it is not loaded yet, and checks that it is one that we can drive.
 pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(), StorageError> {
-    if !Path::new(DRBDSETUP).exists() {
+    if !runner.has_program(Path::new(DRBDSETUP)) {
         return Err(unusable("drbdsetup is missing; install the package drbd-utils"));
     }
-    if !Path::new(MODULE).exists() {
+    if !runner.has_path(Path::new(MODULE)) {
         let load =
             Command::new("/sbin/modprobe").args(["drbd", &format!("usermode_helper={HELPER}")]);
         runner.run(load.timeout(TIME)).await.map_err(|error| unusable(error.to_string()))?;
     }
-    let version = of_module("version").unwrap_or_default();
-    if !version.starts_with("8.4.") && !is_9() {
+    let version = of_module(runner, "version").unwrap_or_default();
+    if !version.starts_with("8.4.") && !is_9(runner) {
         return Err(unusable(format!(
             "its module has version {version}, and Gantry supports only 8.4 and 9"
         )));
     }
-    let (actual, wanted) = (of_module("parameters/usermode_helper").unwrap_or_default(), helper);
+    let (actual, wanted) =
+        (of_module(runner, "parameters/usermode_helper").unwrap_or_default(), helper);
     // `drbdadm status` loads the module with its default, and no guest would start after a boot.
     let is_unused = async || {
         let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
@@ -125,14 +126,14 @@ pub(super) async fn examine(
 ) {
     let mut report =
         |code, text, fix: &str| found.problems.push(Problem::new(code, text, fix.into()));
-    if !Path::new(DRBDSETUP).exists() {
+    if !runner.has_program(Path::new(DRBDSETUP)) {
         return report(
             Code::NodeDrbd,
             "drbdsetup is missing".into(),
             "run `apt install drbd-utils`",
         );
     }
-    let Some(version) = of_module("version") else {
+    let Some(version) = of_module(runner, "version") else {
         let trial = Command::new("/sbin/modprobe").args(["--dry-run", "drbd"]);
         if let Err(error) = runner.run(trial.timeout(LIST_TIME)).await {
             let text = format!("DRBD's module cannot be loaded: {error}");
@@ -140,7 +141,7 @@ pub(super) async fn examine(
         }
         return;
     };
-    if !version.starts_with("8.4.") && !is_9() {
+    if !version.starts_with("8.4.") && !is_9(runner) {
         let text = format!("DRBD {version} is not supported");
         report(Code::NodeDrbd, text, "install version 8.4 or 9, and reboot the node");
     }
@@ -149,7 +150,7 @@ pub(super) async fn examine(
         Ok(running) => running,
         Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
     };
-    let actual = of_module("parameters/usermode_helper").unwrap_or_default();
+    let actual = of_module(runner, "parameters/usermode_helper").unwrap_or_default();
     let wanted = checkup.drbd_helper.as_deref().unwrap_or(HELPER);
     if actual != wanted && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
@@ -166,7 +167,7 @@ pub(super) async fn examine(
 pub(super) async fn all(
     runner: &dyn CommandRunner,
 ) -> Result<Vec<(DiskUuid, Status)>, StorageError> {
-    if !Path::new(MODULE).exists() || !Path::new(DRBDSETUP).exists() {
+    if !runner.has_path(Path::new(MODULE)) || !runner.has_program(Path::new(DRBDSETUP)) {
         return Ok(Vec::new());
     }
     let events = Command::new(DRBDSETUP).args(["events2", "all", "--now", "--statistics"]);
@@ -248,9 +249,9 @@ impl<'a> Resource<'a> {
     }
 
     async fn on_metadata(&self, attempt: &'static str, verb: &str) -> Result<(), StorageError> {
-        let format = if is_9() { "v09" } else { "v08" };
+        let format = if is_9(self.runner) { "v09" } else { "v08" };
         let words = ["--force", &self.minor, format, &path_of(self.meta), "flex-external", verb];
-        let n_peers = Some("1").filter(|_| is_9() && verb == "create-md");
+        let n_peers = Some("1").filter(|_| is_9(self.runner) && verb == "create-md");
         self.run(attempt, Command::new(DRBDMETA).args(words).args(n_peers)).await.map(drop)
     }
 
@@ -281,7 +282,7 @@ impl<'a> Resource<'a> {
     }
 
     fn disk_options(&self) -> Vec<String> {
-        options::of_disk(self.link, !is_9())
+        options::of_disk(self.link, !is_9(self.runner))
     }
 
     pub(super) async fn load_module(&self) -> Result<(), StorageError> {
@@ -291,7 +292,7 @@ impl<'a> Resource<'a> {
 
     /// Does not load the module: `drbdsetup` would do that with the wrong helper.
     pub(super) async fn status(&self) -> Result<Option<Status>, StorageError> {
-        if !Path::new(MODULE).exists() {
+        if !self.runner.has_path(Path::new(MODULE)) {
             return Ok(None);
         }
         let events = Command::new(DRBDSETUP).args(["events2", &self.name, "--now", "--statistics"]);
@@ -309,7 +310,7 @@ impl<'a> Resource<'a> {
         let found = self.status().await?;
         if found.is_none() {
             // Otherwise DRBD 9 makes a replica primary for whatever opens it.
-            let of_9 = [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9());
+            let of_9 = [self.ids[0], "--auto-promote=no"].into_iter().filter(|_| is_9(self.runner));
             self.setup("define", &["new-resource", &self.name], of_9.map(Into::into).collect())
                 .await?;
         }
@@ -371,7 +372,7 @@ impl<'a> Resource<'a> {
         ends @ [own, other]: &[String; 2],
         two_primaries: bool,
     ) -> Result<(), StorageError> {
-        if is_9() {
+        if is_9(self.runner) {
             return self.connect_9(ends, two_primaries).await;
         }
         let options = options::of_network(self.link, two_primaries);
@@ -380,7 +381,7 @@ impl<'a> Resource<'a> {
 
     pub(super) async fn disconnect(&self, [own, other]: &[String; 2]) -> Result<(), StorageError> {
         let of_9 = [&self.name, self.ids[1]];
-        let [one, two] = if is_9() { of_9 } else { [own.as_str(), other] };
+        let [one, two] = if is_9(self.runner) { of_9 } else { [own.as_str(), other] };
         self.setup("disconnect", &["disconnect", one, two, "--force"], Vec::new()).await
     }
 
@@ -391,7 +392,7 @@ impl<'a> Resource<'a> {
         two_primaries: bool,
     ) -> Result<(), StorageError> {
         let options = options::of_network(self.link, two_primaries);
-        if is_9() {
+        if is_9(self.runner) {
             let own = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
             self.on_peer("net-options", [own, options].concat()).await?;
             return self.set_resync().await;
@@ -407,7 +408,7 @@ impl<'a> Resource<'a> {
 
     /// What has a role: in DRBD 9 the resource, before that its device.
     fn with_role(&self) -> &str {
-        if is_9() { &self.name } else { &self.minor }
+        if is_9(self.runner) { &self.name } else { &self.minor }
     }
 
     pub(super) async fn promote(&self, force: bool) -> Result<(), StorageError> {

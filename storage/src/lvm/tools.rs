@@ -107,7 +107,7 @@ impl Tools {
 
     /// All devices of the machine that LVM uses.
     pub(crate) async fn devices(&self) -> Result<Vec<PhysicalVolume>, StorageError> {
-        if !Path::new(LVM).exists() {
+        if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
         let report = self.report("pvs", PHYSICAL_FIELDS, &[]).await;
@@ -121,7 +121,7 @@ impl Tools {
 
     /// The segments of all volumes.
     pub(crate) async fn volumes(&self) -> Result<Vec<LogicalVolume>, StorageError> {
-        if !Path::new(LVM).exists() {
+        if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
         let report = self.report("lvs", SEGMENT_FIELDS, &[]).await;
@@ -134,7 +134,7 @@ impl Tools {
         struct Document {
             report: [BTreeMap<String, Vec<VolumeDetails>>; 1],
         }
-        if !Path::new(LVM).exists() {
+        if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
         let form = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
@@ -150,7 +150,7 @@ impl Tools {
 
     /// All volumes, with what can be wrong with them.
     pub(crate) async fn health(&self) -> Result<Vec<LogicalVolume>, StorageError> {
-        if !Path::new(LVM).exists() {
+        if !self.runner.has_program(Path::new(LVM)) {
             return Ok(Vec::new());
         }
         Ok(self.report("lvs", HEALTH_FIELDS, &[]).await.map_err(failed("list", &"volumes"))?.lv)
