@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use gantry_wire::NodeId;
+use gantry_wire::{BootId, NodeId};
 use tokio::time::Instant;
 
 /// How long a node may be without a connection before it counts as down. A daemon that starts again
@@ -24,12 +24,18 @@ struct Noted {
     began: Instant,
     /// When connections ended.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The run of each daemon whose report is in the picture.
+    reported: Mutex<BTreeMap<NodeId, BootId>>,
 }
 
 impl Absences {
     /// From now on, by a new master.
     pub(crate) fn begin() -> Self {
-        Self(Some(Arc::new(Noted { began: Instant::now(), lost: Mutex::default() })))
+        Self(Some(Arc::new(Noted {
+            began: Instant::now(),
+            lost: Mutex::default(),
+            reported: Mutex::default(),
+        })))
     }
 
     /// The connection of a node has ended.
@@ -38,6 +44,27 @@ impl Absences {
             let mut lost = noted.lost.lock().unwrap_or_else(PoisonError::into_inner);
             lost.insert(node, Instant::now());
         }
+    }
+
+    /// Records that the picture has the report of this run of a node's daemon.
+    pub(crate) fn record_report(&self, node: NodeId, boot: BootId) {
+        if let Some(noted) = &self.0 {
+            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(node, boot);
+        }
+    }
+
+    /// Records that the picture shows a node as disconnected.
+    pub(crate) fn forget_report(&self, node: NodeId) {
+        if let Some(noted) = &self.0 {
+            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        }
+    }
+
+    /// Until this is true, lists show the node as down even if it is connected.
+    pub(crate) fn has_reported(&self, node: NodeId, boot: BootId) -> bool {
+        self.0.as_ref().is_some_and(|noted| {
+            noted.reported.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&boot)
+        })
     }
 
     /// Whether a node that has no connection now has had none for long.

@@ -43,6 +43,7 @@ use crate::expected::check_expected;
 use crate::hosting::{AcquireHosted, CommitHosted, Hosted, JobNews, Placement, TellHosted};
 use crate::lock_actor::LockActor;
 use crate::lu;
+use crate::requests::await_holder;
 
 /// Longest wait for locks. A job that has waited a week is forgotten by its owner; ending it frees
 /// the queue.
@@ -272,9 +273,9 @@ impl JobActor {
                 let wait = tokio::time::sleep(wait.into());
                 self.later(ctx, wait, |_, ()| JobEvent::Elapsed);
             }
-            JobEffect::AwaitHolder(node) => {
+            JobEffect::AwaitHolder { node, in_service } => {
                 let context = self.context.clone();
-                let held = async move { crate::requests::await_holder(&context, node).await };
+                let held = async move { await_holder(&context, node, in_service).await };
                 self.follow(held, ctx);
             }
             JobEffect::AwaitMasterIp => {

@@ -3,6 +3,7 @@
 //! Shared by them and by the duty for the holders ([`crate::duties::holders`]), which alone does
 //! it. Lasts as long as the reign: the next leader is asked again.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ const FOLLOW: Duration = Duration::from_secs(30);
 pub(crate) struct Requests {
     now: Arc<Mutex<HolderRequests>>,
     changed: Arc<Notify>,
+    /// Whether a node holds the log, by its own latest answer. One that restarts is left out.
+    confirmed: Arc<Mutex<BTreeMap<NodeUuid, bool>>>,
 }
 
 impl Requests {
@@ -45,6 +48,15 @@ impl Requests {
     /// Ends when there is another wish, or something else to look at.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Tells waiting jobs which nodes have said that they hold the log, or that they do not.
+    pub(crate) fn publish_roles(&self, holds_log: BTreeMap<NodeUuid, bool>) {
+        *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = holds_log;
+    }
+
+    fn has_confirmed(&self, node: NodeUuid, holds_log: bool) -> bool {
+        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&holds_log)
     }
 
     fn change(&self, change: impl FnOnce(&mut HolderRequests)) {
@@ -94,15 +106,49 @@ fn has_its_vote(context: &MasterContext, node: NodeUuid) -> bool {
     !members.is_joint && (members.voters.contains(&node) || members.voters.len() >= n_wanted)
 }
 
+/// Waits until the log has followed the flags of a node, and with `in_service` the node itself too.
+pub(crate) async fn await_holder(
+    context: &MasterContext,
+    node: NodeUuid,
+    in_service: bool,
+) -> Result<(), Fault> {
+    await_membership(context, node).await?;
+    if in_service { await_restart(context, node).await } else { Ok(()) }
+}
+
+fn is_down(context: &MasterContext, node: NodeUuid) -> bool {
+    !connected(context, node.into()) && context.absences.is_down(node.into())
+}
+
+/// A node restarts its actors for a new role. Until it has reported again, jobs that need it would
+/// fail, and lists would show its instances as down.
+async fn await_restart(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+    let is_online = context.state().nodes.get(&node).is_some_and(|node| !node.offline);
+    if !is_online || node == context.config.node {
+        return Ok(());
+    }
+    let is_in_service = || {
+        let wanted = context.state().is_to_hold(node, &context.requests.all());
+        let peers = context.system.link().map(|link| link.peers()).unwrap_or_default();
+        let peer = peers.iter().find(|peer| peer.node == node.into());
+        context.requests.has_confirmed(node, wanted)
+            && peer.is_some_and(|peer| context.absences.has_reported(peer.node, peer.boot))
+    };
+    if becomes(|| is_in_service() || is_down(context, node), FOLLOW).await && is_in_service() {
+        return Ok(());
+    }
+    let text = "the node will take its new role as soon as it responds: check `gnt-node list`";
+    Err(Fault::new(FaultCode::TempInsufficientResources, text).retry_later())
+}
+
 /// Waits until a node holds the log, or does not, as the flags say. A node that is to vote does so
 /// by then, so that the next one can be switched off.
-pub(crate) async fn await_holder(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
+async fn await_membership(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
     let wanted = || context.state().is_to_hold(node, &context.requests.all());
     let is_so =
         || holds(context, node) == Some(wanted()) && (!wanted() || has_its_vote(context, node));
-    let is_down = || !connected(context, node.into()) && context.absences.is_down(node.into());
     context.requests.changed.notify_waiters();
-    if becomes(|| is_so() || (wanted() && is_down()), FOLLOW).await && is_so() {
+    if becomes(|| is_so() || (wanted() && is_down(context, node)), FOLLOW).await && is_so() {
         return Ok(());
     }
     let text = match wanted() {

@@ -59,7 +59,11 @@ pub enum Act {
     Wait { duration: Millis },
     /// Waiting on the leader until a node holds the log, or does not, as its flags say: whoever
     /// takes a candidate out of use may switch it off afterwards. Has no effect either.
-    AwaitHolder { node: NodeUuid },
+    AwaitHolder {
+        node: NodeUuid,
+        /// Also wait until the node has restarted in its role, and reports again.
+        in_service: bool,
+    },
     /// Waiting on the leader until the address of the master is up, or is not, as the configuration
     /// says. Has no effect either: the leader does that by itself.
     AwaitMasterIp,

@@ -64,7 +64,11 @@ impl NodeMembership {
     /// What it holds in this run.
     fn held(&self) -> LogHeld {
         let keyring = self.keyring.as_ref();
-        LogHeld { holds: keyring.is_some(), key: keyring.and_then(|keys| keys.newest()) }
+        LogHeld {
+            holds: keyring.is_some(),
+            key: keyring.and_then(|keys| keys.newest()),
+            is_restarting: *self.change.borrow(),
+        }
     }
 
     async fn follow(&self, order: FollowMaster) -> Result<LogHeld, Fault> {

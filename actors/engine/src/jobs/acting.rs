@@ -33,8 +33,11 @@ impl JobMachine {
                 [call].into_iter().chain(wish).collect()
             }
             Some(Act::Wait { duration }) => vec![JobEffect::Wait(*duration)],
-            Some(Act::AwaitHolder { node }) => {
-                vec![JobEffect::Waits(self.name_of(seq)), JobEffect::AwaitHolder(*node)]
+            Some(Act::AwaitHolder { node, in_service }) => {
+                vec![
+                    JobEffect::Waits(self.name_of(seq)),
+                    JobEffect::AwaitHolder { node: *node, in_service: *in_service },
+                ]
             }
             Some(Act::AwaitMasterIp) => {
                 vec![JobEffect::Waits(self.name_of(seq)), JobEffect::AwaitMasterIp]

@@ -160,7 +160,12 @@ pub enum JobEffect {
     Wait(Millis),
     /// Wait until a node holds the log, or does not, as its flags say; answer
     /// [`JobEvent::CallEnded`], done or failed.
-    AwaitHolder(NodeUuid),
+    AwaitHolder {
+        /// The node whose role has changed.
+        node: NodeUuid,
+        /// Also wait until it has restarted in its role, and reports again.
+        in_service: bool,
+    },
     /// Wait until the address of the master is as the configuration says; answer
     /// [`JobEvent::CallEnded`], done or failed.
     AwaitMasterIp,

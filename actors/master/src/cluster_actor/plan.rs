@@ -274,7 +274,7 @@ fn locks(op: &OpCode, state: &ClusterState) -> Result<Vec<Vec<PlannedLock>>, Fau
 fn node_of(act: &Act) -> Option<NodeUuid> {
     match act {
         Act::Call { node, .. } => Some(*node),
-        Act::AwaitHolder { node } => Some(*node),
+        Act::AwaitHolder { node, .. } => Some(*node),
         Act::Config(_) | Act::Wait { .. } | Act::AwaitMasterIp => None,
     }
 }

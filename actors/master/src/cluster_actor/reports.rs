@@ -57,7 +57,11 @@ impl Handler<Report> for ClusterActor {
                 .all(|it| matches!(it, gantry_model::report::ReportEvent::Info(_)));
         let picture =
             if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
+        let node = message.node;
         reply.send(Ok(picture.report(message)));
+        if let Some(known) = self.picture.node(node).filter(|known| known.connected) {
+            self.context.absences.record_report(node.into(), known.boot);
+        }
         self.write_transitions_later(ctx);
     }
 }
@@ -158,6 +162,7 @@ impl ClusterActor {
                                     .is_some_and(|known| known.boot == boot);
                                 if of_this_run {
                                     cluster.repaint().disconnected(node.into());
+                                    cluster.context.absences.forget_report(node);
                                 }
                             });
                             if told.is_err() {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use gantry_engine::state::{ClusterState, HolderStep, Membership};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{KeyGeneration, NodeUuid};
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 use super::Duty;
 use crate::cluster_key;
 use crate::context::{CertificateSigner, MasterContext};
+use crate::job_actor::connected;
 
 /// How often it is looked whether something is to be done. A look without a change goes over the
 /// nodes in memory; higher and a new candidate is protected that much later.
@@ -120,6 +122,8 @@ struct Asked {
     /// What it was told of others.
     distrust: Arc<Distrust>,
     said: Option<LogHeld>,
+    /// Whether it has answered with an error.
+    has_failed: bool,
 }
 
 pub(super) struct Keeper {
@@ -184,7 +188,8 @@ impl Keeper {
         let (leader, requests) = (self.context.config.node, self.context.requests.all());
         let own_key = self.own_key.filter(|(_, has)| *has).map(|(generation, _)| generation);
         let said = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?)));
-        let said = said.chain([(leader, LogHeld { holds: true, key: own_key })]);
+        let said =
+            said.chain([(leader, LogHeld { holds: true, key: own_key, is_restarting: false })]);
         let link = self.context.system.link();
         let is_heard =
             |node: NodeUuid| link.as_ref().is_some_and(|it| it.is_connected(node.into()));
@@ -258,7 +263,7 @@ impl Keeper {
         let leader = self.context.config.node;
         let requests = self.context.requests.all();
         let wanted = state.wanted_holders(leader, &requests);
-        self.asked.retain(|node, _| state.nodes.contains_key(node));
+        self.asked.retain(|node, _| state.nodes.get(node).is_some_and(|node| !node.offline));
         let Some(master) = state.nodes.get(&leader) else { return };
         let distrust = state.distrust();
         // One value for all nodes, so that it is compared once and not for each of them.
@@ -266,7 +271,7 @@ impl Keeper {
             self.distrust = Arc::new(distrust);
         }
         let distrust = Arc::clone(&self.distrust);
-        let mut asking = Vec::new();
+        let mut asking = FuturesUnordered::new();
         // Who is about to leave puts everything away with that.
         let is_asked = |node: &&Arc<Node>| {
             node.uuid != leader && !node.offline && !requests.leaving.contains(&node.uuid)
@@ -294,27 +299,49 @@ impl Keeper {
             let asked = system.remote::<FollowMaster>(uuid.into(), node_path(uuid));
             asking.push(async move { (uuid, hold, address, asked.ask(message, ANSWER).await) });
         }
-        for (node, hold, address, answer) in futures_util::future::join_all(asking).await {
-            let said = match answer {
-                Ok(Ok(held)) => Some(held),
-                Ok(Err(fault)) => {
-                    tracing::warn!(
-                        %node,
-                        fault = fault.one_line(),
-                        "a node failed to change its role in the log"
-                    );
-                    None
-                }
-                Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
-                    // It does not take this node for a candidate: one of the two may be from before
-                    // a recovery.
-                    self.context.store.compare_lineage(node).await;
-                    None
-                }
-                Err(_) => None,
-            };
+        self.publish_roles();
+        // Each answer counts at once: a job may wait for one node while another is down.
+        while let Some((node, hold, address, answer)) = asking.next().await {
+            let has_failed = matches!(
+                answer,
+                Ok(Err(_)) | Err(AskError::NotDelivered(NotDelivered::Forbidden { .. }))
+            );
+            let said = self.read_answer(node, answer).await;
+            let said = said.filter(|said| !said.is_restarting);
             let distrust = Arc::clone(&distrust);
-            self.asked.insert(node, Asked { at: Instant::now(), hold, address, distrust, said });
+            let at = Instant::now();
+            self.asked.insert(node, Asked { at, hold, address, distrust, said, has_failed });
+            self.publish_roles();
+        }
+    }
+
+    fn publish_roles(&self) {
+        let roles = self.asked.iter().filter_map(|(node, asked)| Some((*node, asked.said?.holds)));
+        self.context.requests.publish_roles(roles.collect());
+    }
+
+    async fn read_answer(
+        &self,
+        node: NodeUuid,
+        answer: Result<Result<LogHeld, Fault>, AskError>,
+    ) -> Option<LogHeld> {
+        match answer {
+            Ok(Ok(held)) => Some(held),
+            Ok(Err(fault)) => {
+                tracing::warn!(
+                    %node,
+                    fault = fault.one_line(),
+                    "a node failed to change its role in the log"
+                );
+                None
+            }
+            Err(AskError::NotDelivered(NotDelivered::Forbidden { .. })) => {
+                // It does not take this node for a candidate: one of the two may be from before
+                // a recovery.
+                self.context.store.compare_lineage(node).await;
+                None
+            }
+            Err(_) => None,
         }
     }
 
@@ -337,12 +364,14 @@ impl Keeper {
         }
         let has_all = |said: LogHeld| said.holds == hold && !lacks_key(said);
         let settled = asked.said.is_some_and(has_all) || members.voters.contains(&node.uuid);
-        (settled && asked.said.is_some()) || asked.at.elapsed() < self.patience(asked)
+        (settled && asked.said.is_some()) || asked.at.elapsed() < self.patience(node, asked)
     }
 
-    /// A node that answers is on its way; one that does not is probably off.
-    fn patience(&self, asked: &Asked) -> Duration {
-        if asked.said.is_some() { LOOK_EVERY } else { ASK_AGAIN }
+    /// A node that is connected is on its way, even if its restart has cost an answer. One that is
+    /// not is probably off.
+    fn patience(&self, node: &Node, asked: &Asked) -> Duration {
+        let is_connected = connected(&self.context, node.uuid.into());
+        if is_connected && !asked.has_failed { LOOK_EVERY } else { ASK_AGAIN }
     }
 
     async fn act(&self, step: &HolderStep) -> Result<(), Fault> {

@@ -87,6 +87,8 @@ pub struct LogHeld {
     pub holds: bool,
     /// The newest cluster key that it has.
     pub key: Option<KeyGeneration>,
+    /// It is about to restart its actors for a new role. The other fields describe the old role.
+    pub is_restarting: bool,
 }
 
 impl LogHeld {

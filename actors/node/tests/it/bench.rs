@@ -293,7 +293,8 @@ impl Membership for FakeMembership {
     }
 
     fn follow_master(&self, order: FollowMaster) -> BoxFuture<'_, Result<LogHeld, Fault>> {
-        async move { Ok(LogHeld { holds: order.hold_log, key: None }) }.boxed()
+        async move { Ok(LogHeld { holds: order.hold_log, key: None, is_restarting: false }) }
+            .boxed()
     }
 
     fn left(&self) {

@@ -430,7 +430,8 @@ impl Membership for SimMembership {
         self.distrust.send_replace(distrust);
         self.wanted.store(hold_log, Ordering::Release);
         let key = self.holds_log.then_some(KeyGeneration(u64::MAX));
-        Box::pin(std::future::ready(Ok(LogHeld { holds: self.holds_log, key })))
+        let is_restarting = hold_log != self.holds_log;
+        Box::pin(std::future::ready(Ok(LogHeld { holds: self.holds_log, key, is_restarting })))
     }
 
     fn left(&self) {

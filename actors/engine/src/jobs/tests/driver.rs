@@ -308,7 +308,7 @@ impl Driver {
                 self.pauses_ms.push(pause.0);
                 Some(JobEvent::Elapsed)
             }
-            JobEffect::AwaitHolder(_) | JobEffect::AwaitMasterIp => {
+            JobEffect::AwaitHolder { .. } | JobEffect::AwaitMasterIp => {
                 Some(JobEvent::CallEnded(CallEnd::Done(CallOutcome::default())))
             }
             JobEffect::Waits(_) | JobEffect::GiveUpGuest { .. } => None,

@@ -87,7 +87,7 @@ fn a_job_that_waits_for_a_holder_says_so_and_goes_on_with_a_warning() {
     let mut driver = Driver::of([give_log(), create(0)]);
     let waits = JobEffect::Waits(Some("the step 'give the log to node 2'".into()));
     driver.run_until(|effect| *effect == waits);
-    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder(_)));
+    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder { .. }));
     assert_eq!(driver.effects_of(JobEvent::Elapsed), [], "it ends with an answer");
     let fault = Fault::new(FaultCode::TempInsufficientResources, "it is off");
     driver.feed(JobEvent::CallEnded(CallEnd::Failed(fault)));

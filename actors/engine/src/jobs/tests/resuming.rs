@@ -113,9 +113,9 @@ fn unwinding_never_asks_the_unit() {
 #[test]
 fn after_a_crash_a_job_waits_for_a_holder_anew() {
     let mut driver = Driver::of([give_log(), create(0)]);
-    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder(_)));
+    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder { .. }));
     driver.crash();
-    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder(_)));
+    driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder { .. }));
     driver.feed(JobEvent::CallEnded(CallEnd::Done(Default::default())));
     driver.run();
     driver.check_ended();

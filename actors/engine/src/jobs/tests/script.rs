@@ -107,7 +107,12 @@ pub(super) fn stop(number: u8) -> Step {
 
 /// Waits until a node holds the log; goes on with a warning if it does not.
 pub(super) fn give_log() -> Step {
-    step("give the log to node 2".into(), Act::AwaitHolder { node: node_id(2) }, None).may_fail()
+    step(
+        "give the log to node 2".into(),
+        Act::AwaitHolder { node: node_id(2), in_service: true },
+        None,
+    )
+    .may_fail()
 }
 
 pub(super) fn wait() -> Step {

@@ -40,7 +40,7 @@ fn leaving(numbers: &[u8]) -> HolderRequests {
 }
 
 fn ready() -> LogHeld {
-    LogHeld { holds: true, key: Some(KeyGeneration(0)) }
+    LogHeld { holds: true, key: Some(KeyGeneration(0)), is_restarting: false }
 }
 
 /// All these hold the log and have the key.
@@ -135,7 +135,7 @@ fn the_votes_spread_over_the_groups_and_then_stay() {
 fn who_has_no_key_does_not_vote() {
     let log = candidates(3);
     let mut said = said(&[2, 3]);
-    said.insert(node_id(3), LogHeld { holds: true, key: None });
+    said.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
     assert_eq!(next(&log, &members(&[1], &[2, 3]), &said), None);
 }
 
@@ -242,7 +242,7 @@ fn a_witness_makes_two_votes_three() {
     witnesses(&mut log, &[3]);
     // It is never given the cluster key.
     let mut said = said(&[2]);
-    said.insert(node_id(3), LogHeld { holds: true, key: None });
+    said.insert(node_id(3), LogHeld { holds: true, key: None, is_restarting: false });
     assert_eq!(next(&log, &members(&[1], &[2]), &said), Some(HolderStep::Add(node_id(3))));
     let all = Some(HolderStep::Vote(ids(&[1, 2, 3])));
     assert_eq!(next(&log, &members(&[1], &[2, 3]), &said), all);

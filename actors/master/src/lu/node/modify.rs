@@ -44,6 +44,8 @@ pub struct Plan {
     awaits: bool,
     /// Whether it has one afterwards.
     holds: bool,
+    /// Whether it was offline. It may then still have the role that it had before.
+    returns: bool,
     /// For the job's log.
     lines: Vec<String>,
     /// Names and values of what changes, as the command prints them.
@@ -139,23 +141,7 @@ impl LogicalUnit for NodeSetParams {
             false => Promoted::default(),
         };
         lines.extend(promoted.line());
-        let change = NodeChange {
-            role: (new != old).then_some(new),
-            address: self.address.clone(),
-            cpu_level: None,
-            master_capable: self.master_capable,
-            vm_capable: self.vm_capable,
-            secondary_ip: self.secondary_ip,
-            ndparams: self.ndparams.as_ref().map(|change| merged(&node.ndparams, change)),
-            hv_state: self.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
-            // Whoever comes back has answered.
-            powered: self.powered.or((case.brings_back() && !node.powered).then_some(true)),
-            disk_state: self
-                .disk_state
-                .as_ref()
-                .map(|change| merged_states(&node.disk_state, change)),
-            witness: self.witness,
-        };
+        let change = requested_change(&case, new);
         let mut changed = node.clone();
         change.make(&mut changed);
         if self.address.is_some() {
@@ -169,9 +155,18 @@ impl LogicalUnit for NodeSetParams {
         lines.extend(promoted.warning(state, node.uuid, Some(&changed)));
         let awaits = node.is_to_hold_log() != changed.is_to_hold_log();
         let result = shown(self, old, new);
-        let (uuid, serial) = (node.uuid, node.serial);
-        let holds = changed.is_to_hold_log();
-        Ok(Plan { node: uuid, serial, change, promoted, awaits, holds, lines, result, old_guests })
+        Ok(Plan {
+            node: node.uuid,
+            serial: node.serial,
+            change,
+            promoted,
+            awaits,
+            holds: changed.is_to_hold_log(),
+            returns: case.brings_back(),
+            lines,
+            result,
+            old_guests,
+        })
     }
 
     /// A node has no say in what takes it out of use or takes rights from it, which Ganeti asks it
@@ -207,6 +202,9 @@ impl LogicalUnit for NodeSetParams {
         if plan.awaits {
             let holds = plan.holds || plan.change.role == Some(NodeRole::Candidate);
             steps.push(promoted::await_holder(node, name.as_str(), holds));
+        } else if plan.returns {
+            let name = format!("wait for node {name} to take its role");
+            steps.push(Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail());
         }
         steps.extend(plan.promoted.steps());
         steps
@@ -214,6 +212,24 @@ impl LogicalUnit for NodeSetParams {
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
         Ok(json!(plan.result))
+    }
+}
+
+fn requested_change(case: &Case<'_>, role: NodeRole) -> NodeChange {
+    let Case { op, node, .. } = case;
+    NodeChange {
+        role: (role != node.role()).then_some(role),
+        address: op.address.clone(),
+        cpu_level: None,
+        master_capable: op.master_capable,
+        vm_capable: op.vm_capable,
+        secondary_ip: op.secondary_ip,
+        ndparams: op.ndparams.as_ref().map(|change| merged(&node.ndparams, change)),
+        hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
+        // Whoever comes back has answered.
+        powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
+        disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
+        witness: op.witness,
     }
 }
 

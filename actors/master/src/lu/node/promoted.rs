@@ -88,5 +88,5 @@ pub(crate) fn await_holder(node: NodeUuid, name: &str, holds: bool) -> Step {
         true => format!("replicate the log to node {name}"),
         false => format!("remove the log from node {name}"),
     };
-    Step::new(name, Act::AwaitHolder { node }).may_fail()
+    Step::new(name, Act::AwaitHolder { node, in_service: true }).may_fail()
 }

@@ -58,6 +58,27 @@ fn a_node_takes_each_role() {
     }
 }
 
+/// The log of the daemon shows whether the restart for a role is over or still to come.
+#[test]
+fn a_node_is_in_service_when_the_job_that_changes_its_role_ends() {
+    let shell = Shell::new(Cluster::of(2));
+    shell.ok("gnt-node modify -C yes node2");
+    shell.ok("gnt-instance add -t diskless -n node2 --no-nics -o noop --no-install web");
+    shell.ok("gnt-instance startup web");
+    let daemon = shell.cluster.node(2).daemon.as_ref().expect("it runs");
+    let n_starts = || daemon.stderr().matches("node is up").count();
+    for changes in
+        [&["-C no"][..], &["-C yes"], &["-D yes"], &["-D no -C yes"], &["-O yes", "-O no -C no"]]
+    {
+        let before = n_starts();
+        for options in changes {
+            shell.ok(&format!("gnt-node modify -f {options} node2"));
+        }
+        assert_eq!(n_starts(), before + 1, "{changes:?}");
+        assert_eq!(shell.list("instance", "status"), "running", "{changes:?}");
+    }
+}
+
 // covers: S144 C107 C108 C109
 #[test]
 #[ignore = "needs QEMU"]

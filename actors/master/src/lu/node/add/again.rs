@@ -80,8 +80,10 @@ impl Again {
             steps.push(step.undone_by(Act::change(change(back))));
         }
         // Also of one that is none: it may have ceased to be one a moment ago.
-        steps
-            .push(Step::new(format!("remove the log from node {name}"), Act::AwaitHolder { node }));
+        steps.push(Step::new(
+            format!("remove the log from node {name}"),
+            Act::AwaitHolder { node, in_service: false },
+        ));
         let mut says = vec![
             format!("* adding node {name} to the cluster again"),
             " - INFO: Readding a node, the offline/drained flags were reset".to_owned(),
