@@ -13,6 +13,7 @@ mod console;
 mod crash_points;
 mod cut_off;
 mod daily;
+mod defaults;
 mod demo;
 mod disk_full;
 mod grow_disk;

@@ -1,13 +1,14 @@
 //! Whether nodes can use the new defaults. Kernels, programs and their users belong to the nodes.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::PORT_FIRST;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::params::{HvParams, HypervisorKind, HypervisorParams, KvmParams};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -16,6 +17,9 @@ use crate::lu::{need, os};
 /// Memory of the guest that is asked about, which is never started. It is enough for all NUMA
 /// nodes.
 const MEMORY: MiB = MiB(64);
+
+/// The most CPUs of that guest, and of any PC under QEMU.
+const VCPUS_MAX: u32 = 255;
 
 /// What nodes are asked about these changes.
 pub(super) fn queries(op: &ClusterSetParams, state: &ClusterState) -> Vec<(NodeUuid, FactQuery)> {
@@ -101,16 +105,17 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     if nic.is_none() && kvm.boot_order == "network" {
         kvm.boot_order = "disk".to_owned();
     }
+    let vcpus = fitting_vcpus(&kvm);
     Some(GuestSpec {
         instance: InstanceUuid(Uuid::nil()),
         name: InstanceName::new("defaults").ok()?,
         hvparams: HvParams::from(kvm),
         memory: MEMORY,
-        vcpus: 1,
+        vcpus,
         disks: Vec::new(),
         nics: nic.into_iter().collect(),
         epoch: RunEpoch(1),
-        network_port: None,
+        network_port: Some(PORT_FIRST),
         tags: Vec::new(),
         networks: Default::default(),
         places: Default::default(),
@@ -119,8 +124,13 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
         cpu_level: 0,
         cloud_init: None,
         metadata: None,
-        uid_pool: cluster.settings.uid_pool.clone(),
+        uid_pool: super::settings::changed(op, cluster).ok()?.settings.uid_pool,
     })
+}
+
+/// The fewest CPUs that go with the topology and the mask. Instances choose their own number.
+fn fitting_vcpus(kvm: &KvmParams) -> u32 {
+    (1..=VCPUS_MAX).find(|vcpus| kvm.check(Some(*vcpus)).is_ok()).unwrap_or(1)
 }
 
 fn allocator_question(op: &ClusterSetParams) -> Option<Question<()>> {
