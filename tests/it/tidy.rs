@@ -221,7 +221,7 @@ fn nothing_is_left_to_be_done_or_switched_off() {
 #[test]
 fn what_people_read_is_plain_english() {
     let root = root();
-    let mut open = vec![root.join("cli/commands/tests/out"), root.join("docs")];
+    let mut open = vec![root.join("cli/commands/tests/commands/snapshots"), root.join("docs")];
     let mut files = vec![root.join("README.md")];
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(&dir).expect("a directory of ours") {

@@ -250,25 +250,12 @@ impl AsyncRead for Typed {
     }
 }
 
-/// Compares with `tests/out/NAME.out`, or writes it.
+/// Compares with `snapshots/NAME.snap`.
 pub(crate) fn compare(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/out/{name}.out"));
-    if std::env::var_os("GANTRY_BLESS").is_some() {
-        std::fs::write(&path, text).expect("writable");
-        return;
-    }
-    let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    if expected == text {
-        return;
-    }
-    let at = expected.lines().zip(text.lines()).take_while(|(old, new)| old == new).count();
-    panic!(
-        "{name}: other output from line {}; GANTRY_BLESS=1 accepts it\nexpected: {:?}\nnow:      \
-         {:?}\n\n{text}",
-        at + 1,
-        expected.lines().nth(at),
-        text.lines().nth(at),
-    );
+    insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
+        // insta ignores white space at the end, but scripts do not.
+        insta::assert_snapshot!(name, format!("{text}[end]"));
+    });
 }
 
 /// Splits at blanks; single quotes keep words together.

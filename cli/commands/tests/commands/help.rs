@@ -178,7 +178,7 @@ async fn help_of_every_command() {
         *text += &format!("$ gantry {} --help\n{}\n", path.join(" "), condensed(&help, seen));
     }
     for (name, (text, _)) in files {
-        compare(&format!("help/{name}"), &text);
+        compare(&format!("help-{name}"), &text);
     }
     let session = Session::new();
     assert_eq!(session.run("gantry --help").await.stdout, whole);

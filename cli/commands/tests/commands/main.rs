@@ -1,5 +1,5 @@
-//! The commands, in process, against a scripted cluster. What they print is kept in `tests/out/`;
-//! `GANTRY_BLESS=1` writes those files anew, so that a change of the output is seen in review.
+//! The commands, in process, against a scripted cluster. What they print is kept in `snapshots/`;
+//! `cargo insta review` shows each change and accepts it.
 
 mod cluster;
 mod console;
