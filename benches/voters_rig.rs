@@ -91,7 +91,8 @@ impl Voters {
         let Member { name, address, .. } = &self.members[number];
         if number == 0 {
             let words = ["cluster", "init", "--node-name", name, "--address", address];
-            let words = [&words[..], &["--enabled-hypervisors", "fake,kvm"]].concat();
+            let words =
+                [&words[..], &["--enabled-hypervisors", "fake,kvm", "-B", "memory=128"]].concat();
             let files = format!("--file-storage-dir={}/disks", self.dir.path().display());
             let shared = format!("--shared-file-storage-dir={}/shared", self.dir.path().display());
             let templates = "--enabled-disk-templates=diskless,file,sharedfile";

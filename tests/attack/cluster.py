@@ -116,7 +116,7 @@ class Cluster:
         first = self.nodes[0]
         self.must(first, [
             "cluster", "init", "--node-name", first.name, "--address", first.address,
-            "--candidate-pool-size", str(len(self.nodes)), "--enabled-hypervisors", "fake",
+            "--candidate-pool-size", str(len(self.nodes)), "--enabled-hypervisors", "fake", "-B", "memory=128",
             "--enabled-disk-templates", "fake,file,diskless", "--ipolicy-bounds-specs", BOUNDS,
             "--file-storage-dir", os.path.join(self.place, "disks"), "--master-ip", "none", "cluster.t",
         ])

@@ -120,6 +120,7 @@ class Gantry:
         storage = os.path.join(self.place, "file-storage")
         self.must([
             self.program, "cluster", "init", "--state-dir", first, "--node-name", nodes[0],
+            "-B", "memory=128",  # Ganeti's default
             "--address", free_address(0), "--enabled-hypervisors", "fake",
             "--enabled-disk-templates", "diskless,file,sharedfile",
             "--file-storage-dir", storage,

@@ -470,7 +470,7 @@ pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result
         return Ok(());
     }
     let text = format!(
-        "beparams: minmem of {} MiB exceeds maxmem of {} MiB",
+        "beparams: minmem of {} MiB exceeds maxmem of {} MiB; -B memory=SIZE sets both",
         beparams.minmem, beparams.maxmem
     );
     Err(Fault::new(FaultCode::WrongInput, text))

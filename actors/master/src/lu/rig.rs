@@ -20,7 +20,9 @@ use gantry_model::objects::{
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::os::OsDefinition;
-use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
+use gantry_model::params::{
+    BackendOverrides, BackendParams, HvOverrides, HypervisorKind, PrivateParams,
+};
 use gantry_model::report::{GuestState, NodeInfo, PoolReport};
 use gantry_model::steps::{Act, PlanRecord};
 use gantry_model::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
@@ -162,6 +164,8 @@ fn cluster() -> Cluster {
         ],
         file_storage_dir: "/srv/disks".into(),
         candidate_pool_size: 3,
+        // As in Ganeti, whose output some tests compare with.
+        beparams: BackendParams { maxmem: 128, minmem: 128, ..BackendParams::default() },
         ..Cluster::new(
             ClusterUuid(Uuid::from_u128(0x50_00)),
             ClusterName::new("cluster.example").expect("valid"),

@@ -115,9 +115,9 @@ backend_parameters! {
     /// May be moved when the cluster is balanced.
     auto_balance: bool = Flag(true), ParamKind::Flag;
     /// Memory at start, MiB.
-    maxmem: u32 = Number(128), ANY_NUMBER;
+    maxmem: u32 = Number(1_024), ANY_NUMBER;
     /// Memory it can be ballooned down to, MiB.
-    minmem: u32 = Number(128), ANY_NUMBER;
+    minmem: u32 = Number(1_024), ANY_NUMBER;
     /// Spindles it is counted for.
     spindle_use: u32 = Number(1), ANY_NUMBER;
     /// Virtual CPUs.

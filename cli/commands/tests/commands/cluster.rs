@@ -76,7 +76,7 @@ async fn init() {
                 --enabled-hypervisors fake,kvm,fake --enabled-disk-templates fake \
                 --file-storage-dir /srv/disks --shared-file-storage-dir /srv/shared \
                 -m 02:00:00 -C 3 -H kvm:acpi=false \
-                -B memory=1G,vcpus=2 c1";
+                -B memory=2G,vcpus=2 c1";
     let ran = session.run(line).await;
     assert_eq!(ran.code.0, 0, "{}", ran.stderr);
     compare("cluster-init-args", &unusual(&session.machine.last()).await);

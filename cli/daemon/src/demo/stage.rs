@@ -130,6 +130,9 @@ impl Stage {
             "--ipolicy-bounds-specs",
             "min:cpu-count=1,disk-count=0,disk-size=0,memory-size=4,nic-count=0,spindle-use=0/\
              max:cpu-count=8,disk-count=16,disk-size=1T,memory-size=32G,nic-count=8,spindle-use=12",
+            // All nodes share the memory of this machine.
+            "-B",
+            "memory=128",
             "-H",
             "kvm:user_shutdown=true",
             "--user-shutdown",

@@ -312,7 +312,11 @@ fn the_least_memory_must_not_exceed_the_most() {
     op.beparams.maxmem = Some(512);
     assert_eq!(
         rig.refusal(op.clone()),
-        (FaultCode::WrongInput, "beparams: minmem of 513 MiB exceeds maxmem of 512 MiB".into())
+        (
+            FaultCode::WrongInput,
+            "beparams: minmem of 513 MiB exceeds maxmem of 512 MiB; -B memory=SIZE sets both"
+                .into()
+        )
     );
     op.beparams.minmem = Some(512);
     assert!(rig.check(&op.clone().into()).is_ok());
