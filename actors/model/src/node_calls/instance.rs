@@ -114,7 +114,7 @@ pub struct Sending {
 pub struct MigrationLimits {
     /// How long the hypervisor may stop the guest for the last part of its memory.
     pub downtime: Millis,
-    /// How much it may send per second.
+    /// How much it may send per second; 0 for no limit.
     pub bandwidth: MiB,
     /// Whether it may slow down a guest that writes faster than that.
     pub throttles: bool,

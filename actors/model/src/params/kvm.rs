@@ -119,8 +119,8 @@ parameter_set! {
         max_vcpus: u32 = Number(0), Number(0, 255);
         /// Directory of huge pages that the memory comes from.
         mem_path: String = Text(""), Path;
-        /// MiB per second of a migration.
-        migration_bandwidth: u32 = Number(32), ANY_NUMBER;
+        /// MiB per second of a migration; 0 for no limit.
+        migration_bandwidth: u32 = Number(0), ANY_NUMBER;
         /// For guests that write quickly: `auto-converge`, `postcopy-ram` and `xbzrle`, separated
         /// by colons.
         migration_caps: String = Text(""), Token;

@@ -58,6 +58,9 @@ struct Move {
     op: Option<OpCode>,
 }
 
+/// MiB/s of a migration without a limit, for the estimate: about that of a gigabit link.
+const ASSUMED_BANDWIDTH: u64 = 100;
+
 const FIELDS: [&str; 6] =
     ["name", "pnode", "admin_state", "tags", "be/maxmem", "hv/migration_bandwidth"];
 
@@ -193,11 +196,11 @@ fn show(
     let (mut rows, mut documents, mut total) = (Vec::new(), Vec::new(), 0);
     for Move { instance, target, op } in moves {
         let number = |field| instances.get(instance.as_str()).and_then(|row| row.number(field));
-        let copy = number("be/maxmem").zip(number("hv/migration_bandwidth").filter(|it| *it > 0));
+        let limit = number("hv/migration_bandwidth").filter(|limit| *limit > 0);
+        let copy_seconds =
+            number("be/maxmem").unwrap_or(0).div_ceil(limit.unwrap_or(ASSUMED_BANDWIDTH));
         let (how, seconds) = match op {
-            Some(OpCode::InstanceMigrate(_)) => {
-                ("live migration", copy.map_or(0, |(size, rate)| size.div_ceil(rate)) + 1)
-            }
+            Some(OpCode::InstanceMigrate(_)) => ("live migration", copy_seconds + 1),
             Some(_) => ("stopped, nothing to copy", 1),
             None => ("already there", 0),
         };

@@ -7,7 +7,7 @@ use gantry_model::objects::Cluster;
 use gantry_model::params::HypervisorKind;
 
 /// Ganeti's default in MiB/s, a quarter of a gigabit link.
-const BANDWIDTH_DEFAULT: u32 = 32;
+const GANETI_BANDWIDTH: u32 = 32;
 
 pub(super) fn of(cluster: &Cluster) -> Vec<String> {
     if !cluster.enabled_hypervisors.contains(&HypervisorKind::Kvm) {
@@ -22,9 +22,9 @@ pub(super) fn of(cluster: &Cluster) -> Vec<String> {
         (kvm.cpu_type == "host", "guests migrate only between identical processors", "cpu_type="),
         (!kvm.vhost_net, "network traffic takes a detour through QEMU", "vhost_net=true"),
         (
-            kvm.migration_bandwidth == BANDWIDTH_DEFAULT,
+            kvm.migration_bandwidth == GANETI_BANDWIDTH,
             "migrations use only 32 MiB/s, so those of busy guests may not finish",
-            "migration_bandwidth=1000",
+            "migration_bandwidth=0",
         ),
         (kvm.disk_type != "paravirtual", "emulated disks are slow", "disk_type=paravirtual"),
         (kvm.nic_type != "paravirtual", "emulated interfaces are slow", "nic_type=paravirtual"),
