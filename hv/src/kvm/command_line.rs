@@ -181,6 +181,8 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
             .arg("virtserialport,bus=serial-bus0.0,chardev=qga0,name=org.qemu.guest_agent.0");
     }
     command = super::seed::with_seed(command, plan);
+    // It draws from getrandom(2), so an isolated QEMU needs no device file.
+    command = command.args(["-device", "virtio-rng-pci,id=gantry-rng"]);
     command.args(shell_words::split(&params.kvm_extra).unwrap_or_default())
 }
 

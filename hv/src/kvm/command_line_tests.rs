@@ -94,7 +94,8 @@ fn the_whole_line_of_a_plain_guest() {
          -mon chardev=monitor0,mode=control \
          -chardev socket,id=serial0,path={escaped}/serial,server=on,wait=off \
          -device isa-serial,chardev=serial0 \
-         -m size=131080K -device virtio-balloon-pci,id=balloon0"
+         -m size=131080K -device virtio-balloon-pci,id=balloon0 -vga std \
+         -device virtio-rng-pci,id=gantry-rng"
     );
     assert_eq!(line_of(&spec(0, KvmParams::default())), expected);
 }

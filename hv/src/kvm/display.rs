@@ -91,12 +91,9 @@ pub(super) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         true => with_vnc(command, params, plan.display),
         false => with_spice(command, params, plan.display),
     };
-    match params.vga.as_str() {
-        // A display without a card shows nothing.
-        "" if params.has_display() => command = command.args(["-vga", "std"]),
-        "" => {}
-        card => command = command.args(["-vga", card]),
-    }
+    // Even without a display: the boot loaders of published images expect a card.
+    let card = if params.vga.is_empty() { "std" } else { &params.vga };
+    command = command.args(["-vga", card]);
     if params.keymap.is_empty() { command } else { command.args(["-k", &params.keymap]) }
 }
 

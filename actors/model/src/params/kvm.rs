@@ -190,7 +190,7 @@ parameter_set! {
         use_localtime: bool = Flag(false), Flag;
         /// Whether a guest may be shut down from inside.
         user_shutdown: bool = Flag(false), Flag;
-        /// The graphics card.
+        /// The graphics card; empty is `std`.
         vga: String = Text(""), Word(GRAPHICS_CARDS);
         /// Virtio network cards are served by the kernel.
         vhost_net: bool = Flag(true), Flag;
