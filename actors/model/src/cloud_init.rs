@@ -17,7 +17,8 @@ pub const CLOUD_INIT_BYTES_MAX: usize = 64 * 1024;
 /// The C library uses no more.
 const NAME_SERVERS_MAX: usize = 3;
 
-const KNOWN: &str = "cloud-init, dns, ssh-keys, user and user-data";
+/// The OS parameters that are meant for cloud-init.
+pub const PARAMETERS: [&str; 5] = ["cloud-init", "dns", SSH_KEYS, "user", USER_DATA];
 
 /// What cloud-init is told besides the name and the interfaces of its guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -37,7 +38,7 @@ pub struct CloudInit {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloudInitError {
     /// There is no parameter of this name.
-    #[error("images have no OS parameter {0}; they have {KNOWN}")]
+    #[error("images have no OS parameter {0}; they have {known}", known = PARAMETERS.join(", "))]
     Unknown(String),
     /// Its name, and what is accepted.
     #[error("OS parameter {0} must be {1}")]

@@ -56,7 +56,8 @@ pub(crate) struct Args {
     /// Image to copy to the first disk, which has 10 GiB unless you give -s or --disk
     ///
     /// This is short for -O os-image=PATH. The image is a file on the node, or a URL that is not
-    /// verified: raw (also compressed by gzip, xz or zstd), qcow2, vdi, vhdx or vmdk.
+    /// verified: raw (also compressed by gzip, xz or zstd), qcow2, vdi, vhdx or vmdk. A cloud
+    /// image also needs --ssh-key or --user-data, which turn cloud-init on.
     #[arg(long, value_name = "PATH")]
     image: Option<String>,
     /// Do not install an operating system

@@ -9,7 +9,7 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
-use gantry_model::cloud_init::CloudInit;
+use gantry_model::cloud_init::{CloudInit, PARAMETERS};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::Facts;
@@ -37,14 +37,24 @@ pub(super) fn find<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Image, Fa
 }
 
 /// What cloud-init is told, if the instance has an image as its OS. That need not exist any more.
+///
+/// A plain `os-image` gets a seed only if a parameter asks for one: it may be the disk of a machine
+/// that is set up already, whose host keys cloud-init would replace.
 pub(super) fn cloud_init(
     cluster: &Cluster,
     instance: &Instance,
 ) -> Result<Option<Box<CloudInit>>, Fault> {
-    if image_of(&instance.os).is_none() {
-        return Ok(None);
-    }
-    let parameters = cluster.settings.os.filled(&instance.os, &instance.osparams);
+    let parameters = if image_of(&instance.os).is_some() {
+        cluster.settings.os.filled(&instance.os, &instance.osparams)
+    } else {
+        let mut own = instance.osparams.clone();
+        let is_plain_image = instance.os.is_empty() && own.contains_key(OS_IMAGE);
+        own.retain(|name, _| PARAMETERS.contains(&name.as_str()));
+        if !is_plain_image || own.is_empty() {
+            return Ok(None);
+        }
+        own
+    };
     let read = CloudInit::from_parameters(&parameters).map_err(|it| wrong_input(it.to_string()))?;
     Ok(read.map(Box::new))
 }

@@ -54,3 +54,20 @@ fn a_guest_keeps_its_seed_without_its_image_and_prefers_its_own_parameters() {
     let seed = spec.cloud_init.expect("it has one");
     assert_eq!((seed.user.as_deref(), seed.dns.len()), (Some("own"), 1));
 }
+
+#[test]
+fn a_plain_image_has_a_seed_only_if_a_parameter_asks_for_one() {
+    let seed_with = |parameters: serde_json::Value| {
+        let mut rig = Rig::new();
+        let mut create = install();
+        create.os_type = None;
+        create.osparams = serde_json::from_value(parameters).expect("texts");
+        rig.run(create);
+        let instance = guest::find(&rig.state, &web1()).expect("there");
+        guest::spec(&rig.state, instance, instance.run_epoch).expect("it can start").cloud_init
+    };
+    let key = "ssh-ed25519 AAAAC3 ann";
+    assert_eq!(seed_with(json!({ "os-image": "/srv/a.img" })), None);
+    let seed = seed_with(json!({ "os-image": "/srv/a.img", "ssh-keys": key }));
+    assert_eq!(seed.expect("it has one").ssh_keys, [key]);
+}

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::cloud_init;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, SecretParams};
@@ -79,12 +80,14 @@ impl<'a> OsParams<'a> {
 
     /// Whether there is an OS that they belong to.
     pub(super) fn check_owner(&self, os: &str) -> Result<(), Fault> {
-        let public = self.public.keys().map(String::as_str);
+        let has_image = self.public.contains_key(OS_IMAGE);
+        let is_for_cloud_init = |name: &&str| has_image && cloud_init::PARAMETERS.contains(name);
+        let public = self.public.keys().map(String::as_str).filter(|name| !is_for_cloud_init(name));
         let mut names = public.chain(self.private.names()).chain(self.secret.names());
         match names.find(|name| os.is_empty() && *name != OS_IMAGE) {
             Some(name) => refuse(format!(
-                "unknown OS parameter {name:?}: only {OS_IMAGE} is allowed unless you name an OS \
-                 with -o"
+                "unknown OS parameter {name:?}: unless you name an OS with -o, only {OS_IMAGE} is \
+                 allowed, and with it the public parameters of cloud-init"
             )),
             None => Ok(()),
         }
