@@ -345,6 +345,9 @@ pub trait Machine: crate::tools::Tools + Send + Sync {
     /// by this user.
     fn node_name(&self, state_dir: &Path) -> Option<NodeName>;
 
+    /// The text of the daemon's unit, if systemd runs this machine and the unit is installed.
+    fn installed_unit(&self) -> Option<String>;
+
     /// Appends a line to the log of commands of a state directory (C223); `false` where there is no
     /// cluster in it.
     ///

@@ -132,6 +132,10 @@ impl Machine for LocalMachine {
         })
     }
 
+    fn installed_unit(&self) -> Option<String> {
+        crate::service::installed_unit()
+    }
+
     fn node_name(&self, state_dir: &Path) -> Option<NodeName> {
         StateDir::new(state_dir).load_node().ok().flatten().map(|node| node.name)
     }

@@ -43,3 +43,12 @@ fn tell(states: &[NotifyState<'_>]) {
         tracing::warn!(%error, "the service manager could not be notified");
     }
 }
+
+/// The text of the daemon's unit, if systemd runs this machine and the unit is installed.
+pub(crate) fn installed_unit() -> Option<String> {
+    if !sd_notify::booted().unwrap_or(false) {
+        return None;
+    }
+    let read = |prefix| std::fs::read_to_string(format!("{prefix}/systemd/system/gantry.service"));
+    ["/etc", "/usr/local/lib", "/usr/lib"].into_iter().find_map(|prefix| read(prefix).ok())
+}

@@ -14,6 +14,7 @@ use self::policy::PolicyArgs;
 use self::settings::SettingsArgs;
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::installation::unit::print_start_hint;
 use crate::machine::InitArgs;
 use crate::parse::ParseError;
 use crate::parse::arguments::{
@@ -157,7 +158,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
              `gnt-cluster modify -N link=BRIDGE`"
         ))?;
     }
-    ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))
+    print_start_hint(ctx, &state_dir)
 }
 
 fn hypervisors(names: &[String]) -> Result<Vec<HypervisorKind>, CommandError> {

@@ -11,4 +11,4 @@ pub(crate) mod disk;
 pub(crate) mod layout;
 mod manual;
 pub(crate) mod record;
-mod unit;
+pub(crate) mod unit;

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use crate::context::Context;
 use crate::error::CommandError;
 use crate::exit_code::ExitCode;
 
@@ -39,6 +40,21 @@ fn word(path: &Path) -> Result<String, CommandError> {
         true => Ok(format!("\"{escaped}\"")),
         false => Ok(escaped),
     }
+}
+
+/// Says how to start the daemon of a state directory: with the unit, if that is the one it serves.
+pub(crate) fn print_start_hint(
+    ctx: &mut Context<'_>,
+    state_dir: &Path,
+) -> Result<(), CommandError> {
+    let unit = ctx.machine.installed_unit().unwrap_or_default();
+    let has_unit = word(state_dir).is_ok_and(|dir| unit.contains(&format!(" --state-dir {dir}\n")));
+    let command = if has_unit {
+        "systemctl enable --now gantry".to_owned()
+    } else {
+        format!("gantry daemon --state-dir {}", state_dir.display())
+    };
+    ctx.say(&format!("Start its daemon with: {command}"))
 }
 
 /// The unit for this program and state directory.

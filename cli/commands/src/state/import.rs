@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::installation::unit::print_start_hint;
 use crate::machine::ImportArgs;
 use crate::parse::arguments::address_argument;
 use crate::state::{LOOK_FIRST, NEW_KEY};
@@ -54,7 +55,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         "This machine is now node {} of cluster {}, and its only voting node",
         imported.node_name, imported.cluster_name
     ))?;
-    ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))?;
+    print_start_hint(ctx, &state_dir)?;
     ctx.say(LOOK_FIRST)?;
     ctx.say(NEW_KEY)?;
     if !imported.others.is_empty() {

@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::confirm::typed_name;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::installation::unit::print_start_hint;
 use crate::machine::KeptState;
 use crate::output::time::format_time;
 use crate::state::{LOOK_FIRST, NEW_KEY};
@@ -52,7 +53,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }));
     ctx.say(&format!("Node {} is now the only voting node.", kept.node_name))?;
     ctx.say(&format!("Its old log was moved to {}", aside.display()))?;
-    ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))?;
+    print_start_hint(ctx, &state_dir)?;
     ctx.say(LOOK_FIRST)?;
     ctx.say(NEW_KEY)?;
     ctx.say(super::MORE_CANDIDATES)

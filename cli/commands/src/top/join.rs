@@ -5,6 +5,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use crate::context::Context;
 use crate::error::CommandError;
+use crate::installation::unit::print_start_hint;
 use crate::machine::JoinArgs;
 use crate::parse::arguments::address_argument;
 
@@ -55,5 +56,5 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }));
     let (cluster, name, address) = (&joined.cluster_name, &joined.node_name, &joined.address);
     ctx.say(&format!("Joined cluster {cluster} as node {name}, reachable at {address}"))?;
-    ctx.say(&format!("Start its daemon with: gantry daemon --state-dir {}", state_dir.display()))
+    print_start_hint(ctx, &state_dir)
 }

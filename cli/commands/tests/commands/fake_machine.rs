@@ -289,6 +289,10 @@ impl Machine for FakeMachine {
         self.note(format!("volume group {name} on {disks:?}"), ())
     }
 
+    fn installed_unit(&self) -> Option<String> {
+        Some("[Service]\nExecStart=/usr/bin/gantry daemon --state-dir /var/lib/gantry\n".into())
+    }
+
     fn node_name(&self, _state_dir: &Path) -> Option<NodeName> {
         Some(NodeName::new("node2.example").expect("valid"))
     }
