@@ -7,6 +7,7 @@
 mod guests;
 mod stage;
 mod virtual_cluster;
+mod web;
 
 use std::path::{Path, PathBuf};
 
@@ -38,14 +39,16 @@ pub type Say<'a> = &'a mut (dyn FnMut(&str) + Send);
 /// When anything that it shows does not happen. What it started is stopped then, too.
 pub async fn demo(options: DemoOptions, say: Say<'_>) -> Result<(), DaemonError> {
     let mut stage = Stage::set_up(options.directory.as_deref(), 3)?;
-    let shown = tokio::select! {
+    let mut shown = tokio::select! {
         biased;
         shown = show(&mut stage, say) => shown,
         _ = tokio::signal::ctrl_c() => Err(DaemonError::Input("interrupted".into())),
     };
     if shown.is_ok() && options.keep {
-        stage.keep(say);
-        return Ok(());
+        shown = stage.keep(say).await;
+        if shown.is_ok() {
+            return Ok(());
+        }
     }
     let cleared = stage.tear_down(say).await;
     shown.and(cleared)

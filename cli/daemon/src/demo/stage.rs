@@ -11,11 +11,12 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::Say;
+use super::web::{USER, WebInterface};
 use crate::error::DaemonError;
 use crate::state_dir::StateDir;
 
 /// How long a daemon may take to answer after its start.
-const START_WAIT: Duration = Duration::from_secs(20);
+pub(super) const START_WAIT: Duration = Duration::from_secs(20);
 
 /// How long a daemon may take to end after it is told to.
 const STOP_WAIT: Duration = Duration::from_secs(15);
@@ -286,8 +287,9 @@ impl Stage {
         &self.program
     }
 
-    /// Leaves everything running.
-    pub(super) fn keep(&mut self, say: Say<'_>) {
+    /// Leaves everything running, and adds the web interface.
+    pub(super) async fn keep(&mut self, say: Say<'_>) -> Result<(), DaemonError> {
+        let web = WebInterface::start(self).await?;
         if let Some(temporary) = self.temporary.take() {
             self.directory = temporary.keep();
         }
@@ -296,12 +298,18 @@ impl Stage {
             .nodes
             .iter()
             .filter_map(|node| node.daemon.as_ref())
+            .chain([&web.process])
             .map(|daemon| daemon.pid.to_string())
             .collect();
         say(&format!("The cluster keeps running in {}.", self.directory.display()));
-        say(&format!("Talk to it:   export GANTRY_STATE_DIR={state}; gantry node list"));
+        let program = self.program.display();
+        say(&format!("Talk to it:   export GANTRY_STATE_DIR={state}; {program} node list"));
+        say(&format!("In a browser: http://{}", web.address));
+        say(&format!("User:         {USER}"));
+        say(&format!("Password:     {}", web.password));
         say(&format!("End it:       kill {}; rm -r {}", pids.join(" "), self.directory.display()));
         say("Remove instances before that: guests outlive their daemons.");
+        Ok(())
     }
 
     /// Stops what is left, guests too, and removes the directory.

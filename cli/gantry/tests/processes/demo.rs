@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{GANTRY, Place, Program};
+use crate::rig::{GANTRY, Place, Program, path};
 
 #[test]
 fn the_demo_runs_to_its_end_as_an_ordinary_user() {
@@ -25,4 +25,23 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
     let said = shown.success();
     assert!(said.contains("== Done"), "{shown}");
     assert_eq!(place.processes(), [], "it leaves processes behind");
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn a_demo_that_is_kept_prints_a_login_that_works() {
+    let place = Place::new();
+    let run = |words: &[&str]| {
+        let words: Vec<OsString> = words.iter().map(OsString::from).collect();
+        Program::start(&place, &words, &[], None).finish().success().to_owned()
+    };
+    let output = run(&[GANTRY, "demo", "--keep", "--directory", path(&place.join("d"))]);
+    let value =
+        |label: &str| output.lines().find_map(|line| line.strip_prefix(label)).expect(label).trim();
+    let login = format!("{}:{}", value("User:"), value("Password:"));
+    let url = format!("{}/2/nodes", value("In a browser:"));
+
+    let nodes = run(&["/usr/bin/curl", "--fail", "--noproxy", "*", "--user", &login, &url]);
+
+    assert!(nodes.contains("node3.demo"), "{nodes}");
 }

@@ -1,0 +1,59 @@
+//! The web interface of a demo cluster that keeps running.
+
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use gantry_gateway::{UserChange, change_user};
+use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use super::stage::{START_WAIT, Stage};
+use crate::error::DaemonError;
+
+pub(super) const USER: &str = "demo";
+
+/// A gateway on loopback. It has no TLS, which would only add a browser's warning there.
+pub(super) struct WebInterface {
+    pub(super) process: ProcessIdentity,
+    pub(super) address: SocketAddr,
+    /// Random, because every user of this machine can reach the address.
+    pub(super) password: String,
+}
+
+impl WebInterface {
+    /// Returns when the gateway accepts connections.
+    pub(super) async fn start(stage: &Stage) -> Result<Self, DaemonError> {
+        let directory = stage.directory().join("gateway");
+        let password = gantry_gateway::secret();
+        let user = UserChange::Set { password: Some(password.clone()), rights: "write".into() };
+        change_user(&directory, USER, user).map_err(DaemonError::part("add the web user"))?;
+
+        let address = TcpListener::bind("127.0.0.1:0")
+            .and_then(|listener| listener.local_addr())
+            .map_err(DaemonError::part("find a free port"))?;
+        let command = Command::new(stage.program())
+            .args(["gateway", "run", "--no-tls", "--listen", &address.to_string()])
+            .arg("--directory")
+            .arg(directory)
+            .arg("--state-dir")
+            .arg(stage.state_dir(1));
+        let log = stage.directory().join("gateway.log");
+        let process = RealRunner
+            .spawn_daemon(command, &log)
+            .await
+            .map_err(DaemonError::part("start the gateway"))?;
+
+        let deadline = Instant::now() + START_WAIT;
+        while TcpStream::connect(address).await.is_err() {
+            if !process.is_alive().unwrap_or(true) || Instant::now() > deadline {
+                process.kill().map_err(DaemonError::part("stop the gateway"))?;
+                let log = std::fs::read_to_string(&log).unwrap_or_default();
+                let text = format!("the gateway did not come up; its log:\n{log}");
+                return Err(DaemonError::Input(text));
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(Self { process, address, password })
+    }
+}
