@@ -1,5 +1,5 @@
 //! Memory, CPUs, firmware and passwords of running guests under real QEMU. Says aloud when there is
-//! none. What needs a driver in the guest is in `tests/lab/kvm`.
+//! none. What needs a driver in the guest is in `tests/lab/scripts/kvm`.
 //!
 //! covers: H16 H18 H165
 

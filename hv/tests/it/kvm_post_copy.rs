@@ -93,7 +93,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let Device::Path(disk) = &disks[0] else { panic!("a file") };
     let disk = std::fs::File::options().write(true).open(disk).expect("opens");
     disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
-    // QEMU 7.2 can handle page faults only as root; `tests/lab/kvm` has isolated guests.
+    // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
     let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
         (it.migration_caps, it.security_model) = ("postcopy-ram".into(), "none".into());
     });

@@ -1,5 +1,6 @@
-//! The conformance suite over real Xen, LXC and chroot. `tests/lab/xen` and `tests/lab/containers`
-//! run it, one test at a time, and name the guest's disk in `GANTRY_TEST_GUEST`.
+//! The conformance suite over real Xen, LXC and chroot. `tests/lab/scripts/xen` and
+//! `tests/lab/scripts/containers` run it, one test at a time, and name the guest's disk in
+//! `GANTRY_TEST_GUEST`.
 //!
 //! `docs/hypervisors.md` gives the reason for each group of cases that is left out.
 //!

@@ -1,5 +1,5 @@
 //! Backups of disks in memory, in a directory. With `GANTRY_TEST_S3=PLACE,ACCESS_KEY,SECRET_KEY`
-//! they use that bucket instead; `tests/lab/s3` does that with Ceph's gateway.
+//! they use that bucket instead; `tests/lab/scripts/s3` does that with Ceph's gateway.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! The cluster's images between real daemons. `tests/lab/cloud` boots one, and has the signatures.
+//! The cluster's images between real daemons. `tests/lab/scripts/cloud` boots one, and has the
+//! signatures.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};

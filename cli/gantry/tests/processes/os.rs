@@ -1,4 +1,4 @@
-//! OS definitions, with real scripts. `tests/lab/os` runs those of Debian.
+//! OS definitions, with real scripts. `tests/lab/scripts/os` runs those of Debian.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

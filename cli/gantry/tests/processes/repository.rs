@@ -1,4 +1,5 @@
-//! Backups between real daemons. `tests/lab/backups` has a Linux guest; `tests/lab/s3` a bucket.
+//! Backups between real daemons. `tests/lab/scripts/backups` has a Linux guest;
+//! `tests/lab/scripts/s3` a bucket.
 
 use std::os::unix::fs::FileExt as _;
 
