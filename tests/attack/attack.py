@@ -22,7 +22,7 @@ summary names it together with the seed. A seed repeats the choice of faults and
 
 Run it as root for all faults: each node then has a network namespace and a small file system of its own. It changes
 nothing outside of its directory. Debian packages: iproute2, nftables and libfaketime. Without them, or without root,
-the tool skips some faults and says which.
+the tool fails unless --faults leaves out those that need them.
 
 It deliberately does not test real guests, migrations, lost majorities, corrupted files or power failures: the tests in
 cli/gantry/tests/processes and the simulation do that. It cancels jobs whose numbers no client was told. The cluster
@@ -131,21 +131,18 @@ class Attack:
     def run(self):
         """Attacks one cluster after the other."""
         self.note(f"seed {self.options.seed}, directory {self.place}")
-        kinds = []
-        for kind in self.options.faults:
+        kinds = self.options.faults
+        for kind in kinds:
             why = missing(kind, self.capabilities)
             if why:
-                self.note(f"SKIPPED {kind}: {why}")
-            else:
-                kinds.append(kind)
+                sys.exit(f"the fault {kind} is impossible here: {why}. --faults chooses others")
         end = self.begin + self.options.minutes * 60
         for index, n_nodes in enumerate(self.options.nodes):
             # Later clusters get more or less time if an earlier one did not need exactly its share.
             share = (end - time.monotonic()) / (len(self.options.nodes) - index)
             possible = [kind for kind in kinds if n_nodes > 2 or kind not in SEVERAL_NODES]
             if not possible:
-                self.note(f"SKIPPED a cluster of {n_nodes} nodes: none of these faults is possible there")
-                continue
+                sys.exit(f"none of these faults is possible with {n_nodes} node(s). --nodes chooses other sizes")
             self.attack_cluster(n_nodes, possible, time.monotonic() + share - CHECK_SECONDS)
             if self.findings:
                 return

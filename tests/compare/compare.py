@@ -342,8 +342,7 @@ def main():
     order = ["env", f"PYTHONHASHSEED={HASH_SEED}"]
     real = Side("ganeti", lambda argv: local([*prefix, *order, *argv]))
     if not prefix and not shutil.which("gnt-cluster"):
-        print("skipped: no Ganeti here (Debian package ganeti), and no --ganeti PREFIX")
-        return 0
+        sys.exit("there is no Ganeti here (Debian package ganeti), and no --ganeti PREFIX")
     code, out, err, _ = real.run(["gnt-node", "list", "--no-headers", "-o", "name"])
     if code != 0:
         sys.exit(f"the real Ganeti does not answer ({code}): {err}")
