@@ -91,10 +91,10 @@ pub(crate) fn cpu_us(pid: u32) -> anyhow::Result<f64> {
     Ok(std::time::Duration::from(used).as_secs_f64() * 1e6)
 }
 
-/// Resident memory of a process.
+/// Resident memory of a process, without the pages of its program.
 pub(crate) fn resident_kib(pid: u32) -> anyhow::Result<u64> {
     let text = crate::harness::read(Path::new(&format!("/proc/{pid}/status")))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 

@@ -38,13 +38,13 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
         let mut figures = vec![
             rate("first", of_batches.first()),
             rate("last", of_batches.last()),
-            Figure::alone(format!("daemon RSS at {n}"), "MiB", large.resident_mib()?),
+            Figure::alone(format!("daemon RssAnon at {n}"), "MiB", large.resident_mib()?),
         ];
         figures.extend(writes(&empty, &large, options, n).await?);
         figures.push(default_change(&large, options, n).await?);
         figures.extend(looks(&empty, &large, options, n)?);
         figures.push(Figure::alone(
-            format!("daemon RSS at {n}, after the lists"),
+            format!("daemon RssAnon at {n}, after the lists"),
             "MiB",
             large.resident_mib()?,
         ));

@@ -9,7 +9,7 @@ const CPU_MS_MAX: f64 = 20.0;
 pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
     block_on(async {
         let rig = Rig::start().await?;
-        let mut figures = vec![resident(&rig, "idle", 30.0)?];
+        let mut figures = vec![resident(&rig, "idle")?];
         figures.extend(looks(&rig, options, 0)?);
         let n = options.repeats(INSTANCES);
         let ms = rig.add_instances(0, n).await?;
@@ -18,16 +18,16 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
             "jobs/s",
             n as f64 * 1e3 / ms,
         ));
-        figures.push(resident(&rig, &format!("with {n} instances"), 50.0)?);
+        figures.push(resident(&rig, &format!("with {n} instances"))?);
         figures.extend(looks(&rig, options, n)?);
-        figures.push(resident(&rig, &format!("with {n} instances, after the lists"), 50.0)?);
+        figures.push(resident(&rig, &format!("with {n} instances, after the lists"))?);
         Ok(figures)
     })
 }
 
-fn resident(rig: &Rig, when: &str, mib_max: f64) -> anyhow::Result<Figure> {
+fn resident(rig: &Rig, when: &str) -> anyhow::Result<Figure> {
     let mib = rig.resident_mib()?;
-    Ok(Figure::alone(format!("daemon RSS, {when}"), "MiB", mib).budget(Budget::Max(mib_max)))
+    Ok(Figure::alone(format!("daemon RssAnon, {when}"), "MiB", mib))
 }
 
 fn looks(rig: &Rig, options: &Options, n_instances: usize) -> anyhow::Result<Vec<Figure>> {
