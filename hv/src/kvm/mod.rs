@@ -52,7 +52,7 @@ pub use command_line::{DiskPath, LaunchPlan, check, command};
 pub use display::Display;
 pub use hypervisor::{KvmConfig, KvmHypervisor};
 pub use network::{Cable, tap_name};
-pub use probe::{Accelerator, AcceleratorChoice, try_kvm};
+pub use probe::{Accelerator, AcceleratorChoice, TrialError, try_kvm};
 pub use qmp::{LINE_BYTES_MAX, QmpClient, QmpError, QmpEvent};
 pub use run_as::Isolation;
 pub use run_dir::{DiskWork, GuestRecord, RunDir};

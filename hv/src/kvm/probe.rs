@@ -76,6 +76,23 @@ pub(super) struct Probed {
     pub(super) accelerator: Accelerator,
     /// Why not KVM.
     pub(super) note: Option<String>,
+    /// KVM took the trial guest, but was too slow. The node may only have been busy.
+    pub(super) is_kvm_slow: bool,
+}
+
+/// Why a trial guest did not execute under KVM.
+#[derive(Debug, thiserror::Error)]
+pub enum TrialError {
+    /// The device is missing or forbidden, or QEMU has refused.
+    #[error("{0}")]
+    Unavailable(String),
+    /// QEMU runs, but the guest has printed nothing in time.
+    #[error("a trial guest did not execute within {PROBE_TIME_MAX:?}")]
+    TooSlow,
+}
+
+fn unavailable(reason: impl ToString) -> TrialError {
+    TrialError::Unavailable(reason.to_string())
 }
 
 /// Finds out. `scratch` is a directory to work in; it is made and removed.
@@ -86,7 +103,12 @@ pub(super) async fn probe(
     scratch: &Path,
 ) -> Result<Probed, HvError> {
     let version = version(runner, program).await?;
-    let fixed = |accelerator, note| Probed { version: version.clone(), accelerator, note };
+    let fixed = |accelerator, note| Probed {
+        version: version.clone(),
+        accelerator,
+        note,
+        is_kvm_slow: false,
+    };
     match choice {
         AcceleratorChoice::Fixed(Accelerator::Kvm) => Ok(fixed(Accelerator::Kvm, None)),
         AcceleratorChoice::Fixed(Accelerator::Tcg) => {
@@ -96,9 +118,10 @@ pub(super) async fn probe(
         AcceleratorChoice::Probe => Ok(match try_kvm(runner, program, scratch).await {
             Ok(()) => fixed(Accelerator::Kvm, None),
             Err(reason) => {
-                tracing::info!(reason, "kvm is not usable, guests will be emulated");
+                tracing::info!(%reason, "kvm is not usable, guests will be emulated");
                 let note = format!("emulated by tcg: kvm is not usable here ({reason})");
-                fixed(Accelerator::Tcg, Some(note))
+                let is_kvm_slow = matches!(reason, TrialError::TooSlow);
+                Probed { is_kvm_slow, ..fixed(Accelerator::Tcg, Some(note)) }
             }
         }),
     }
@@ -128,9 +151,9 @@ pub async fn try_kvm(
     runner: &dyn CommandRunner,
     program: &Path,
     scratch: &Path,
-) -> Result<(), String> {
+) -> Result<(), TrialError> {
     if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
-        return Err(format!("/dev/kvm: {error}"));
+        return Err(unavailable(format!("/dev/kvm: {error}")));
     }
     let result = boot_under_kvm(runner, program, scratch).await;
     if let Err(error) = std::fs::remove_dir_all(scratch) {
@@ -143,9 +166,9 @@ async fn boot_under_kvm(
     runner: &dyn CommandRunner,
     program: &Path,
     scratch: &Path,
-) -> Result<(), String> {
+) -> Result<(), TrialError> {
     let (disk, serial, log) = (scratch.join("disk"), scratch.join("serial"), scratch.join("log"));
-    make_disk(scratch, &disk).map_err(|error| error.to_string())?;
+    make_disk(scratch, &disk).map_err(unavailable)?;
     let option = |path: &PathBuf| path.to_string_lossy().replace(',', ",,");
     let output = format!("file:{}", option(&serial));
     end_former_trial(&output);
@@ -156,7 +179,7 @@ async fn boot_under_kvm(
         .arg(format!("file={},format=raw,if=virtio,cache=unsafe", option(&disk)))
         .arg("-serial")
         .arg(&output);
-    let process = runner.spawn_daemon(command, &log).await.map_err(|error| error.to_string())?;
+    let process = runner.spawn_daemon(command, &log).await.map_err(unavailable)?;
     let process = Trial(process);
     let says_up = async {
         loop {
@@ -164,16 +187,14 @@ async fn boot_under_kvm(
             if String::from_utf8_lossy(&said).contains(TINY_GUEST_UP) {
                 return Ok(());
             }
-            if !process.0.is_alive().map_err(|error| error.to_string())? {
+            if !process.0.is_alive().map_err(unavailable)? {
                 let said = std::fs::read(&log).unwrap_or_default();
-                return Err(format!("qemu ended: {}", gantry_host::tail(&said)));
+                return Err(unavailable(format!("qemu ended: {}", gantry_host::tail(&said))));
             }
             tokio::time::sleep(PROBE_POLL).await;
         }
     };
-    tokio::time::timeout(PROBE_TIME_MAX, says_up)
-        .await
-        .unwrap_or_else(|_| Err(format!("a trial guest did not execute within {PROBE_TIME_MAX:?}")))
+    tokio::time::timeout(PROBE_TIME_MAX, says_up).await.unwrap_or(Err(TrialError::TooSlow))
 }
 
 /// Ends the trial guest of a daemon that died during its trial: nobody else ever would.

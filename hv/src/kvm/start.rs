@@ -348,6 +348,9 @@ pub(super) struct Outside<'a> {
 /// How a guest executes, as it wants and as the node can.
 fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError> {
     match params.kvm_flag.as_str() {
+        "enabled" if probed.is_kvm_slow => {
+            Ok(Probed { accelerator: Accelerator::Kvm, note: None, ..probed })
+        }
         "enabled" if probed.accelerator != Accelerator::Kvm => {
             let why = probed.note.unwrap_or_default();
             Err(invalid("kvm_flag", "enabled", &format!("empty or disabled on this node: {why}")))

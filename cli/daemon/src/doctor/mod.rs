@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gantry_commands::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
@@ -51,7 +50,9 @@ impl Subject {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
             let (runner, program) = (subject.runner.clone(), Path::new(programs::QEMU));
-            async move { try_kvm(&*runner, program, &scratch).await }.boxed()
+            Box::pin(async move {
+                try_kvm(&*runner, program, &scratch).await.map_err(|error| error.to_string())
+            })
         };
         Self { root, runner, state_dir, node, clock, kvm_trial }
     }

@@ -1,5 +1,6 @@
 //! Machines made of files and scripts.
 
+use futures_util::FutureExt;
 use gantry_host::ScriptedRunner;
 
 use super::*;
