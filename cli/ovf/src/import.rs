@@ -22,6 +22,7 @@ pub(crate) fn run(
 ) -> Result<PathBuf, OvfError> {
     // Mistakes in the options are reported before a large package is unpacked.
     options::apply(args, &mut Machine::default())?;
+    args.package.metadata().map_err(OvfError::io("open", &args.package))?;
     let output = args.output_dir.as_deref().unwrap_or(exports);
     let staging = Staging::new(output)?;
     args.name.iter().try_for_each(|name| staging.check_free(name.as_str()))?;
