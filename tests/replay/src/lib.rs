@@ -1,0 +1,14 @@
+//! Records what real tools answer in the lab, and replays it in ordinary tests.
+//!
+//! A test gives its backend a [`Session`] as its runner. Normally the session answers from a
+//! recording, and panics if the backend runs any other command than the recorded one. If
+//! `GANTRY_RECORD` names a directory, the session runs the real tools and writes the recording
+//! there. `GANTRY_BLESS=1 cargo xtask lab recordings` does that for all backends.
+//!
+//! A replay shows that a backend still sends the commands that worked, and still understands their
+//! output. It moves no data and boots no guest; the lab's scenarios do that.
+
+mod recording;
+mod session;
+
+pub use session::Session;
