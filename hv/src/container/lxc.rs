@@ -108,10 +108,9 @@ impl Lxc {
         Self { config, version: OnceCell::new() }
     }
 
-    async fn probe(&self) -> Result<String, HvError> {
+    async fn installed_version(&self) -> Result<String, HvError> {
         let command = Command::new(program(&*self.config.runner, &["/usr/bin/lxc-start"], "lxc")?)
             .arg("--version");
-        enclosure::check_node(&self.config)?;
         let version = self.config.run("ask LXC for its version", command).await?.text();
         let version = version.trim();
         match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
@@ -250,7 +249,11 @@ impl Driver for Lxc {
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
-        Box::pin(async { self.version.get_or_try_init(|| self.probe()).await.cloned() })
+        let probe = || async {
+            let version = self.installed_version().await?;
+            enclosure::check_node(&self.config).map(|()| version)
+        };
+        Box::pin(async move { self.version.get_or_try_init(probe).await.cloned() })
     }
 
     fn accelerator(&self) -> &'static str {
@@ -312,5 +315,43 @@ impl Driver for Lxc {
         hub: Arc<ConsoleHub>,
     ) -> BoxFuture<'a, Result<Option<Pump>, HvError>> {
         Box::pin(async { Ok(Some(Box::pin(pump(Arc::clone(guest), hub)) as Pump)) })
+    }
+}
+
+/// The driver against a recording of the real LXC; see `gantry_replay`. Cgroups are not commands,
+/// so only the lab tests them.
+#[cfg(test)]
+mod replay {
+    use gantry_replay::Session;
+
+    use super::*;
+    use crate::managed::sample;
+
+    #[tokio::test]
+    async fn a_container_starts_and_shuts_down() {
+        let session = Session::start("lxc", &["lxc"]).await;
+        let lxc = Lxc::new(sample::config(&session));
+        let params = LxcParams::default();
+        let guests = [sample::guest(&session, params.clone().into())];
+        let guest = &guests[0];
+        let config = guest.dir.join("config");
+
+        assert_eq!(lxc.installed_version().await.expect("is installed"), "LXC 5.0.2");
+        if session.is_recording() {
+            lxc.create(guest).await.expect("created");
+        } else {
+            std::fs::write(&config, config_file(guest, &params)).expect("written");
+        }
+        session.check_file(&config);
+        lxc.run(guest).await.expect("runs");
+        session.check_file(&guest.dir.join("enter"));
+        lxc.ask_to_stop(guest).await.expect("asked");
+        if session.is_recording() {
+            let is_off =
+                || async { Ok((lxc.observe(&guests).await? == [Seen::PoweredOff]).then_some(())) };
+            until(Duration::from_secs(60), is_off).await.expect("seen").expect("it shuts down");
+            lxc.destroy(guest).await.expect("destroyed");
+        }
+        session.finish();
     }
 }

@@ -12,6 +12,8 @@ mod hypervisor;
 mod life;
 mod migration;
 mod record;
+#[cfg(test)]
+pub(crate) mod sample;
 
 use std::path::PathBuf;
 use std::sync::Arc;

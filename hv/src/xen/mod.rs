@@ -7,6 +7,8 @@ mod config;
 mod driver;
 mod migration;
 mod nic_files;
+#[cfg(test)]
+mod replay;
 mod stream;
 mod xl;
 
