@@ -5,3 +5,4 @@ mod fake_mirrored;
 mod file;
 mod images;
 mod lab;
+mod replay;

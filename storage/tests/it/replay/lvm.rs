@@ -1,0 +1,53 @@
+//! Plain and thin volumes. The lab has the group `xenvg` on one disk of 8 GiB, with a thin pool.
+
+use std::sync::Arc;
+
+use gantry_model::node_calls::DiskRename;
+use gantry_storage::{LvmStorage, ThinStorage};
+
+use super::*;
+
+fn plain(name: &str) -> DiskLocation {
+    DiskLocation::Plain { group: "xenvg".into(), name: name.into(), stripes: 1, spindles: None }
+}
+
+#[tokio::test]
+async fn the_life_of_a_plain_volume() {
+    let session = Session::start("lvm", &["lvm2"]).await;
+    let storage = LvmStorage::new(session.clone());
+    let free = storage.room("xenvg").await.expect("the group exists").free;
+    let mut disk = volume(1, plain("old.disk0"));
+
+    create_and_grow(&storage, &mut disk).await;
+    assert_eq!(storage.room("xenvg").await.expect("exists").free, MiB(free.0 - disk.size.0));
+
+    let from = std::mem::replace(&mut disk.location, plain("new.disk0"));
+    let rename = DiskRename { disk: disk.clone(), from, owner: "other".parse().ok() };
+    storage.capabilities().rename.expect("can rename").rename(&rename).await.expect("renamed");
+    let device = storage.attach(&disk).await.expect("attached");
+    assert_eq!(device, Device::Path("/dev/xenvg/new.disk0".into()));
+
+    let snapshots = storage.capabilities().snapshot.expect("has snapshots");
+    let snapshot = snapshots.snapshot(&disk, DiskUuid(Uuid::from_u128(2))).await.expect("taken");
+    assert_eq!(storage.troubles().await.expect("listed"), []);
+    remove(&storage, &snapshot).await;
+    remove(&storage, &disk).await;
+
+    disk.size = MiB(1 << 20);
+    let error = storage.create(&new_disk(&disk)).await.expect_err("is too large");
+    assert!(error.to_string().contains("not enough free space"), "{error}");
+    session.finish();
+}
+
+#[tokio::test]
+async fn the_life_of_a_thin_volume() {
+    let session = Session::start("thin", &["lvm2", "thin-provisioning-tools"]).await;
+    let storage = ThinStorage::new(Arc::new(LvmStorage::new(session.clone())));
+    let mut disk = volume(3, DiskLocation::Thin { group: "xenvg".into(), name: "t.disk0".into() });
+
+    create_and_grow(&storage, &mut disk).await;
+    snapshot_and_revert(&storage, &disk).await;
+    track_changes(&session, &storage, &disk).await;
+    remove(&storage, &disk).await;
+    session.finish();
+}
