@@ -1,0 +1,1 @@
+//! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.

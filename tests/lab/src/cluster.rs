@@ -1,0 +1,61 @@
+//! Gantry on the lab's machines.
+
+use crate::machine::{Hardware, Machine};
+
+/// The lab's guests are smaller than the default policy allows.
+const POLICY: &str = "--ipolicy-bounds-specs \
+    min:memory-size=32,cpu-count=1,disk-count=0,disk-size=1,nic-count=0,spindle-use=0/\
+    max:memory-size=32768,cpu-count=8,disk-count=16,disk-size=1048576,nic-count=8,spindle-use=12";
+
+/// Makes a cluster with these options of `cluster init`. The first machine is the master, and the
+/// only voter: emulated machines on a busy host would lose elections. Guests have 32 MiB.
+pub fn form_cluster(machines: &[Machine], options: &str) {
+    let (master, others) = machines.split_first().expect("there is a machine");
+    master.run(&format!(
+        "gantry cluster init --node-name lab1.example -s 198.51.100.1 --candidate-pool-size 1 \
+         -B memory=32 {POLICY} {options} c.example"
+    ));
+    master.start_daemon();
+    for machine in others {
+        let number = machine.number();
+        let added =
+            master.run(&format!("gantry node add -s 198.51.100.{number} lab{number}.example"));
+        machine.run(&format!("gantry join {}; sync", added.join_token()));
+        machine.start_daemon();
+    }
+}
+
+impl Machine {
+    /// Starts the daemon, and waits until the cluster answers through it.
+    #[track_caller]
+    pub fn start_daemon(&self) {
+        let variables = match self.hardware() {
+            Hardware::Plain => "",
+            Hardware::Xen => "GANTRY_TEST_SLOW_MACHINE=1 ",
+        };
+        self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));
+        self.wait_for("gantry cluster getmaster", "^lab1");
+    }
+
+    /// Adds `web1` with the guest of `hv/guest/tiny.S`, and without a network.
+    #[track_caller]
+    pub fn add_guest(&self, options: &str) {
+        self.run(&format!("gantry instance add --no-nics --image /srv/tiny.img {options} web1"));
+    }
+
+    /// Removes `web1` without waiting for its shutdown.
+    #[track_caller]
+    pub fn remove_guest(&self) {
+        self.run("gantry instance remove -f --shutdown-timeout 0 web1");
+    }
+
+    /// Waits for the Nth boot of `web1`. The guest counts its boots on its disk, so the number
+    /// shows which of its writes have arrived.
+    #[track_caller]
+    pub fn wait_for_guest_boot(&self, number: u32) {
+        // The console also has the lines of earlier boots.
+        let latest = "{ timeout 4 gantry instance console web1 || [ $? = 124 ]; } | \
+                      grep -ao 'boot=[0-9]*' | tail -n 1";
+        self.wait_for(latest, &format!("^boot=0*{number}$"));
+    }
+}

@@ -1,0 +1,21 @@
+//! The lab's harness: emulated Debian machines with real LVM, DRBD, Ceph, Gluster and Xen.
+//!
+//! A scenario is a test in `scenarios/`. It boots its own [`Machine`]s, which end with it, and runs
+//! commands in their [`Shell`]. A command that fails ends the scenario. `cargo xtask lab NAME`
+//! builds what scenarios need, and runs those whose name begins with NAME.
+//!
+//! The shell scripts beside this crate build the images, and hold QEMU's command line.
+
+#![expect(clippy::disallowed_methods, reason = "it drives real processes in real time")]
+#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
+
+mod cluster;
+mod container;
+mod machine;
+mod servers;
+mod shell;
+
+pub use cluster::form_cluster;
+pub use container::{Container, Network};
+pub use machine::{Hardware, Machine, boot};
+pub use shell::{Output, Shell, repository};

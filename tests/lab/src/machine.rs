@@ -1,0 +1,221 @@
+//! Emulated machines.
+
+use std::fs::File;
+use std::ops::Deref;
+use std::process::{Child, Command};
+
+use tempfile::TempDir;
+
+use crate::shell::{Shell, poll, repository};
+
+/// The machines of a scenario use a range of ports on loopback for ssh and their cables. The ranges
+/// are below those that the kernel hands out.
+const FIRST_PORT: u16 = 24_000;
+const PORTS_PER_SCENARIO: u16 = 40;
+const SCENARIOS_MAX: u16 = 50;
+
+/// The fourth disk is that of `tests/lab/programs`.
+const MOUNT_PROGRAMS: &str = "mount -o ro /dev/vdd /opt; mount --bind /opt/usr/local /usr/local";
+
+/// The kernel of Xen's guests is large and rarely needed. The modules are those of DRBD 9.
+const COPY_FILES: &str =
+    "tar -C /opt -c --exclude vmlinux --exclude usr/local srv usr | tar -C / -x";
+
+/// What kind of machine to boot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Hardware {
+    /// Linux with 2 GiB.
+    Plain,
+    /// Linux as the dom0 of Xen.
+    Xen,
+}
+
+/// Machine N is `labN.example` at 192.0.2.N, and at 198.51.100.N for replication. It has the bridge
+/// `xen-br0`, and the empty disks `/dev/vdb` and `/dev/vdc`. It derefs to a root shell.
+///
+/// It is switched off when it is dropped, unless the variable `KEEP` is set.
+pub struct Machine {
+    number: u16,
+    hardware: Hardware,
+    ports: PortRange,
+    directory: TempDir,
+    qemu: Option<Child>,
+    shell: Shell,
+}
+
+struct PortRange {
+    first: u16,
+    lock: File,
+}
+
+/// Boots up to three machines that are connected with each other.
+pub fn boot<const N: usize>(hardware: Hardware) -> [Machine; N] {
+    const { assert!(N <= 3, "the lab has cables for three machines") };
+    assert!(std::env::var_os("GANTRY_LAB_PROGRAMS").is_some(), "run this with `cargo xtask lab`");
+    let ports = PortRange::reserve();
+    let mut machines = std::array::from_fn(|index| {
+        let mut machine = Machine::new(index as u16 + 1, hardware, ports.share());
+        machine.start_qemu();
+        machine
+    });
+    for machine in &mut machines {
+        machine.wait_for_boot();
+        machine.run(COPY_FILES);
+        if hardware == Hardware::Xen {
+            machine.run("cp /opt/srv/vmlinux /srv");
+        }
+    }
+    machines
+}
+
+fn keeps_machines() -> bool {
+    std::env::var_os("KEEP").is_some()
+}
+
+impl PortRange {
+    fn reserve() -> Self {
+        for index in 0..SCENARIOS_MAX {
+            let first = FIRST_PORT + index * PORTS_PER_SCENARIO;
+            let lock =
+                File::create(format!("/run/gantry-lab-{first}")).expect("the lab needs root");
+            if lock.try_lock().is_ok() {
+                return Self { first, lock };
+            }
+        }
+        panic!("{SCENARIOS_MAX} scenarios have machines already");
+    }
+
+    fn share(&self) -> Self {
+        Self { first: self.first, lock: self.lock.try_clone().expect("a descriptor") }
+    }
+}
+
+impl Machine {
+    /// 1, 2 or 3.
+    pub fn number(&self) -> u16 {
+        self.number
+    }
+
+    pub(crate) fn hardware(&self) -> Hardware {
+        self.hardware
+    }
+
+    /// Pulls the plug.
+    pub fn power_off(&mut self) {
+        if let Some(mut qemu) = self.qemu.take() {
+            qemu.kill().and_then(|()| qemu.wait()).expect("QEMU can be killed");
+        }
+    }
+
+    /// Boots from the disks as they were left. Gantry's daemon is not started.
+    pub fn power_on(&mut self) {
+        self.start_qemu();
+        self.wait_for_boot();
+    }
+
+    /// Waits until the machine resets itself, which ends its QEMU.
+    pub fn wait_for_reset(&mut self) {
+        let is_running = poll(|| self.is_running(), |is_running| !is_running);
+        assert!(!is_running, "lab{} is still up", self.number);
+    }
+
+    fn new(number: u16, hardware: Hardware, ports: PortRange) -> Self {
+        let directory = TempDir::with_prefix_in("gantry-lab-", "/var/tmp").expect("a directory");
+        let path = directory.path().display();
+        let port = ports.first + number;
+        // Commands share one connection: a handshake takes longer than most of them.
+        let config = format!(
+            "HostName 127.0.0.1\nPort {port}\nUser root\nIdentityFile {path}/key\nBatchMode yes\n\
+             StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n\
+             ConnectTimeout 20\nServerAliveInterval 10\nServerAliveCountMax 12\n\
+             ControlMaster auto\nControlPersist yes\nControlPath {path}/ssh\n"
+        );
+        let config_path = format!("{path}/ssh_config");
+        std::fs::write(&config_path, config).expect("can be written");
+        let name = format!("lab{number}");
+        let shell = Shell::new(&name, &["ssh", "-F", &config_path, &name]);
+        Self { number, hardware, ports, directory, qemu: None, shell }
+    }
+
+    fn start_qemu(&mut self) {
+        let directory = self.directory.path();
+        let log = File::create(directory.join("log")).expect("can be written");
+        let mut command = Command::new("setpriv");
+        command
+            .args(["--pdeathsig", if keeps_machines() { "clear" } else { "KILL" }])
+            .arg(repository().join("tests/lab/machine"))
+            .arg("run")
+            .arg(directory)
+            .env("GANTRY_LAB_NODE", self.number.to_string())
+            .env("GANTRY_LAB_PORT", self.ports.first.to_string())
+            .env("GANTRY_LAB_MIB", "2048")
+            // QEMU then holds the lock, even if it outlives the scenario.
+            .stdin(self.ports.share().lock)
+            .stdout(log.try_clone().expect("a descriptor"))
+            .stderr(log);
+        if self.hardware == Hardware::Xen {
+            command.env("GANTRY_LAB_XEN", "single").env("GANTRY_LAB_MIB", "1280");
+        }
+        if directory.join("disk.qcow2").exists() {
+            command.env("GANTRY_LAB_KEEP", "1");
+        }
+        self.qemu = Some(command.spawn().expect("setpriv is installed"));
+    }
+
+    fn wait_for_boot(&mut self) {
+        // The emulator can hang on a busy host before the kernel has printed anything.
+        if !self.wait_for_ssh() && self.read("console").is_empty() {
+            self.power_off();
+            self.start_qemu();
+            self.wait_for_ssh();
+        }
+        self.run(MOUNT_PROGRAMS);
+    }
+
+    fn wait_for_ssh(&mut self) -> bool {
+        let answers = || {
+            assert!(self.is_running(), "lab{} has ended: {}", self.number, self.read("log"));
+            self.try_run("true").succeeded()
+        };
+        poll(answers, |answers| *answers)
+    }
+
+    fn is_running(&mut self) -> bool {
+        self.qemu.as_mut().is_some_and(|qemu| matches!(qemu.try_wait(), Ok(None)))
+    }
+
+    fn read(&self, file: &str) -> String {
+        let bytes = std::fs::read(self.directory.path().join(file)).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+impl Deref for Machine {
+    type Target = Shell;
+
+    fn deref(&self) -> &Shell {
+        &self.shell
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let console = format!("tail -n 40 {}/console", self.directory.path().display());
+            println!("--- lab{}\n{}", self.number, Shell::host().try_run(&console).text());
+            println!("{}", self.try_run("tail -n 20 /var/log/gantry").text());
+        }
+        match &self.qemu {
+            Some(qemu) if keeps_machines() => {
+                self.directory.disable_cleanup(true);
+                println!("Enter lab{}: {}", self.number, self.shell.launcher());
+                println!(
+                    "End it:     kill {}; rm -r {}",
+                    qemu.id(),
+                    self.directory.path().display()
+                );
+            }
+            _ => self.power_off(),
+        }
+    }
+}

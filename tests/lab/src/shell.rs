@@ -1,0 +1,219 @@
+//! Commands, and assertions about their outcome.
+
+use std::fmt;
+use std::io::{Read, Seek};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use regex::bytes::RegexBuilder;
+
+/// The longest command is a conformance suite of Ceph, or a build, on a busy host.
+const COMMAND_TIMEOUT: &str = "45m";
+
+/// How long a condition may take to become true. Only a scenario that fails waits that long.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Exit codes from this one on come from `timeout`, the shell, a signal or ssh, not from a refusal.
+const FIRST_RESERVED_CODE: i32 = 124;
+
+/// The exit code of a Rust program that has panicked.
+const PANIC_CODE: i32 = 101;
+
+/// The root of Gantry's source.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/lab")
+}
+
+/// Runs bash scripts somewhere. A script fails if any of its commands does, even in a pipeline.
+pub struct Shell {
+    name: String,
+    /// The words before the script.
+    launcher: Vec<String>,
+}
+
+/// What a script has printed.
+pub struct Output {
+    script: String,
+    exit_code: Option<i32>,
+    stdout: String,
+    stderr: String,
+}
+
+impl Shell {
+    /// A shell whose scripts are the last argument of `launcher`. The name is for the transcript.
+    pub fn new(name: &str, launcher: &[&str]) -> Self {
+        Self { name: name.to_owned(), launcher: launcher.iter().map(|&word| word.into()).collect() }
+    }
+
+    /// The machine that runs the scenario, in the root of the repository.
+    pub fn host() -> Self {
+        Self::new("host", &["bash", "-c"])
+    }
+
+    /// Runs a script that must succeed.
+    #[track_caller]
+    pub fn run(&self, script: &str) -> Output {
+        let output = self.log(script, || self.try_run(script));
+        assert!(output.succeeded(), "{output}");
+        output
+    }
+
+    /// Runs a script that must fail, with a message that matches a regular expression.
+    #[track_caller]
+    pub fn refuses(&self, script: &str, pattern: &str) {
+        let output = self.log(script, || self.try_run(script));
+        let is_refusal =
+            matches!(output.exit_code, Some(code @ 1..FIRST_RESERVED_CODE) if code != PANIC_CODE);
+        assert!(is_refusal, "expected a refusal, but {output}");
+        output.assert_matches(pattern);
+    }
+
+    /// Repeats a script until it succeeds and its output matches a regular expression.
+    #[track_caller]
+    pub fn wait_for(&self, script: &str, pattern: &str) -> Output {
+        let is_reached = |output: &Output| output.succeeded() && output.matches(pattern);
+        let output = self.log(script, || poll(|| self.try_run(script), is_reached));
+        assert!(is_reached(&output), "no /{pattern}/ within {WAIT_TIMEOUT:?}: {output}");
+        output
+    }
+
+    /// Runs a Rust test program, which must pass and must have run a test.
+    #[track_caller]
+    pub fn run_tests(&self, script: &str) {
+        self.run(script).assert_matches(r"^test result: ok\. [1-9]");
+    }
+
+    /// Creates or replaces a file. Its last line gets a line break.
+    #[track_caller]
+    pub fn write(&self, path: &str, text: &str) {
+        self.run(&format!("cat >{path} <<'END'\n{}\nEND", text.trim_end()));
+    }
+
+    /// Runs a script whose exit code the caller judges.
+    #[must_use]
+    pub fn try_run(&self, script: &str) -> Output {
+        // Files, because a daemon that the script leaves behind would keep a pipe open.
+        let files = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file"));
+        let [stdout, stderr] = files.each_ref().map(|file| file.try_clone().expect("a descriptor"));
+        let status = Command::new("timeout")
+            .args(["--foreground", COMMAND_TIMEOUT])
+            .args(&self.launcher)
+            .arg(format!("set -euo pipefail; PATH=$PATH:/usr/local/bin:/usr/local/sbin\n{script}"))
+            .current_dir(repository())
+            .stdin(Stdio::null())
+            .stdout(stdout)
+            .stderr(stderr)
+            .status()
+            .expect("timeout is installed");
+        let [stdout, stderr] = files.map(|mut file| {
+            let mut bytes = Vec::new();
+            file.rewind().and_then(|()| file.read_to_end(&mut bytes)).expect("can be read");
+            String::from_utf8_lossy(&bytes).into_owned()
+        });
+        Output { script: script.to_owned(), exit_code: status.code(), stdout, stderr }
+    }
+
+    pub(crate) fn launcher(&self) -> String {
+        self.launcher.join(" ")
+    }
+
+    fn log(&self, script: &str, run: impl FnOnce() -> Output) -> Output {
+        println!("{}$ {script}", self.name);
+        let start = Instant::now();
+        let output = run();
+        println!("    ({:.1?})", start.elapsed());
+        output
+    }
+}
+
+/// The first value that is accepted, or the last one before the timeout.
+pub(crate) fn poll<T>(mut look: impl FnMut() -> T, is_accepted: impl Fn(&T) -> bool) -> T {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let found = look();
+        if is_accepted(&found) || Instant::now() > deadline {
+            return found;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+impl Output {
+    /// Whether the exit code was 0.
+    pub fn succeeded(&self) -> bool {
+        self.exit_code == Some(0)
+    }
+
+    /// The standard output, without white space around it.
+    pub fn text(&self) -> &str {
+        self.stdout.trim()
+    }
+
+    /// The join token that `node add` has printed.
+    #[track_caller]
+    pub fn join_token(&self) -> &str {
+        let token = self.stdout.split_whitespace().find(|word| word.starts_with("gantry-join"));
+        token.unwrap_or_else(|| panic!("there is no token: {self}"))
+    }
+
+    /// Asserts that [`text`](Self::text) is exactly this.
+    #[track_caller]
+    pub fn assert_is(&self, expected: &str) {
+        assert!(self.text() == expected, "expected {expected:?}, but {self}");
+    }
+
+    /// Asserts that a regular expression matches in the output or in the errors.
+    #[track_caller]
+    pub fn assert_matches(&self, pattern: &str) {
+        assert!(self.matches(pattern), "expected /{pattern}/, but {self}");
+    }
+
+    /// Asserts that it matches in neither.
+    #[track_caller]
+    pub fn assert_lacks(&self, pattern: &str) {
+        assert!(!self.matches(pattern), "did not expect /{pattern}/, but {self}");
+    }
+
+    fn matches(&self, pattern: &str) -> bool {
+        let regex = RegexBuilder::new(pattern).unicode(false).multi_line(true).build();
+        let regex = regex.expect("the pattern is valid");
+        regex.is_match(self.stdout.as_bytes()) || regex.is_match(self.stderr.as_bytes())
+    }
+}
+
+impl fmt::Display for Output {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.exit_code {
+            Some(code) => writeln!(f, "`{}` ended with exit code {code}:", self.script)?,
+            None => writeln!(f, "`{}` was killed:", self.script)?,
+        }
+        write!(f, "{}{}", self.stdout, self.stderr)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "exit code 1")]
+    fn a_failure_in_a_pipeline_fails_the_scenario() {
+        Shell::host().run("false | wc -l").assert_is("0");
+    }
+
+    #[test]
+    #[should_panic(expected = "expected a refusal")]
+    fn a_missing_program_is_not_a_refusal() {
+        Shell::host().refuses("/nonexistent", "nonexistent");
+    }
+
+    #[test]
+    #[should_panic(expected = "0 passed")]
+    fn a_filter_that_matches_no_test_fails_the_scenario() {
+        let tests = std::env::current_exe().expect("has a path");
+        Shell::host().run_tests(&format!("'{}' --exact nothing", tests.display()));
+    }
+}
