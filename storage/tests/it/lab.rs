@@ -1,6 +1,6 @@
 //! The conformance suites for thin volumes, DRBD, Ceph, Gluster and external providers.
 //!
-//! They need the real software, set up as the scripts in `tests/lab` do it. These name the volume
+//! They need the real software, which `cargo xtask lab conformance` sets up. It names the volume
 //! group in `GANTRY_TEST_VG`. Only in `pair` do DRBD's replicas have a peer.
 //!
 //! covers: D3 D6 D7 D8 D71 D74 D75 D76 D81 D82 D83
@@ -165,7 +165,7 @@ suites! {
     ext: Ext growth_tests;
 }
 
-/// DRBD between the machines lab2, which runs the tests, and lab3, which runs `serves_the_peer`.
+/// DRBD between the machines lab1, which runs the tests, and lab2, which runs `serves_the_peer`.
 mod pair {
     use gantry_storage::conformance::mirror::{Pair, Reply, Request, serve};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -173,8 +173,8 @@ mod pair {
 
     use super::*;
 
-    const PEER: &str = "192.0.2.3:1899";
-    const ENDS: [&str; 2] = ["198.51.100.2", "198.51.100.3"];
+    const PEER: &str = "192.0.2.2:1899";
+    const ENDS: [&str; 2] = ["198.51.100.1", "198.51.100.2"];
 
     struct Machines(LabBench, Volume);
 

@@ -1,1 +1,5 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
+
+mod conformance;
+mod lvm;
+mod thin;

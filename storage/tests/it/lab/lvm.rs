@@ -1,7 +1,7 @@
 //! Disks that are volumes of LVM: the conformance suites.
 //!
 //! They need device-mapper and a volume group that they may fill, named by `GANTRY_TEST_VG`;
-//! `tests/lab/run` provides both.
+//! `cargo xtask lab conformance::lvm` provides both.
 //!
 //! covers: D2 D70 S27
 
