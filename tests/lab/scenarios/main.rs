@@ -1,5 +1,6 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
 
 mod conformance;
+mod drbd;
 mod lvm;
 mod thin;
