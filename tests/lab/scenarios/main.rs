@@ -3,4 +3,5 @@
 mod conformance;
 mod drbd;
 mod lvm;
+mod shared;
 mod thin;
