@@ -3,5 +3,7 @@
 mod conformance;
 mod drbd;
 mod lvm;
+mod recordings;
 mod shared;
+mod smoke;
 mod thin;

@@ -1,0 +1,115 @@
+//! One short scenario for each backend. `cargo xtask check` runs these.
+
+use gantry_lab::{Hardware, boot, form_cluster};
+
+use crate::drbd::assert_in_sync;
+
+#[test]
+#[ignore = "needs the lab"]
+fn lvm() {
+    let lab = crate::lvm::cluster();
+    lab.add_guest("-t plain -s 12M");
+    lab.wait_for_guest_boot(1);
+    lab.run("lvs --noheadings -o lv_tags xenvg").assert_is("originstname+web1");
+    lab.run("gantry node volumes")
+        .assert_matches(r"lab1.example +/dev/vdb +xenvg +.*\.disk0 +12M +web1");
+
+    lab.run("gantry instance grow-disk web1 0 20M");
+    lab.run("lvs --noheadings --units m -o lv_size xenvg").assert_is("32.00m");
+    lab.run("gantry instance reboot --shutdown-timeout 0 web1");
+    lab.wait_for_guest_boot(2);
+
+    lab.remove_guest();
+    lab.run("lvs --noheadings xenvg").assert_is("");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn drbd() {
+    let [lab1, lab2] = crate::drbd::cluster();
+    lab1.add_guest("-t drbd -n lab1:lab2 -s 8M");
+    lab1.wait_for_guest_boot(1);
+    assert_in_sync(&lab1);
+    lab1.run("drbdsetup show").assert_matches(r"198\.51\.100\.2");
+
+    lab1.run("gantry instance migrate -f web1");
+    assert_in_sync(&lab2);
+    lab1.run("gantry instance grow-disk web1 0 8M");
+    lab2.run("blockdev --getsize64 /dev/drbd[0-9]*").assert_is("16777216");
+    lab1.run("gantry instance reboot -t soft web1");
+    lab1.wait_for_guest_boot(2);
+    lab1.run("gantry instance failover -f --shutdown-timeout 0 web1");
+    lab1.wait_for_guest_boot(3);
+
+    crate::drbd::remove_and_check(&[&lab1, &lab2]);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn rbd() {
+    let [lab] = crate::shared::cluster_with_ceph();
+    lab.add_guest("-t rbd -s 8M");
+    lab.wait_for_guest_boot(1);
+    lab.run("rbd device list").assert_matches(r"rbd +guests .*\.rbd\.disk0");
+
+    lab.run("gantry instance grow-disk web1 0 8M");
+    lab.run("rbd export --no-progress rbd/guests/$(rbd ls rbd/guests) /tmp/disk");
+    lab.run("stat -c %s /tmp/disk").assert_is("16777216");
+    lab.run("od -An -tu4 -j 512 -N 4 /tmp/disk").assert_is("1");
+
+    lab.remove_guest();
+    lab.run("rbd ls rbd/guests; rbd device list").assert_is("");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn gluster() {
+    let [lab] = crate::shared::cluster_with_gluster();
+    lab.add_guest("-t gluster -s 8M");
+    lab.wait_for_guest_boot(1);
+
+    lab.run("gantry instance grow-disk web1 0 8M");
+    lab.run("stat -c %s /srv/brick/ganeti/*.0").assert_is("16777216");
+    lab.wait_for("od -An -tu4 -j 512 -N 4 /srv/brick/ganeti/*.0", "^ *1$");
+
+    lab.remove_guest();
+    lab.run("find /srv/brick -name '*.0'").assert_is("");
+}
+
+/// The kernel's KVM runs the guest, on the SVM that the machine's own QEMU emulates.
+#[test]
+#[ignore = "needs the lab"]
+fn kvm() {
+    let machines = boot(Hardware::Plain);
+    let [lab] = &machines;
+    lab.run("modprobe kvm_amd");
+    form_cluster(&machines, "--enabled-disk-templates file -H kvm:kvm_flag=enabled");
+    lab.add_guest("-s 4M");
+    lab.wait_for_guest_boot(1);
+    lab.run("ls -l /proc/$(cat /var/lib/gantry/run/kvm/*/pid)/fd").assert_matches("kvm-vcpu");
+
+    lab.run("gantry instance reboot -t soft web1");
+    lab.wait_for_guest_boot(2);
+    lab.run("gantry instance shutdown web1").assert_lacks("killed");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn xen() {
+    let machines = boot(Hardware::Xen);
+    let [lab] = &machines;
+    // Emulated processors cannot emulate the time stamp counter.
+    let options = "--enabled-hypervisors xen-pvm --enabled-disk-templates file \
+        --file-storage-dir /srv/disks \
+        -H 'xen-pvm:tsc_mode=native,kernel_path=/srv/vmlinux,initrd_path=/srv/initrd,\
+        kernel_args=quiet console=hvc0 cryptomgr.notests mitigations=off norandmaps'";
+    form_cluster(&machines, options);
+    lab.run("gantry instance add -n lab1 -s 4M --no-install -B memory=128 web1");
+    lab.run("gantry instance startup web1");
+    lab.wait_for("busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
+    lab.run("xl list web1").assert_matches("^web1 +[0-9]+ +128 ");
+
+    lab.run("gantry instance shutdown web1").assert_lacks("killed");
+    lab.run("head -n 1 /srv/disks/*/*disk0").assert_is("1");
+    lab.run("xl list; losetup").assert_lacks("web1|loop");
+}
