@@ -1,0 +1,56 @@
+//! Builds the program, the web interface and the package.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+use crate::process::{command, command_line, read, repository, run, run_line, target_dir};
+
+const WEB: &str = "transport/gateway/web";
+
+/// Builds `gantry` as `cargo test --workspace` does, so that neither compiles a crate again.
+///
+/// Cargo chooses features by the packages that are named, and adds those of the dev-dependencies
+/// only if it builds a test. The lab's is the smallest.
+pub(crate) fn program() -> Result<PathBuf> {
+    run_line("cargo build --locked --workspace --bin gantry --test scenarios")?;
+    Ok(target_dir().join("debug/gantry"))
+}
+
+pub(crate) fn tests() -> Result<()> {
+    run_line("cargo test --locked --workspace --no-run --quiet")
+}
+
+/// Builds one package alone, so that it gets none of the features that only tests turn on.
+pub(crate) fn release(package: &str) -> Result<PathBuf> {
+    run(command_line("cargo build --locked --release --package").arg(package))?;
+    Ok(target_dir().join("release").join(package))
+}
+
+pub(crate) fn package(program: &Path) -> Result<()> {
+    let package = read(command("packaging/deb").arg(program))?;
+    run(command("packaging/check-deb").arg(&package))?;
+    println!("{package}");
+    Ok(())
+}
+
+pub(crate) fn web() -> Result<()> {
+    npm(&repository().join(WEB), &["ci", "run format", "run build"])
+}
+
+/// Builds a copy, and compares the result with the files in git.
+pub(crate) fn check_web() -> Result<()> {
+    let copy = target_dir().join("web");
+    run(command_line("rm -rf").arg(&copy))?;
+    run(command_line("cp -r").arg(WEB).arg(&copy))?;
+    npm(&copy, &["ci", "run build"])?;
+    run(command_line("diff -rq").arg(Path::new(WEB).join("dist")).arg(copy.join("dist")))
+        .context("the web interface does not match its source; run `cargo xtask web`")
+}
+
+fn npm(directory: &Path, commands: &[&str]) -> Result<()> {
+    for words in commands {
+        run(command_line(&format!("npm --loglevel=error {words}")).current_dir(directory))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! What every change must pass. A step that lacks a tool fails; none is skipped.
+
+use std::fs::File;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+
+use crate::process::{command, command_line, read, run, run_line, target_dir};
+use crate::{build, lab};
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Step {
+    /// rustfmt
+    Format,
+    /// clippy, without warnings
+    Clippy,
+    /// shellcheck on all scripts
+    Shellcheck,
+    /// cargo-deny: licences, bans and sources
+    Deny,
+    /// The built web interface matches its source
+    Web,
+    /// rustdoc, without warnings
+    Docs,
+    /// The README's first command
+    Demo,
+    /// The test programs compile
+    Build,
+    /// The README's second command
+    Tests,
+    /// The tests that need QEMU, root or other tools
+    ToolTests,
+    /// Clusters with faults in virtual time
+    Simulation,
+    /// The simulation notices each safeguard that is taken away
+    Proof,
+    /// Real daemons that are killed, disconnected and out of disk space
+    Attack,
+    /// The gateway with Ganeti's clients, a browser and an OpenID provider
+    Gateway,
+    /// The images of the lab's machines
+    LabImages,
+    /// One short scenario for each real backend
+    Lab,
+    /// The Debian package, made of the tests' build
+    Package,
+}
+
+/// These have no deadlines, so they run while the tests leave a core idle.
+const BACKGROUND: [Step; 3] = [Step::LabImages, Step::Docs, Step::Proof];
+
+/// Runs all steps in the order of their declaration, except those of [`BACKGROUND`].
+pub(crate) fn run_all() -> Result<()> {
+    let foreground = Step::value_variants().iter().filter(|step| !BACKGROUND.contains(step));
+    let (builds, tests): (Vec<Step>, Vec<Step>) =
+        foreground.partition(|step| **step <= Step::Build);
+    run_steps(&builds)?;
+
+    let log_path = target_dir().join("check-background.log");
+    let log = File::create(&log_path)?;
+    let mut background = command_line("chrt --idle 0")
+        .arg(target_dir().join("debug/xtask"))
+        .arg("check")
+        .args(BACKGROUND.map(Step::name))
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()
+        .context("cannot start chrt")?;
+    let outcome = run_steps(&tests);
+    let status = background.wait()?;
+    // The failure stays at the end of the output.
+    outcome?;
+    println!("{}", std::fs::read_to_string(log_path)?);
+    ensure!(status.success(), "a step in the background failed");
+    Ok(())
+}
+
+/// Stops at the first step that fails.
+pub(crate) fn run_steps(steps: &[Step]) -> Result<()> {
+    let mut times = Vec::new();
+    let outcome = steps.iter().try_for_each(|step| {
+        let name = step.name();
+        println!("\n=== {name}");
+        let start = Instant::now();
+        let outcome = step.run();
+        times.push(format!("{:5} s  {name}", start.elapsed().as_secs()));
+        outcome.with_context(|| format!("a step failed; `cargo xtask check {name}` repeats it"))
+    });
+    println!("\n{}", times.join("\n"));
+    outcome
+}
+
+impl Step {
+    fn name(self) -> String {
+        self.to_possible_value().expect("no step is hidden").get_name().to_owned()
+    }
+
+    fn run(self) -> Result<()> {
+        match self {
+            Self::Format => run_line("cargo fmt --all --check"),
+            Self::Clippy => {
+                run_line("cargo clippy --locked --workspace --all-targets --quiet -- -D warnings")
+            }
+            Self::Shellcheck => shellcheck(),
+            Self::Deny => run_line("cargo deny --locked --workspace check licenses bans sources"),
+            Self::Web => build::check_web(),
+            Self::Docs => {
+                let mut rustdoc = command_line("cargo doc --locked --workspace --no-deps --quiet");
+                run(rustdoc.env("RUSTDOCFLAGS", "-D warnings"))
+            }
+            Self::Demo => run(command_line("timeout 300").arg(build::program()?).arg("demo")),
+            Self::Build => build::tests(),
+            Self::Tests => run_tests("cargo test --workspace"),
+            Self::ToolTests => run_tests("cargo nextest run --workspace --run-ignored only"),
+            Self::Simulation => simulate("--seeds 300 --minutes 1"),
+            Self::Proof => simulate("--prove --seeds 100"),
+            Self::Attack => {
+                let mut attack = command_line("tests/attack/attack.py --minutes 2 --program");
+                run(attack.arg(build::program()?))
+            }
+            Self::Gateway => run(command("tests/gateway/run").arg(build::program()?)),
+            Self::LabImages => {
+                run(command_line("tests/lab/machine build").env("GANTRY_LAB_XEN", "single"))
+            }
+            Self::Lab => lab::run_scenarios("smoke::", &[]),
+            Self::Package => build::package(&build::program()?),
+        }
+    }
+}
+
+fn shellcheck() -> Result<()> {
+    let is_script = r"^(#!/bin/(ba)?sh|#!/usr/bin/env bash|# shellcheck shell=)";
+    let scripts = read(
+        command_line("git grep --untracked -lE")
+            .args([is_script, "--", ":!*.rs", ":!*.md", ":!*.py", ":!*.toml"]),
+    )?;
+    run(command_line("shellcheck --severity=warning").args(scripts.lines()))?;
+    // The program embeds these, and gives them to /bin/sh.
+    let embedded = read(&mut command_line("git ls-files */src/*.sh"))?;
+    run(command_line("shellcheck --severity=warning --shell=sh").args(embedded.lines()))
+}
+
+/// With two tests for each core, because many of them wait for daemons and guests.
+fn run_tests(line: &str) -> Result<()> {
+    let threads = (2 * std::thread::available_parallelism()?.get()).to_string();
+    run(command_line(line).env("RUST_TEST_THREADS", &threads).env("NEXTEST_TEST_THREADS", &threads))
+}
+
+fn simulate(options: &str) -> Result<()> {
+    build::tests()?;
+    run(command(target_dir().join("debug/simulate")).args(options.split(' ')))
+}

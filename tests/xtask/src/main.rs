@@ -1,0 +1,85 @@
+//! `cargo xtask`: the entry point for everything that is more than one call of cargo.
+
+#![expect(clippy::disallowed_methods, reason = "it must build without the rest of the workspace")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "it reports to a terminal")]
+
+mod build;
+mod check;
+mod lab;
+mod process;
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use clap::Parser;
+
+use crate::process::{command, run};
+
+/// Build, try and check Gantry
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Run a cluster of three nodes on this machine, from the build that the tests use too
+    Demo {
+        /// Leave the cluster running, and print the address and login of its web interface
+        #[arg(long)]
+        keep: bool,
+        /// Directory for the cluster; the default is a temporary one
+        #[arg(long, value_name = "DIR")]
+        directory: Option<PathBuf>,
+    },
+    /// Run what every change must pass; needs root and the tools that .ci/install installs
+    Check {
+        /// Run only these steps
+        steps: Vec<check::Step>,
+    },
+    /// Run scenarios on real hypervisors and storage; needs root
+    ///
+    /// KEEP=1 leaves the machines running. GANTRY_LAB_PROGRAM names another build to test.
+    Lab(lab::Args),
+    /// Build a release, and run the benchmarks
+    Bench {
+        /// Benchmarks to run, and --quick, --passes N or --json
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+    /// Format and build the web interface; needs Node.js 20. Commit its dist/ folder too
+    Web,
+    /// Build a release and its Debian package, and test the package; needs dpkg-dev
+    Package,
+}
+
+fn main() -> ExitCode {
+    match run_task(Task::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run_task(task: Task) -> Result<()> {
+    match task {
+        Task::Demo { keep, directory } => {
+            let mut demo = std::process::Command::new(build::program()?);
+            demo.arg("demo").args(keep.then_some("--keep"));
+            if let Some(directory) = directory {
+                demo.arg("--directory").arg(directory);
+            }
+            // The demo cleans up after Ctrl-C, and the shell should wait for that.
+            Err(demo.exec()).context("cannot start the demo")
+        }
+        Task::Check { steps } if steps.is_empty() => check::run_all(),
+        Task::Check { steps } => check::run_steps(&steps),
+        Task::Lab(args) => lab::run_lab(&args),
+        Task::Bench { arguments } => {
+            build::release("gantry")?;
+            run(command(build::release("gantry-benches")?).args(arguments))
+        }
+        Task::Web => build::web(),
+        Task::Package => build::package(&build::release("gantry")?),
+    }
+}

@@ -1,0 +1,65 @@
+//! Runs programs in the root of the repository.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+/// `cargo run` describes xtask in variables that begin with these. Build scripts such as ring's
+/// watch them, so a cargo that inherited them would build everything again.
+const OWN_VARIABLES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+
+pub(crate) fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is tests/xtask")
+}
+
+/// Cargo's target directory, wherever the user has put it: this program is `debug/xtask` in it.
+pub(crate) fn target_dir() -> PathBuf {
+    let mut path = std::env::current_exe().expect("this program has a path");
+    path.pop();
+    path.pop();
+    path
+}
+
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.current_dir(repository()).env("CARGO_TARGET_DIR", target_dir());
+    for (name, _) in std::env::vars_os() {
+        if OWN_VARIABLES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// A program and its arguments, separated by spaces.
+pub(crate) fn command_line(line: &str) -> Command {
+    let mut words = line.split(' ');
+    let mut command = command(words.next().unwrap_or_default());
+    command.args(words);
+    command
+}
+
+pub(crate) fn run_line(line: &str) -> Result<()> {
+    run(&mut command_line(line))
+}
+
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    read(command.stdin(Stdio::inherit()).stdout(Stdio::inherit())).map(drop)
+}
+
+/// Returns the standard output of a program that succeeds.
+pub(crate) fn read(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let arguments = command.get_args().collect::<Vec<_>>().join(" ".as_ref());
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {program}; see .ci/install"))?;
+    ensure!(
+        output.status.success(),
+        "`{program} {}` failed ({})",
+        arguments.display(),
+        output.status
+    );
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
