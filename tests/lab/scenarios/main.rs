@@ -3,6 +3,7 @@
 mod conformance;
 mod drbd;
 mod lvm;
+mod readme;
 mod recordings;
 mod shared;
 mod smoke;
