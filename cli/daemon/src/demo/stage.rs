@@ -1,6 +1,7 @@
 //! The stage of the demo: its directory, its daemons, its commands.
 
 use std::net::UdpSocket;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -42,14 +43,7 @@ impl Stage {
     pub(super) fn set_up(directory: Option<&Path>, n_nodes: usize) -> Result<Self, DaemonError> {
         let program = std::env::current_exe().map_err(DaemonError::part("find this program"))?;
         let (directory, temporary) = match directory {
-            Some(directory) => {
-                std::fs::create_dir_all(directory)
-                    .map_err(DaemonError::part("make the directory of the demo"))?;
-                let whole = directory
-                    .canonicalize()
-                    .map_err(DaemonError::part("find the directory of the demo"))?;
-                (whole, None)
-            }
+            Some(directory) => (claim_directory(directory)?, None),
             None => {
                 let made = tempfile::Builder::new()
                     .prefix("gantry-demo-")
@@ -341,6 +335,24 @@ impl Stage {
         }
         Ok(())
     }
+}
+
+/// Creates a directory, or takes an empty one of this user. Another user could have planted links
+/// or a login for the gateway, and the advice to remove the directory would delete older files.
+fn claim_directory(directory: &Path) -> Result<PathBuf, DaemonError> {
+    let failed = || DaemonError::part("prepare the directory of the cluster");
+    let refuse = |why| Err(DaemonError::Input(format!("{} {why}", directory.display())));
+    let mut builder = std::fs::DirBuilder::new();
+    builder.recursive(true).mode(0o755).create(directory).map_err(failed())?;
+    let path = directory.canonicalize().map_err(failed())?;
+    let metadata = path.metadata().map_err(failed())?;
+    if path.read_dir().map_err(failed())?.next().is_some() {
+        return refuse("is not empty");
+    }
+    if metadata.uid() != gantry_host::accounts::own_uid() || metadata.mode() & 0o022 != 0 {
+        return refuse("can be changed by other users; name a directory that does not exist yet");
+    }
+    Ok(path)
 }
 
 fn token_of(json: &str) -> Result<String, DaemonError> {

@@ -51,9 +51,6 @@ pub(crate) async fn virtual_cluster(
     n_nodes: usize,
     say: Say<'_>,
 ) -> Result<(), DaemonError> {
-    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
-        return Err(DaemonError::Input(format!("{} is not empty", directory.display())));
-    }
     let mut stage = Stage::set_up(Some(directory), n_nodes)?;
     say(&format!("Starting {n_nodes} node(s) ..."));
     let made = async {

@@ -45,3 +45,19 @@ fn a_demo_that_is_kept_prints_a_login_that_works() {
 
     assert!(nodes.contains("node3.demo"), "{nodes}");
 }
+
+#[test]
+fn a_directory_that_others_can_change_or_have_filled_is_refused() {
+    let place = Place::new();
+    let directory = place.join("d");
+    let words = [GANTRY, "demo", "--directory", path(&directory)].map(OsString::from);
+    let assert_refused = |reason: &str| {
+        let refused = Program::start(&place, &words, &[], None).finish();
+        assert!(!refused.is_success() && refused.to_string().contains(reason), "{refused}");
+    };
+    std::fs::create_dir(&directory).expect("created");
+    std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o777)).expect("changed");
+    assert_refused("can be changed by other users");
+    std::fs::create_dir(directory.join("gateway")).expect("created");
+    assert_refused("is not empty");
+}
