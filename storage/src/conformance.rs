@@ -58,7 +58,6 @@ macro_rules! conformance_tests {
             created_again_it_keeps_its_content
             another_size_under_the_same_name_is_refused
             a_removed_disk_is_gone_and_stays_removed
-            without_room_nothing_is_left
             an_image_is_written_and_what_follows_it_stays
             an_image_that_does_not_fit_writes_nothing
             an_image_may_end_with_a_hole_inside_a_sector
@@ -74,6 +73,16 @@ macro_rules! conformance_tests {
             a_lost_removal_is_resolved
             free_space_is_part_of_all_space
             an_empty_disk_is_refused
+        }
+    };
+}
+
+/// The cases for a storage that knows its free space.
+#[macro_export]
+macro_rules! capacity_tests {
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance:
+            without_room_nothing_is_left
         }
     };
 }
@@ -243,9 +252,6 @@ pub async fn without_room_nothing_is_left(bench: &mut dyn Bench) {
     let pool = disk.location.pool().to_owned();
     let storage = bench.storage();
     let before = storage.room(&pool).await.expect("measures").free;
-    if before == Room::UNLIMITED.free {
-        return;
-    }
     let error = storage.create(&new_disk(&disk)).await.expect_err("no room");
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert_eq!(error.code(), FaultCode::InsufficientResources);

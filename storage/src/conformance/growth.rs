@@ -5,7 +5,7 @@ use gantry_model::node_calls::{DiskGrow, Recovery};
 use gantry_model::objects::Volume;
 
 use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
-use crate::contract::{Allocated, DiskIntent, Room};
+use crate::contract::{Allocated, DiskIntent};
 use crate::error::StorageError;
 
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
@@ -15,10 +15,19 @@ macro_rules! growth_tests {
         $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::growth:
             a_grown_disk_keeps_its_content_and_the_rest_is_as_reported
             a_disk_never_shrinks
-            a_growth_without_room_leaves_the_disk_as_it_was
             a_disk_that_does_not_exist_does_not_grow
             a_grown_disk_can_be_used_by_a_guest_that_was_described_before
             a_lost_growth_is_resolved
+        }
+    };
+}
+
+/// The case for a storage that grows disks and knows its free space.
+#[macro_export]
+macro_rules! growth_capacity_tests {
+    ($bench:expr $(, ignore = $reason:literal)?) => {
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::growth:
+            a_growth_without_room_leaves_the_disk_as_it_was
         }
     };
 }
@@ -63,9 +72,6 @@ pub async fn a_disk_never_shrinks(bench: &mut dyn Bench) {
 /// All or nothing.
 pub async fn a_growth_without_room_leaves_the_disk_as_it_was(bench: &mut dyn Bench) {
     let disk = made(bench).await;
-    if bench.storage().room(disk.location.pool()).await.expect("measures") == Room::UNLIMITED {
-        return;
-    }
     let before = size(bench, &disk).await;
     let too_large = Volume { size: bench.too_large().size, ..disk.clone() };
     let error = grow(bench, &too_large).await.expect_err("no room");

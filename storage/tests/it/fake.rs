@@ -131,19 +131,25 @@ async fn half_made(world: &FakeStore, disk: &Volume) {
 mod in_memory {
     use super::*;
     gantry_storage::conformance_tests!(FakeBench::in_memory);
+    gantry_storage::capacity_tests!(FakeBench::in_memory);
     gantry_storage::growth_tests!(FakeBench::in_memory);
+    gantry_storage::growth_capacity_tests!(FakeBench::in_memory);
 }
 
 mod in_replicas {
     use super::*;
     gantry_storage::conformance_tests!(FakeBench::mirrored);
+    gantry_storage::capacity_tests!(FakeBench::mirrored);
     gantry_storage::growth_tests!(FakeBench::mirrored);
+    gantry_storage::growth_capacity_tests!(FakeBench::mirrored);
 }
 
 mod in_a_directory {
     use super::*;
     gantry_storage::conformance_tests!(FakeBench::in_directory);
+    gantry_storage::capacity_tests!(FakeBench::in_directory);
     gantry_storage::growth_tests!(FakeBench::in_directory);
+    gantry_storage::growth_capacity_tests!(FakeBench::in_directory);
 }
 
 #[tokio::test]

@@ -120,12 +120,16 @@ impl Bench for FileBench {
 mod shared_by_nodes {
     use super::*;
     gantry_storage::conformance_tests!(FileBench::on_shared);
+    gantry_storage::capacity_tests!(FileBench::on_shared);
     gantry_storage::growth_tests!(FileBench::on_shared);
+    gantry_storage::growth_capacity_tests!(FileBench::on_shared);
 }
 mod on_the_pool {
     use super::*;
     gantry_storage::conformance_tests!(FileBench::pool);
+    gantry_storage::capacity_tests!(FileBench::pool);
     gantry_storage::growth_tests!(FileBench::pool);
+    gantry_storage::growth_capacity_tests!(FileBench::pool);
     gantry_storage::rename_tests!(FileBench::pool);
     gantry_storage::kept_snapshot_tests!(FileBench::pool);
 }
@@ -133,6 +137,7 @@ mod on_the_pool {
 mod inline {
     use super::*;
     gantry_storage::conformance_tests!(FileBench::inline);
+    gantry_storage::capacity_tests!(FileBench::inline);
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {

@@ -158,8 +158,8 @@ macro_rules! suites {
 
 // A replica grows only together with its peer.
 suites! {
-    drbd: Drbd;
-    thin: Thin growth_tests snapshot_tests kept_snapshot_tests;
+    drbd: Drbd capacity_tests;
+    thin: Thin capacity_tests growth_tests growth_capacity_tests snapshot_tests kept_snapshot_tests;
     rbd: Rbd growth_tests kept_snapshot_tests;
     gluster: Gluster growth_tests;
     ext: Ext growth_tests;

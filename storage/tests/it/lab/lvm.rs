@@ -80,11 +80,13 @@ impl Bench for LvmBench {
 mod all_storages {
     use super::LvmBench;
     gantry_storage::conformance_tests!(LvmBench::new, ignore = "needs a lab machine");
+    gantry_storage::capacity_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 mod growth {
     use super::LvmBench;
     gantry_storage::growth_tests!(LvmBench::new, ignore = "needs a lab machine");
+    gantry_storage::growth_capacity_tests!(LvmBench::new, ignore = "needs a lab machine");
 }
 
 mod renaming {
