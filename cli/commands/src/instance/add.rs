@@ -274,7 +274,11 @@ impl Args {
             !names_file && !self.no_install && image_of(os).is_none() && !new.disks.is_empty();
         // Another OS has other parameters.
         let is_same_os = whole(os) == whole(&other.os);
-        other.osparams.retain(|(key, _)| if key == "os-image" { takes_image } else { is_same_os });
+        // Without an OS they are for cloud-init, and need an image.
+        let takes_parameters = is_same_os && (!os.is_empty() || names_file || takes_image);
+        other
+            .osparams
+            .retain(|(key, _)| if key == "os-image" { takes_image } else { takes_parameters });
         like::fill(osparams, other.osparams);
         // Like the other one, it has nothing to install.
         self.no_install |= self.image.is_none()

@@ -229,3 +229,12 @@ fn a_cloud_guest_is_exported_and_imported_without_its_image() {
     assert!(["image:tiny", "admin"].iter().all(|it| shown.success().contains(it)));
     assert!(content(&cluster, "web2.t").starts_with(&image()));
 }
+
+#[test]
+fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
+    let cluster = Cluster::of_one();
+    run(&cluster, &format!("{ADD} --image {} web1.t", cluster.image())).success();
+    let modified = run(&cluster, "instance modify -O user=ann web1.t");
+    assert!(modified.success().contains("new ssh host keys"), "{modified}");
+    run(&cluster, "instance add --like web1.t --no-install web2.t").success();
+}

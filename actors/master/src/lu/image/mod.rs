@@ -59,6 +59,18 @@ pub(super) fn cloud_init(
     Ok(read.map(Box::new))
 }
 
+/// A line for the job's log if a change gives an existing instance its first seed.
+pub(super) fn new_seed_warning(
+    cluster: &Cluster,
+    old: &Instance,
+    new: &Instance,
+) -> Option<String> {
+    let has_seed = |instance| matches!(cloud_init(cluster, instance), Ok(Some(_)));
+    let text = " - WARNING: At its next start, cloud-init sets the guest up as a new machine, with \
+                new ssh host keys and network settings; -O cloud-init=no prevents that";
+    (!has_seed(old) && has_seed(new)).then(|| text.to_owned())
+}
+
 /// Refuses parameters of an image that would have no effect.
 pub(super) fn check_parameters(cluster: &Cluster, instance: &Instance) -> Result<(), Fault> {
     if let (Some(_), Some(name)) =

@@ -46,6 +46,7 @@ pub(super) fn change(
         crate::lu::image::find(cluster, name)?;
     }
     crate::lu::image::check_parameters(cluster, &plan.new)?;
+    plan.lines.extend(crate::lu::image::new_seed_warning(cluster, &plan.old, &plan.new));
     change_offline(op, plan)
 }
 
