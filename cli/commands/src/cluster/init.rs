@@ -202,6 +202,11 @@ fn backend_defaults(given: Option<&KeyValuesArgument>) -> Result<BackendParams, 
             let text = format!("backend parameter {name} must not be 0");
             Err(CommandError::argument(text))
         }
+        None if params.minmem > params.maxmem => {
+            let BackendParams { minmem, maxmem, .. } = params;
+            let text = format!("beparams: minmem {minmem} MiB is more than maxmem {maxmem} MiB");
+            Err(CommandError::argument(text).hint("-B memory=SIZE sets both"))
+        }
         None => Ok(params),
     }
 }

@@ -64,6 +64,7 @@ const INTERFACES: &[&str] = &[
     "gnt-instance add -t diskless --net 0:bridge=br0 web3",
     "gnt-instance add -t diskless --net 0 --net 0 web3",
     "gnt-instance add -t diskless --net 0 --no-nics web3",
+    "gnt-cluster init -B maxmem=512 c.example",
     "gnt-cluster init -N link= c.example",
     "gnt-cluster init -N link=a/b c.example",
     "gnt-cluster init -N vlan=9999 c.example",
