@@ -301,8 +301,13 @@ impl Stage {
         say(&format!("In a browser: http://{}", web.address));
         say(&format!("User:         {USER}"));
         say(&format!("Password:     {}", web.password));
-        say(&format!("End it:       kill {}; rm -r {}", pids.join(" "), self.directory.display()));
-        say("Remove instances before that: guests outlive their daemons.");
+        // Guests outlive their daemons.
+        say(&format!(
+            "End it:       {program} --state-dir {state} instance shutdown --all --force-multiple \
+             --timeout 0; kill {}; rm -r {}",
+            pids.join(" "),
+            self.directory.display()
+        ));
         Ok(())
     }
 

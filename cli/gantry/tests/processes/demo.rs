@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::rig::{GANTRY, Place, Program, path};
+use crate::rig::{GANTRY, Place, Program, eventually, path};
 
 #[test]
 fn the_demo_runs_to_its_end_as_an_ordinary_user() {
@@ -29,7 +29,7 @@ fn the_demo_runs_to_its_end_as_an_ordinary_user() {
 
 #[test]
 #[ignore = "needs curl"]
-fn a_demo_that_is_kept_prints_a_login_that_works() {
+fn a_demo_that_is_kept_prints_a_login_and_a_way_to_end_it() {
     let place = Place::new();
     let run = |words: &[&str]| {
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
@@ -44,6 +44,10 @@ fn a_demo_that_is_kept_prints_a_login_that_works() {
     let nodes = run(&["/usr/bin/curl", "--fail", "--noproxy", "*", "--user", &login, &url]);
 
     assert!(nodes.contains("node3.demo"), "{nodes}");
+
+    // `rm` may meet a daemon that is still removing its own files.
+    run(&["/bin/sh", "-c", &format!("{}; true", value("End it:"))]);
+    eventually("nothing of it runs", || place.processes().is_empty().then_some(()));
 }
 
 #[test]
