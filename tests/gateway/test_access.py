@@ -100,7 +100,8 @@ class Access(Rig):
         with self.api.open("GET /3/events", user="tenant") as stream:
             for tag in ["owner:ann", "later"]:
                 self.api.do("POST /3/instances/sold/add-tags", {"tags": [tag]})
-            about = (data["changes"] for _, data, _ in events(stream) if data and data.get("name") == "sold")
+            # The event about the start of its guest can come this late, and has no changes.
+            about = (data.get("changes", []) for _, data, _ in events(stream) if data and data.get("name") == "sold")
             before = (it["before"] for changes in about for it in changes if it["field"] == "tags")
             self.assertEqual([next(before), next(before)], [None, ["owner:ann", "owner:bob"]])
 
