@@ -1,4 +1,4 @@
-//! Exports and imports between real daemons. `tests/lab/run` has those from snapshots, and
+//! Exports and imports between real daemons. The lab has those from snapshots, and
 //! `tests/lab/scripts/exchange` those with a real Ganeti.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
