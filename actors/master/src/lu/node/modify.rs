@@ -226,7 +226,7 @@ fn requested_change(case: &Case<'_>, role: NodeRole) -> NodeChange {
         secondary_ip: op.secondary_ip,
         ndparams: op.ndparams.as_ref().map(|change| merged(&node.ndparams, change)),
         hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
-        // Whoever comes back has answered.
+        // A node that comes back has answered, so it has power.
         powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
         disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
         witness: op.witness,
