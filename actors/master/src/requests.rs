@@ -55,6 +55,15 @@ impl Requests {
         *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner) = holds_log;
     }
 
+    /// The same for one node. `None` means that it has not answered.
+    pub(crate) fn publish_role(&self, node: NodeUuid, holds_log: Option<bool>) {
+        let mut confirmed = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        match holds_log {
+            Some(holds_log) => confirmed.insert(node, holds_log),
+            None => confirmed.remove(&node),
+        };
+    }
+
     fn has_confirmed(&self, node: NodeUuid, holds_log: bool) -> bool {
         self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).get(&node) == Some(&holds_log)
     }

@@ -26,7 +26,6 @@ use tokio::time::Instant;
 use super::Duty;
 use crate::cluster_key;
 use crate::context::{CertificateSigner, MasterContext};
-use crate::job_actor::connected;
 
 /// How often it is looked whether something is to be done. A look without a change goes over the
 /// nodes in memory; higher and a new candidate is protected that much later.
@@ -311,7 +310,7 @@ impl Keeper {
             let distrust = Arc::clone(&distrust);
             let at = Instant::now();
             self.asked.insert(node, Asked { at, hold, address, distrust, said, has_failed });
-            self.publish_roles();
+            self.context.requests.publish_role(node, said.map(|said| said.holds));
         }
     }
 
@@ -370,7 +369,8 @@ impl Keeper {
     /// A node that is connected is on its way, even if its restart has cost an answer. One that is
     /// not is probably off.
     fn patience(&self, node: &Node, asked: &Asked) -> Duration {
-        let is_connected = connected(&self.context, node.uuid.into());
+        let link = self.context.system.link();
+        let is_connected = link.is_some_and(|link| link.is_connected(node.uuid.into()));
         if is_connected && !asked.has_failed { LOOK_EVERY } else { ASK_AGAIN }
     }
 
