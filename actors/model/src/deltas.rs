@@ -127,6 +127,8 @@ pub enum ConfigDelta {
     DiskDetach(Box<DetachedDisk>),
     /// A detached disk goes to an instance. Refused if it is not detached.
     DiskAttach { disk: DiskUuid },
+    /// The log learns something about the replicas of a disk. No lock protects this.
+    Replicas { disk: DiskUuid, update: crate::replicas::ReplicaUpdate },
     /// Objects get tags and lose others. What is there already, or gone already, changes nothing.
     /// Refused if there would be too many.
     Tags {

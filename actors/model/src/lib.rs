@@ -35,6 +35,7 @@ pub mod os;
 pub mod params;
 pub mod plan;
 pub mod query;
+pub mod replicas;
 pub mod report;
 pub mod sabotage;
 pub mod search_paths;

@@ -117,6 +117,14 @@ pub struct Timestamp(pub u64);
 pub const CLOCK_SLACK: Millis = Millis(10 * 60 * 1000);
 
 impl Timestamp {
+    /// For messages, in whole seconds: `2026-12-30 09:15:00 UTC`.
+    #[must_use]
+    pub fn to_utc_text(self) -> String {
+        let micros = i64::try_from(self.0).unwrap_or(i64::MAX);
+        let time = jiff::Timestamp::from_microsecond(micros).unwrap_or(jiff::Timestamp::MAX);
+        time.strftime("%F %T UTC").to_string()
+    }
+
     /// Whole seconds since 1970.
     #[must_use]
     pub fn seconds(self) -> u64 {

@@ -28,6 +28,9 @@ impl ClusterState {
             changed.change_one(delta, at)?;
             changed.relink_after(delta);
         }
+        for delta in deltas {
+            changed.track_replicas(self, delta, at);
+        }
         *self = changed;
         Ok(())
     }
@@ -93,6 +96,7 @@ impl ClusterState {
             ConfigDelta::MemoryCheck { node, limit } => self.check_memory(*node, *limit),
             ConfigDelta::InstanceRemove { instance } => self.remove_instance(*instance),
             ConfigDelta::DiskDetach(detached) => self.detach_disk(detached),
+            ConfigDelta::Replicas { disk, update } => self.update_replicas(*disk, update, at),
             ConfigDelta::DiskAttach { disk } => self.attach_disk(*disk),
             ConfigDelta::Tags { object, add, remove } => self.change_tags(*object, add, remove, at),
             ConfigDelta::InstanceChange { instance, expected, change } => {

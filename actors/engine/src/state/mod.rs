@@ -28,6 +28,7 @@ mod past;
 mod pool;
 mod reconnecting;
 mod recovery;
+mod replica_sets;
 mod replication;
 mod repositories;
 mod tags;
@@ -40,6 +41,7 @@ pub use self::networks::NO_NETWORK;
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
 use gantry_model::params::PrivateParams;
+use gantry_model::replicas::ReplicaSet;
 pub use repositories::Rounds;
 
 pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
@@ -130,6 +132,10 @@ pub struct ClusterState {
     /// Disks that belong to no instance.
     #[cfg_attr(feature = "schema", schemars(with = "Map<DiskUuid, DetachedDisk>"))]
     pub detached: OrdMap<DiskUuid, Arc<DetachedDisk>>,
+    /// Which replica of each mirrored disk is current. It is not part of the instance, because it
+    /// changes while jobs hold the instance.
+    #[cfg_attr(feature = "schema", schemars(with = "Map<DiskUuid, ReplicaSet>"))]
+    pub replicas: OrdMap<DiskUuid, ReplicaSet>,
     /// Instances by the MAC addresses of their interfaces: no two interfaces have the same.
     #[cfg_attr(feature = "schema", schemars(with = "Map<String, InstanceUuid>"))]
     pub macs: OrdMap<String, InstanceUuid>,

@@ -37,6 +37,7 @@ pub(crate) fn holdings(state: &ClusterState) -> Result<Holdings, Fault> {
         nodes: all(state.nodes.values()),
         instances: all(state.instances.values()),
         detached: all(state.detached.values()),
+        replicas: state.replicas.clone().into_iter().collect(),
         repositories: all(state.repositories.values()),
         os_private: state.os_private.clone().into_iter().collect(),
         n_filters: state.filters.len(),

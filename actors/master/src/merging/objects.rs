@@ -13,6 +13,7 @@ use gantry_model::names::GroupName;
 use gantry_model::objects::{
     AdminState, Defaults, Disk, Instance, Network, Node, NodeGroup, NodeRole,
 };
+use gantry_model::replicas::ReplicaUpdate;
 use gantry_model::tags::sorted_tags;
 use serde_json::json;
 
@@ -50,6 +51,12 @@ impl Draft<'_> {
         for mut detached in holdings.detached.iter().filter(|_| are_placed).cloned() {
             ports.renumber(&mut detached.disk);
             self.add(ConfigDelta::DiskDetach(Box::new(detached)), "remove some DRBD disks");
+        }
+        for (disk, set) in holdings.replicas.iter().cloned() {
+            self.add(
+                ConfigDelta::Replicas { disk, update: ReplicaUpdate::Import(set) },
+                "repair the disk first",
+            );
         }
     }
 

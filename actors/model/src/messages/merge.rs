@@ -65,6 +65,8 @@ pub struct Holdings {
     pub nodes: Vec<Node>,
     pub instances: Vec<Instance>,
     pub detached: Vec<DetachedDisk>,
+    /// What its log knows about mirrored disks.
+    pub replicas: Vec<(crate::ids::DiskUuid, crate::replicas::ReplicaSet)>,
     pub repositories: Vec<Repository>,
     /// Private defaults of OS parameters, by OS.
     pub os_private: BTreeMap<String, PrivateParams>,

@@ -10,6 +10,7 @@ mod locks;
 mod merge;
 mod monitoring;
 mod node;
+mod replicas;
 mod shell;
 mod trust;
 
@@ -48,6 +49,7 @@ pub use node::{
     QueryGuestAddresses, ReadConsole, ReignInstalled, ReleaseMasterIp, StallRow, StandDown,
     WriteConsole,
 };
+pub use replicas::{ReplicaVerdict, ReplicasReported, ReportReplicas};
 pub use shell::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell, RunState};
 pub use trust::{
     CertificateIssue, CertificateIssued, CertificateKind, CertificateRenew, CertificateRevoke,
