@@ -189,6 +189,12 @@ pub enum StorageError {
          one back first"
     )]
     Outdated { disk: DiskUuid },
+    /// Its data are a mixture of old and new blocks.
+    #[error("the replica of disk {disk} on this node was never copied completely, and is unusable")]
+    Inconsistent { disk: DiskUuid },
+    /// The [`Arbiter`](crate::Arbiter) forbids the use of a replica.
+    #[error("{}", .0.one_line())]
+    NotPermitted(Box<gantry_model::errors::Fault>),
     /// A replica gets nothing of what it lacks.
     #[error(
         "the replica of disk {disk} on this node lacks {missing} and has received nothing for \
@@ -323,7 +329,7 @@ fn trouble_words(trouble: ReplicaTrouble) -> &'static str {
         }
         ReplicaTrouble::StandAlone => {
             "refuses the other one, usually after a split brain (see the kernel's log); \
-             `gnt-instance replace-disks --on-secondary` discards the data of the secondary node"
+             `gnt-instance resolve-split-brain` keeps the side that you choose"
         }
     }
 }
@@ -359,6 +365,8 @@ impl StorageError {
             Self::NotFound { .. }
             | Self::SnapshotMissing { .. }
             | Self::Outdated { .. }
+            | Self::Inconsistent { .. }
+            | Self::NotPermitted(_)
             | Self::MetadataTooSmall { .. }
             | Self::ReplicaInTrouble { .. }
             | Self::InUseElsewhere { .. }

@@ -60,7 +60,7 @@ pub use image::{ImageFile, ImageFormat, ImageProblem, check_checksum, listed_che
 pub use kept::KeptSnapshots;
 pub use lvm::{LvmStorage, ThinStorage, create_group, machine_disks};
 pub use marks::Marks;
-pub use mirror::Mirror;
+pub use mirror::{Arbiter, Mirror, ObservedReplica, Suspension};
 pub use rbd::RbdStorage;
 pub use registry::StorageRegistry;
 pub use rename::Rename;

@@ -9,18 +9,88 @@
 //!   migration that could not close the new node's replica leaves both shared, and its guest runs
 //!   on.
 //! - A replica that lacks something is not used, unless the other one is there to give it.
+//! - Before a replica is used without its peer, the [`Arbiter`] is asked.
 //! - A replica that is in use keeps its role through every [`ReplicaChange`], and its guest runs
 //!   on.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use futures_util::future::BoxFuture;
+use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::ReplicaChange;
 use gantry_model::objects::{MirrorRole, MirrorState, Volume};
+use gantry_model::replicas::ReplicaStatus;
 
 use crate::error::StorageError;
 
+/// Knows more about a replica than its own metadata: in a cluster, it asks the log.
+pub trait Arbiter: Send + Sync {
+    /// Records that the running replica of this disk is about to be used. It is asked before a
+    /// promotion without a current peer, and after every promotion.
+    ///
+    /// # Errors
+    /// When the replica is stale, or that cannot be ruled out.
+    fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>>;
+}
+
+/// The arbiter of a storage. A node that restarts its actors sets a new one.
+#[derive(Default)]
+pub(crate) struct ArbiterSlot(Mutex<Option<Arc<dyn Arbiter>>>);
+
+impl ArbiterSlot {
+    pub(crate) fn set(&self, arbiter: Arc<dyn Arbiter>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(arbiter);
+    }
+
+    pub(crate) async fn permit(&self, disk: DiskUuid) -> Result<(), StorageError> {
+        let arbiter = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(arbiter) = arbiter else { return Ok(()) };
+        arbiter.permit(disk).await.map_err(|fault| StorageError::NotPermitted(Box::new(fault)))
+    }
+}
+
+/// One loss of the peer, after which a fenced replica holds its writes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Suspension {
+    pub(crate) disk: DiskUuid,
+    /// Tells it from later ones.
+    pub(crate) id: u32,
+}
+
+/// A running replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObservedReplica {
+    /// It is a request if there are suspensions.
+    pub status: ReplicaStatus,
+    /// Those that began before the status was read.
+    pub suspensions: Vec<Suspension>,
+}
+
 /// Disks with a replica on each of two nodes, seen from one of them.
 pub trait Mirror: Send + Sync {
+    /// Sets who is asked before a replica is used. Until then, only the replica's own metadata
+    /// decide, which is not safe in a cluster.
+    fn set_arbiter(&self, arbiter: Arc<dyn Arbiter>);
+
+    /// All replicas that run on this node.
+    ///
+    /// # Errors
+    /// When they cannot be listed.
+    fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>>;
+
+    /// Sets whether a primary replica suspends writes when it loses its peer.
+    ///
+    /// # Errors
+    /// When it does not run, or the node cannot do that.
+    fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>>;
+
+    /// Lets a suspended replica write alone. This has no effect if it has met its peer since.
+    ///
+    /// # Errors
+    /// When the replica cannot be told.
+    fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>>;
+
     /// Gives this replica a role; done again, it changes nothing. `force` takes it as it is: what
     /// only the other replica has is lost.
     ///

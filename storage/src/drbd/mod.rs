@@ -5,6 +5,7 @@
 //!
 //! Deliberately absent: DRBD's configuration files and `drbdadm`; every call is complete.
 
+mod fencing;
 mod options;
 mod replica;
 mod resource;
@@ -24,11 +25,12 @@ use gantry_model::objects::{DiskTemplate, MirrorRole, MirrorState, Volume};
 use gantry_model::verify::{Checkup, Examination};
 
 use self::resource::Resource;
+use self::status::DiskState;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::lvm::{LvmStorage, OWNER_TAG};
-use crate::mirror::Mirror;
+use crate::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
 use crate::rename::Rename;
 
 /// How long a replica waits for the other one before it is used alone. DRBD tries to connect every
@@ -41,13 +43,14 @@ pub struct DrbdStorage {
     runner: Arc<dyn CommandRunner>,
     lvm: Arc<LvmStorage>,
     patience: Duration,
+    arbiter: ArbiterSlot,
 }
 
 impl DrbdStorage {
     /// On the volume groups of `lvm`.
     #[must_use]
     pub fn new(runner: Arc<dyn CommandRunner>, lvm: Arc<LvmStorage>) -> Self {
-        Self { runner, lvm, patience: PATIENCE }
+        Self { runner, lvm, patience: PATIENCE, arbiter: ArbiterSlot::default() }
     }
 
     /// Waits this long for the other replica. For tests of replicas that have none.
@@ -216,6 +219,26 @@ impl Rename for DrbdStorage {
 }
 
 impl Mirror for DrbdStorage {
+    fn set_arbiter(&self, arbiter: Arc<dyn Arbiter>) {
+        self.arbiter.set(arbiter);
+    }
+
+    fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>> {
+        Box::pin(fencing::observe(&*self.runner))
+    }
+
+    fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            let mut running = resource::all(&*self.runner).await?.into_iter();
+            let status = running.find_map(|(uuid, status)| (uuid == disk).then_some(status));
+            fencing::set_policy(&*self.runner, disk, &status.unwrap_or_default(), is_on).await
+        })
+    }
+
+    fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move { fencing::answer(suspension, fencing::Answer::PeerOutdated) })
+    }
+
     fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
         Box::pin(resource::stop_all(&*self.runner))
     }
@@ -265,6 +288,13 @@ impl Mirror for DrbdStorage {
                     self.renew(resource, (*mark, owner), *keeps_old).await
                 }
                 ReplicaChange::Confirm => Ok(()),
+                ReplicaChange::Discard => self.discard(resource).await,
+                ReplicaChange::DetachStorage => match resource.status().await? {
+                    Some(status) if status.disk != DiskState::Diskless => {
+                        resource.detach_failed().await
+                    }
+                    _ => Ok(()),
+                },
                 ReplicaChange::DropOld => self.drop_old(resource).await,
                 ReplicaChange::Adopt { owner } => self.adopt(resource, owner).await,
                 ReplicaChange::Release => self.release(resource).await,

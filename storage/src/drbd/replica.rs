@@ -1,7 +1,7 @@
 //! Starting a replica, connecting it, and changing its role (rows D71, D87).
 //!
-//! Nothing here resolves a split brain or attaches storage that has failed: both may destroy the
-//! only good data, so they wait for `replace-disks`.
+//! A start neither resolves a split brain nor attaches failed storage: both may destroy the
+//! only good data, so they wait for the operator.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use gantry_model::objects::{MirrorRole, MirrorState, ReplicaTrouble};
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 
+use super::fencing::FENCING_ON;
 use super::resource::{NO_CURRENT_DATA, REFUSED, Resource};
 use super::status::{Connection, DiskState, Network, Status};
 use super::{DrbdStorage, options};
@@ -82,12 +83,47 @@ impl DrbdStorage {
             _ => {}
         }
         connect(resource, &status, Some(shared)).await?;
+        let has_source =
+            status.connection == Connection::Connected && status.peer_disk == DiskState::UpToDate;
+        if status.disk == DiskState::Inconsistent && !has_source {
+            return Err(StorageError::Inconsistent { disk });
+        }
+        // A promotion alone already makes DRBD count the replicas as different.
+        if !force && !status.is_primary && status.of_disk().is_some() {
+            self.arbiter.permit(disk).await?;
+        }
+        if status.is_suspended && !status.is_primary {
+            // It lost its peer as the idle side of a migration.
+            resource.resume_io().await?;
+        }
         match resource.promote(force).await {
             Err(StorageError::Drbd { status: Some(NO_CURRENT_DATA), .. }) => {
-                Err(StorageError::Outdated { disk })
+                return Err(StorageError::Outdated { disk });
             }
-            promoted => promoted,
+            promoted => promoted?,
         }
+        // The job records a forced promotion itself.
+        let permitted = if force { Ok(()) } else { self.arbiter.permit(disk).await };
+        if permitted.is_err() && !status.is_primary {
+            close(resource).await?;
+        }
+        permitted
+    }
+
+    /// Makes a replica the loser of a split brain.
+    pub(super) async fn discard(&self, resource: &Resource<'_>) -> Result<(), StorageError> {
+        close(resource).await?;
+        self.start(resource).await?;
+        if running(resource).await?.connection == Connection::Connected {
+            return Ok(());
+        }
+        let ends = resource.ends().await?;
+        let disconnected = resource.disconnect(&ends).await;
+        // It may just have given up by itself.
+        if running(resource).await?.connection != Connection::StandAlone {
+            disconnected?;
+        }
+        resource.connect_discarding(&ends).await
     }
 
     pub(super) async fn state_of(
@@ -100,8 +136,13 @@ impl DrbdStorage {
             let is_whole = self.volumes(resource).await?.is_some_and(|it| it.is_healthy());
             let trouble =
                 if is_whole { ReplicaTrouble::Disconnected } else { ReplicaTrouble::StorageFailed };
-            let (role, in_sync) = (None, false);
-            return Ok(MirrorState { role, in_sync, missing: size, trouble: Some(trouble) });
+            return Ok(MirrorState {
+                role: None,
+                in_sync: false,
+                is_inconsistent: false,
+                missing: size,
+                trouble: Some(trouble),
+            });
         };
         let role = match status.is_primary {
             false => MirrorRole::Secondary,
@@ -114,7 +155,13 @@ impl DrbdStorage {
             (false, None) => MiB(status.out_of_sync_kib.div_ceil(1024)),
             (false, Some(_)) => size,
         };
-        Ok(MirrorState { role: Some(role), in_sync, missing, trouble: status.trouble() })
+        Ok(MirrorState {
+            role: Some(role),
+            in_sync,
+            is_inconsistent: status.disk == DiskState::Inconsistent,
+            missing,
+            trouble: status.trouble(),
+        })
     }
 }
 
@@ -193,9 +240,9 @@ async fn set_network(
 /// Makes a running replica secondary. Replicas that disagree about two primaries refuse each other
 /// at their next connection, so that setting goes, too.
 pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
-    if !resource.status().await?.is_some_and(|status| status.is_primary) {
+    let Some(status) = resource.status().await?.filter(|status| status.is_primary) else {
         return Ok(());
-    }
+    };
     for _ in 0..CLOSE_TRIES {
         match resource.demote().await {
             Err(StorageError::Drbd { status: Some(REFUSED), .. }) => {
@@ -204,6 +251,9 @@ pub(super) async fn close(resource: &Resource<'_>) -> Result<(), StorageError> {
             Err(error) => return Err(error),
             Ok(()) => {
                 let network = resource.network().await?;
+                if network.has(FENCING_ON) {
+                    resource.lift_fencing(&status).await?;
+                }
                 if network.allows_two_primaries {
                     set_network(resource, &network, false).await?;
                 }

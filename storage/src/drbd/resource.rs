@@ -13,14 +13,15 @@ use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::verify::{Checkup, Code, Examination, Problem};
 
+use super::fencing::{FENCING_ON, operators_helper};
 use super::options;
 use super::status::{Network, Status};
 use crate::error::StorageError;
 use crate::lvm::tools::Name;
 
-const DRBDSETUP: &str = "/sbin/drbdsetup";
+pub(super) const DRBDSETUP: &str = "/sbin/drbdsetup";
 const DRBDMETA: &str = "/sbin/drbdmeta";
-const MODULE: &str = "/sys/module/drbd";
+pub(super) const MODULE: &str = "/sys/module/drbd";
 
 /// The kernel calls this program before each resync, and disconnects if it fails. The default,
 /// `drbdadm`, fails for resources that are not in its own files.
@@ -35,7 +36,7 @@ const PEER_NAME: &str = "--_name=peer";
 const TIME: Duration = Duration::from_secs(4 * 60);
 
 /// How long the list of all resources may take. The report of the node waits for it.
-const LIST_TIME: Duration = Duration::from_secs(5);
+pub(super) const LIST_TIME: Duration = Duration::from_secs(5);
 
 /// The exit status if the present state forbids a change, for example because the device is open.
 pub(super) const REFUSED: i32 = 11;
@@ -66,17 +67,17 @@ fn path_of(volume: Name<'_>) -> String {
     format!("/dev/{volume}")
 }
 
-fn unusable(why: impl Into<String>) -> StorageError {
+pub(super) fn unusable(why: impl Into<String>) -> StorageError {
     StorageError::DrbdUnusable { why: why.into() }
 }
 
-fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String> {
+pub(super) fn of_module(runner: &dyn CommandRunner, file: &str) -> Option<String> {
     let text = runner.read_kernel_file(&Path::new(MODULE).join(file)).ok()?;
     Some(text.trim().to_owned())
 }
 
 /// Whether the loaded module is DRBD 9. It names a peer by its id, where 8.4 takes the addresses.
-fn is_9(runner: &dyn CommandRunner) -> bool {
+pub(super) fn is_9(runner: &dyn CommandRunner) -> bool {
     of_module(runner, "version").is_some_and(|version| version.starts_with("9."))
 }
 
@@ -96,8 +97,8 @@ pub(super) async fn load(runner: &dyn CommandRunner, helper: &str) -> Result<(),
             "its module has version {version}, and Gantry supports only 8.4 and 9"
         )));
     }
-    let (actual, wanted) =
-        (of_module(runner, "parameters/usermode_helper").unwrap_or_default(), helper);
+    let actual = operators_helper(runner);
+    let wanted = helper;
     // `drbdadm status` loads the module with its default, and no guest would start after a boot.
     let is_unused = async || {
         let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
@@ -150,7 +151,7 @@ pub(super) async fn examine(
         Ok(running) => running,
         Err(error) => return report(Code::NodeDrbd, error.to_string(), "try `drbdsetup status`"),
     };
-    let actual = of_module(runner, "parameters/usermode_helper").unwrap_or_default();
+    let actual = operators_helper(runner);
     let wanted = checkup.drbd_helper.as_deref().unwrap_or(HELPER);
     if actual != wanted && (actual != DEFAULT_HELPER || !running.is_empty()) {
         let fix = format!(
@@ -393,7 +394,10 @@ impl<'a> Resource<'a> {
     ) -> Result<(), StorageError> {
         let options = options::of_network(self.link, two_primaries);
         if is_9(self.runner) {
-            let own = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
+            let mut own = ["--set-defaults", PEER_NAME].map(String::from).to_vec();
+            if self.network().await?.has(FENCING_ON) {
+                own.push(FENCING_ON.to_owned());
+            }
             self.on_peer("net-options", [own, options].concat()).await?;
             return self.set_resync().await;
         }
@@ -427,6 +431,32 @@ impl<'a> Resource<'a> {
     /// DRBD refuses this for a primary replica, unless its peer has current data.
     pub(super) async fn detach(&self) -> Result<(), StorageError> {
         self.setup("detach the storage of", &["detach", &self.minor], Vec::new()).await
+    }
+
+    /// The same for storage that no longer answers.
+    pub(super) async fn detach_failed(&self) -> Result<(), StorageError> {
+        self.setup("detach the storage of", &["detach", &self.minor, "--force"], Vec::new()).await
+    }
+
+    /// Connects a replica that stands alone, as the loser of a split brain.
+    pub(super) async fn connect_discarding(
+        &self,
+        [own, other]: &[String; 2],
+    ) -> Result<(), StorageError> {
+        let mut options = vec!["--discard-my-data".to_owned()];
+        if is_9(self.runner) {
+            return self.on_peer("connect", options).await;
+        }
+        options.extend(options::of_network(self.link, false));
+        self.setup("connect", &["connect", &self.name, own, other], options).await
+    }
+
+    pub(super) async fn lift_fencing(&self, status: &Status) -> Result<(), StorageError> {
+        super::fencing::set_policy(self.runner, self.disk.uuid, status, false).await
+    }
+
+    pub(super) async fn resume_io(&self) -> Result<(), StorageError> {
+        self.setup("resume", &["resume-io", &self.minor], Vec::new()).await
     }
 
     pub(super) async fn resize(&self) -> Result<(), StorageError> {

@@ -7,12 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::disks::DiskTrouble;
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::ReplicaTrouble;
+use gantry_model::replicas::DataState;
 use gantry_model::units::MiB;
 
 /// A resource that exists in the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) is_primary: bool,
+    /// Whether the fencing policy holds its writes back.
+    pub(super) is_suspended: bool,
+    /// What DRBD 9 calls the peer.
+    pub(super) peer_id: Option<u8>,
     /// `None` until it has a device.
     pub(super) minor: Option<u16>,
     pub(super) disk: DiskState,
@@ -30,7 +35,9 @@ pub(super) enum DiskState {
     /// Not attached, or detached after an error.
     #[default]
     Diskless,
-    /// Attached, but inconsistent, outdated or unknown.
+    /// The target of a copy that has not finished.
+    Inconsistent,
+    /// Attached, but outdated or unknown.
     Behind,
     UpToDate,
 }
@@ -44,10 +51,22 @@ pub(super) enum Connection {
     Connected,
 }
 
+impl From<DiskState> for DataState {
+    fn from(state: DiskState) -> Self {
+        match state {
+            DiskState::Diskless => Self::Diskless,
+            DiskState::Inconsistent => Self::Inconsistent,
+            DiskState::Behind => Self::Outdated,
+            DiskState::UpToDate => Self::UpToDate,
+        }
+    }
+}
+
 fn disk_state(word: &str) -> DiskState {
     match word {
         "UpToDate" => DiskState::UpToDate,
         "Diskless" | "Failed" => DiskState::Diskless,
+        "Inconsistent" => DiskState::Inconsistent,
         _ => DiskState::Behind,
     }
 }
@@ -102,6 +121,8 @@ impl Status {
     fn note(&mut self, object: &str, key: &str, value: &str) {
         match (object, key) {
             ("resource", "role") => self.is_primary = value == "Primary",
+            ("resource", "suspended") => self.is_suspended = value.contains("fencing"),
+            ("connection", "peer-node-id") => self.peer_id = value.parse().ok(),
             ("connection", "role") => self.peer_is_primary = value == "Primary",
             ("connection", "connection") => {
                 self.connection = match value {
@@ -191,9 +212,11 @@ mod tests {
             exists peer-device name:r replication:SyncTarget peer-disk:UpToDate out-of-sync:4096\n\
             exists -\n";
         let expected = Status {
+            is_suspended: false,
+            peer_id: None,
             is_primary: false,
             minor: Some(7),
-            disk: DiskState::Behind,
+            disk: DiskState::Inconsistent,
             connection: Connection::Connected,
             peer_is_primary: true,
             peer_disk: DiskState::UpToDate,

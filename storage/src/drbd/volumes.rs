@@ -206,7 +206,9 @@ impl DrbdStorage {
             }
             return connect(resource, &status, None).await;
         }
-        match resource.status().await? {
+        let status = resource.status().await?;
+        let is_unfinished = status.as_ref().is_some_and(|old| old.disk == DiskState::Inconsistent);
+        match status {
             Some(status) if !status.is_primary => stop(resource).await?,
             Some(status) if status.disk != DiskState::Diskless => resource.detach().await?,
             Some(_) | None => {}
@@ -214,6 +216,11 @@ impl DrbdStorage {
         // The metadata first: with new data they would call an empty volume current.
         for name in [resource.meta, resource.data] {
             if tools.find(name).await?.is_none_or(|found| has_tag(&found, &mark)) {
+                continue;
+            }
+            if is_unfinished && keeps_old {
+                // An earlier renewal did not finish, and what that one has kept is complete.
+                tools.remove(name).await?;
                 continue;
             }
             let aside = replaced(name);

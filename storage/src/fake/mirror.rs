@@ -8,9 +8,11 @@ use std::io;
 
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{MirrorRole, ReplicaTrouble};
+use gantry_model::replicas::{DataState, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};
+use crate::mirror::{ObservedReplica, Suspension};
 
 /// The link between the replicas of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,12 +39,28 @@ pub struct FakeReplica {
     pub is_ahead: bool,
     /// Whether it has not noticed its trouble yet.
     pub is_unaware: bool,
+    /// Whether it has never been filled.
+    pub is_inconsistent: bool,
+    /// Whether it suspends writes when its link fails.
+    pub is_fenced: bool,
+    /// Whether it does that now.
+    pub is_suspended: bool,
+    /// How often its link has failed.
+    pub n_disconnects: u32,
 }
 
 impl FakeReplica {
     /// The trouble that it reports.
     pub(super) fn known_trouble(self) -> Option<ReplicaTrouble> {
         self.trouble.filter(|_| !self.is_unaware)
+    }
+
+    fn data(self) -> DataState {
+        match (self.is_inconsistent, self.in_sync) {
+            (true, _) => DataState::Inconsistent,
+            (false, true) => DataState::UpToDate,
+            (false, false) => DataState::Outdated,
+        }
     }
 
     /// Whether something may be using it.
@@ -83,6 +101,12 @@ impl View<'_, '_> {
         for (node, _) in all {
             self.change_replica(&node, disk, |replica| {
                 replica.is_unaware = link == FakeLink::Failing && replica.known_trouble().is_none();
+                if link == FakeLink::Up {
+                    replica.is_suspended = false;
+                } else if replica.trouble.is_none() {
+                    replica.is_suspended = replica.is_fenced && replica.is_used();
+                    replica.n_disconnects += 1;
+                }
                 match (link, n_ahead) {
                     (FakeLink::Up, 2..) => replica.trouble = Some(ReplicaTrouble::StandAlone),
                     (FakeLink::Up, _) => {
@@ -96,8 +120,44 @@ impl View<'_, '_> {
         self.sync_replicas(disk)
     }
 
+    pub(super) fn observe(&mut self, node: &str) -> io::Result<Vec<ObservedReplica>> {
+        let mut observed = Vec::new();
+        for record in self.disks_on(node)? {
+            let Some(own) = replica(&record).filter(|own| own.role.is_some()) else { continue };
+            let disk = record.disk;
+            let peers = self.other_replicas(node, disk)?.into_iter().map(|(_, peer)| peer);
+            let peers = peers.filter(|peer| peer.role.is_some() && own.known_trouble().is_none());
+            // While a secondary node is replaced there are three replicas.
+            let peer = peers.min_by_key(|peer| peer.in_sync == own.in_sync);
+            let is_request = own.is_suspended && !own.is_unaware;
+            let status = ReplicaStatus {
+                disk,
+                data: own.data(),
+                peer_data: peer.map(FakeReplica::data),
+                is_primary: own.is_used(),
+                is_fenced: own.is_fenced,
+                is_request,
+            };
+            let suspension = is_request.then_some(Suspension { disk, id: own.n_disconnects });
+            observed.push(ObservedReplica { status, suspensions: Vec::from_iter(suspension) });
+        }
+        Ok(observed)
+    }
+
+    /// Gives up what only this replica has, which ends a split brain.
+    pub(super) fn discard(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
+        self.change_replica(node, disk, |own| {
+            own.role = Some(MirrorRole::Secondary);
+            own.is_ahead = false;
+        })?;
+        self.set_link(disk, FakeLink::Up)
+    }
+
     pub(super) fn guest_writes(&mut self, node: &str, disk: DiskUuid) -> io::Result<()> {
         let own = self.disk(node, disk)?.as_ref().and_then(replica);
+        if own.is_some_and(|own| own.is_suspended) {
+            return self.change_replica(node, disk, |own| own.is_unaware = false);
+        }
         if !own.is_some_and(|own| own.trouble.is_some() && own.is_used() && !own.is_ahead) {
             return Ok(());
         }
@@ -117,7 +177,7 @@ impl View<'_, '_> {
         self.connect(node, disk)
     }
 
-    fn change_replica(
+    pub(super) fn change_replica(
         &mut self,
         node: &str,
         disk: DiskUuid,
@@ -126,6 +186,9 @@ impl View<'_, '_> {
         self.change(node, disk, |record| {
             if let Some(replica) = &mut record.replica {
                 change(replica);
+                replica.is_inconsistent &= !replica.in_sync;
+                replica.is_fenced &= replica.is_used();
+                replica.is_suspended &= replica.is_used();
                 record.attached = replica.is_used();
             }
         })
@@ -142,6 +205,7 @@ impl View<'_, '_> {
             *replica = FakeReplica {
                 role: Some(MirrorRole::Secondary),
                 in_sync,
+                is_inconsistent: !in_sync,
                 ..FakeReplica::default()
             };
         })?;
@@ -267,14 +331,18 @@ impl View<'_, '_> {
                 "the replica is in use, and does not reach the other one",
             ));
         }
-        let is_only = own.is_ahead && own.trouble != Some(ReplicaTrouble::StandAlone);
-        if is_only || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync) {
+        if own.is_ahead || !self.other_replicas(node, disk)?.iter().any(|(_, other)| other.in_sync)
+        {
             self.violate(&format!(
                 "the last current replica of disk {disk} was emptied on {node}"
             ))?;
         }
         self.change(node, disk, |record| record.image = None)?;
-        self.change_replica(node, disk, |it| (it.in_sync, it.is_ahead) = (false, false))?;
+        self.change_replica(node, disk, |own| {
+            own.in_sync = false;
+            own.is_ahead = false;
+            own.is_inconsistent = true;
+        })?;
         let is_refused =
             |(_, it): &(_, FakeReplica)| it.trouble == Some(ReplicaTrouble::StandAlone);
         if self.other_replicas(node, disk)?.iter().any(is_refused) {

@@ -1,6 +1,7 @@
 //! The fake storage of one node: a view of the world.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, run_blocking};
@@ -16,7 +17,7 @@ use crate::fake::mirror::FakeReplica;
 use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, View};
 use crate::grow::Grow;
 use crate::image::{ImageFile, ImageFormat};
-use crate::mirror::Mirror;
+use crate::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
 use crate::rename::Rename;
 
 /// The storage of one node in a [`FakeStore`]: of disks that are there alone, or of replicas.
@@ -24,6 +25,7 @@ pub struct FakeStorage {
     world: FakeStore,
     node: String,
     mirrored: bool,
+    arbiter: ArbiterSlot,
 }
 
 impl FakeStorage {
@@ -31,7 +33,12 @@ impl FakeStorage {
     #[must_use]
     pub fn new(world: &FakeStore, node: &str) -> Self {
         let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' };
-        Self { world: world.clone(), node: node.chars().map(plain).collect(), mirrored: false }
+        Self {
+            world: world.clone(),
+            node: node.chars().map(plain).collect(),
+            mirrored: false,
+            arbiter: ArbiterSlot::default(),
+        }
     }
 
     /// The same for disks with a replica on each of two nodes.
@@ -228,6 +235,7 @@ impl FakeStorage {
         Ok(MirrorState {
             role,
             in_sync,
+            is_inconsistent: replica.is_some_and(|replica| replica.is_inconsistent),
             missing,
             trouble: replica.and_then(FakeReplica::known_trouble),
         })
@@ -255,7 +263,12 @@ impl FakeStorage {
                     .await?;
                 self.effect(effect, uuid, move |view, node| view.renew(node, uuid)).await
             }
-            ReplicaChange::DropOld | ReplicaChange::Confirm => self.check(disk),
+            ReplicaChange::Discard => {
+                self.effect(effect, uuid, move |view, node| view.discard(node, uuid)).await
+            }
+            ReplicaChange::DropOld | ReplicaChange::Confirm | ReplicaChange::DetachStorage => {
+                self.check(disk)
+            }
             ReplicaChange::Adopt { .. } | ReplicaChange::Release => {
                 Err(StorageError::NoData(self.template()))
             }
@@ -286,7 +299,17 @@ impl FakeStorage {
         if role != MirrorRole::Secondary && !usable && !force {
             return Err(StorageError::Outdated { disk: uuid });
         }
-        self.effect(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await
+        if force && !usable && own.is_some_and(|own| own.is_inconsistent) {
+            return Err(StorageError::Inconsistent { disk: uuid });
+        }
+        let needs_permission = role != MirrorRole::Secondary && !force;
+        if needs_permission {
+            let node = self.node.clone();
+            self.world.work(move |view| view.connect(&node, uuid)).await?;
+            self.arbiter.permit(uuid).await?;
+        }
+        self.effect(effect, uuid, move |view, node| view.set_role(node, uuid, role, force)).await?;
+        if needs_permission { self.arbiter.permit(uuid).await } else { Ok(()) }
     }
 
     async fn recover_intent(&self, intent: DiskIntent<'_>) -> Result<Recovery, StorageError> {
@@ -352,6 +375,35 @@ impl Rename for FakeStorage {
 }
 
 impl Mirror for FakeStorage {
+    fn set_arbiter(&self, arbiter: Arc<dyn Arbiter>) {
+        self.arbiter.set(arbiter);
+    }
+
+    fn observe(&self) -> BoxFuture<'_, Result<Vec<ObservedReplica>, StorageError>> {
+        let node = self.node.clone();
+        Box::pin(self.world.work(move |view| view.observe(&node)))
+    }
+
+    fn set_fencing(&self, disk: DiskUuid, is_on: bool) -> BoxFuture<'_, Result<(), StorageError>> {
+        let node = self.node.clone();
+        Box::pin(self.world.work(move |view| {
+            view.change_replica(&node, disk, |own| {
+                own.is_fenced = is_on;
+                // It will notice the failed link under the new policy.
+                own.is_suspended |= is_on && own.is_unaware;
+            })
+        }))
+    }
+
+    fn resume(&self, suspension: Suspension) -> BoxFuture<'_, Result<(), StorageError>> {
+        let node = self.node.clone();
+        Box::pin(self.world.work(move |view| {
+            view.change_replica(&node, suspension.disk, |own| {
+                own.is_suspended &= own.n_disconnects != suspension.id;
+            })
+        }))
+    }
+
     fn stop_all(&self) -> BoxFuture<'_, Result<Vec<DiskUuid>, StorageError>> {
         Box::pin(async {
             let mut stopped = Vec::new();

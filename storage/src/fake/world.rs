@@ -224,6 +224,13 @@ impl View<'_, '_> {
         disks.collect()
     }
 
+    pub(super) fn disks_on(&self, node: &str) -> io::Result<Vec<FakeDisk>> {
+        let suffix = format!(".{node}");
+        let names = self.records.names("disk.")?;
+        let own = names.iter().filter(|name| name.ends_with(&suffix));
+        own.filter_map(|name| self.get(name).transpose()).collect()
+    }
+
     /// A disk on all nodes that have it.
     pub(super) fn disks_of(&self, disk: DiskUuid) -> io::Result<Vec<FakeDisk>> {
         self.disks(&format!("disk.{disk}."))

@@ -117,6 +117,11 @@ pub enum ReplicaChange {
         /// Whether the old storage stays until [`ReplicaChange::DropOld`].
         keeps_old: bool,
     },
+    /// After a split brain, it gives up its own writes and copies from the other replica. It must
+    /// not be in use.
+    Discard,
+    /// It lets go of storage that has failed, so that the storage can be removed.
+    DetachStorage,
     /// The storage that a renewal has kept is removed.
     DropOld,
     /// It is made of a disk that is not mirrored yet, with its data, as the source of the first

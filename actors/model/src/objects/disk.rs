@@ -71,6 +71,8 @@ pub struct MirrorState {
     /// Whether it has all that was ever written to the disk, as far as it knows. Without a
     /// connection it cannot know what was written since.
     pub in_sync: bool,
+    /// Whether it is the target of a copy that has not finished. Only a running replica knows.
+    pub is_inconsistent: bool,
     /// How much it still has to get.
     pub missing: MiB,
     pub trouble: Option<ReplicaTrouble>,

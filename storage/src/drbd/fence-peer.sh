@@ -1,0 +1,25 @@
+#!/bin/sh
+# DRBD's usermode helper while Gantry's automatic failover is on. The daemon writes this file.
+#
+# The kernel calls it with `fence-peer` when a primary replica has lost its peer, and suspends
+# writes until it exits. The daemon sends the exit code once the cluster has recorded the loss.
+
+directory=/run/gantry-drbd
+resource=${DRBD_RESOURCE:-${2-}}
+
+if [ "$1" = fence-peer ]; then
+  case $resource in ????????-????-????-????-????????????)
+    # The pipe gets its name when it is open, so one without a reader is a leftover.
+    until mkfifo -m 600 "$directory/$$"; do
+      rm -f "$directory/$$"
+      sleep 1
+    done
+    exec 3<>"$directory/$$"
+    mv "$directory/$$" "$directory/$resource.$$"
+    read -r code <&3
+    exit "$code"
+    ;;
+  esac
+fi
+
+exec "$(cat "$directory/helper")" "$@"

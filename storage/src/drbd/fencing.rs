@@ -1,0 +1,176 @@
+//! DRBD's fencing policy: a primary replica that loses its peer suspends writes until its handler
+//! has ended.
+//!
+//! The handler is `fence-peer.sh`, which waits at a named pipe and so outlives a restart of the
+//! daemon. `drbdsetup resume-io` would need no handler, but only the kernel can tell that an answer
+//! is about an earlier connection. The policy is set on primary replicas only, so that attaching
+//! and promoting work the same with and without it.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use gantry_host::{Command, CommandRunner};
+use gantry_model::ids::DiskUuid;
+use gantry_model::replicas::ReplicaStatus;
+use nix::libc;
+
+use super::resource::{self, DRBDSETUP, LIST_TIME, MODULE, is_9, of_module, unusable};
+use super::status::{Connection, Status};
+use crate::error::StorageError;
+use crate::mirror::{ObservedReplica, Suspension};
+
+pub(super) const FENCING_ON: &str = "--fencing=resource-and-stonith";
+const FENCING_OFF: &str = "--fencing=dont-care";
+
+/// The kernel has one helper for the whole machine, so it is not in a state directory. Debian
+/// mounts `/run` with `noexec`.
+const HANDLER: &str = "/var/lib/gantry-drbd-helper";
+const HELPER_PARAMETER: &str = "parameters/usermode_helper";
+
+/// The pipes of waiting handlers.
+const PIPES: &str = "/run/gantry-drbd";
+
+/// Names the helper that the handler has replaced, and calls for all other events.
+const REPLACED_HELPER: &str = "/run/gantry-drbd/helper";
+
+/// Exit codes of the handler.
+#[derive(Clone, Copy)]
+pub(super) enum Answer {
+    /// The kernel changes nothing.
+    Dismissed = 1,
+    /// The kernel resumes writes.
+    PeerOutdated = 4,
+}
+
+/// The usermode helper that is in effect, directly or behind the handler.
+pub(super) fn operators_helper(runner: &dyn CommandRunner) -> String {
+    let helper = of_module(runner, HELPER_PARAMETER).unwrap_or_default();
+    if helper != HANDLER {
+        return helper;
+    }
+    fs::read_to_string(REPLACED_HELPER).unwrap_or(helper)
+}
+
+fn install_handler(runner: &dyn CommandRunner) -> Result<(), StorageError> {
+    let helper = of_module(runner, HELPER_PARAMETER).unwrap_or_default();
+    if helper == HANDLER {
+        return Ok(());
+    }
+    let install = || {
+        DirBuilder::new().recursive(true).mode(0o700).create(PIPES)?;
+        fs::write(REPLACED_HELPER, helper)?;
+        fs::write(HANDLER, include_str!("fence-peer.sh"))?;
+        fs::set_permissions(HANDLER, Permissions::from_mode(0o700))?;
+        // Without a handler that runs, writes would stay suspended. This fails with `noexec`.
+        nix::unistd::access(HANDLER, nix::unistd::AccessFlags::X_OK)?;
+        fs::write(Path::new(MODULE).join(HELPER_PARAMETER), HANDLER)
+    };
+    install().map_err(|source| StorageError::Io {
+        attempt: "install",
+        path: HANDLER.into(),
+        source,
+    })
+}
+
+pub(super) async fn set_policy(
+    runner: &dyn CommandRunner,
+    disk: DiskUuid,
+    status: &Status,
+    is_on: bool,
+) -> Result<(), StorageError> {
+    if is_on {
+        install_handler(runner)?;
+    }
+    let command = Command::new(DRBDSETUP);
+    let command = match (is_9(runner), status.peer_id, status.minor) {
+        (true, Some(peer), _) => {
+            command.args(["net-options", &disk.to_string(), &peer.to_string()])
+        }
+        (false, _, Some(minor)) => command.args(["disk-options", &minor.to_string()]),
+        _ => return Err(unusable(format!("the replica of disk {disk} is not running"))),
+    };
+    let command = command.arg(if is_on { FENCING_ON } else { FENCING_OFF }).timeout(LIST_TIME);
+    runner.run(command).await.map(drop).map_err(|error| unusable(error.to_string()))
+}
+
+pub(super) async fn observe(
+    runner: &dyn CommandRunner,
+) -> Result<Vec<ObservedReplica>, StorageError> {
+    let is_installed = runner.has_path(Path::new(PIPES));
+    // Before the status, which must not be older than a suspension that it gets an answer for.
+    let mut waiting = if is_installed { suspensions()? } else { Vec::new() };
+    let running = resource::all(runner).await?;
+    let mut fenced = BTreeSet::new();
+    if is_installed && !running.is_empty() {
+        let shown = runner.run(Command::new(DRBDSETUP).arg("show").timeout(LIST_TIME)).await;
+        fenced = fenced_disks(&shown.map_err(|error| unusable(error.to_string()))?.text());
+    }
+    if !fenced.is_empty() {
+        // Somebody may have set another helper.
+        install_handler(runner)?;
+    }
+
+    let mut observed = Vec::new();
+    for (disk, status) in running {
+        let is_connected = status.connection == Connection::Connected;
+        let is_alone = status.is_primary && !is_connected;
+        let suspensions: Vec<_> =
+            waiting.extract_if(.., |one| is_alone && one.disk == disk).collect();
+        let status = ReplicaStatus {
+            disk,
+            data: status.disk.into(),
+            peer_data: is_connected.then(|| status.peer_disk.into()),
+            is_primary: status.is_primary,
+            is_fenced: fenced.contains(&disk),
+            is_request: !suspensions.is_empty(),
+        };
+        observed.push(ObservedReplica { status, suspensions });
+    }
+    for obsolete in waiting {
+        answer(obsolete, Answer::Dismissed)?;
+    }
+    Ok(observed)
+}
+
+fn suspensions() -> Result<Vec<Suspension>, StorageError> {
+    let failed = |source| StorageError::Io { attempt: "list", path: PIPES.into(), source };
+    let parse = |name: &str| {
+        let (disk, pid) = name.split_once('.')?;
+        Some(Suspension { disk: disk.parse().ok()?, id: pid.parse().ok()? })
+    };
+    let mut all = Vec::new();
+    for entry in fs::read_dir(PIPES).map_err(failed)? {
+        all.extend(entry.map_err(failed)?.file_name().to_str().and_then(parse));
+    }
+    Ok(all)
+}
+
+pub(super) fn answer(suspension: Suspension, answer: Answer) -> Result<(), StorageError> {
+    let path = PathBuf::from(format!("{PIPES}/{}.{}", suspension.disk, suspension.id));
+    let send = || -> io::Result<()> {
+        match File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path) {
+            Ok(mut pipe) => pipe.write_all(format!("{}\n", answer as u8).as_bytes())?,
+            Err(error) if error.raw_os_error() == Some(libc::ENXIO) => {}
+            Err(error) => return Err(error),
+        }
+        fs::remove_file(&path)
+    };
+    send().map_err(|source| StorageError::Io { attempt: "answer", path, source })
+}
+
+/// Reads the output of `drbdsetup show`.
+fn fenced_disks(shown: &str) -> BTreeSet<DiskUuid> {
+    let mut fenced = BTreeSet::new();
+    let mut disk: Option<DiskUuid> = None;
+    for line in shown.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["resource", name, ..] => disk = name.trim_matches('"').parse().ok(),
+            ["fencing", "resource-and-stonith;", ..] => fenced.extend(disk),
+            _ => {}
+        }
+    }
+    fenced
+}
