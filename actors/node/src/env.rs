@@ -60,6 +60,7 @@ pub(crate) struct NodeEnv {
     /// Sockets at which delays wait.
     pub(crate) delays: DelaySockets,
     pub(crate) remarks: crate::remarks::Remarks,
+    pub(crate) replicas: crate::replicas::ReplicaReports,
     /// Held while a checkup looks at the storage.
     pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a `RunOnce` is looked at or started.
@@ -121,6 +122,7 @@ impl NodeEnv {
             resources_changed: Notify::new(),
             delays: DelaySockets::default(),
             remarks: Default::default(),
+            replicas: Default::default(),
             checkup_turn: Arc::default(),
             run_turn: tokio::sync::Mutex::default(),
             stand_down_turn: tokio::sync::Mutex::default(),

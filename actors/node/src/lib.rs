@@ -29,6 +29,7 @@ mod master_ip;
 mod metadata;
 mod os_definitions;
 mod remarks;
+mod replicas;
 mod scripts;
 mod side;
 mod stops;

@@ -93,6 +93,7 @@ impl NodeSide {
         journal: Journal,
     ) -> Result<Self, StartError> {
         let env = NodeEnv::new(system, config, Arc::new(journal));
+        crate::replicas::set_arbiters(&env);
         crate::disk_links::forget_earlier_boot(&env).await;
         let (readiness, ready) = watch::channel(Readiness::Adopting);
         let path = node_path(env.node);

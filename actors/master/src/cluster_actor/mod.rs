@@ -19,6 +19,7 @@ mod plan;
 mod queries;
 mod questions;
 mod queue;
+mod replicas;
 mod reports;
 mod sealing;
 mod submit;
@@ -41,8 +42,8 @@ use gantry_model::messages::{
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, HandOver, Join,
     MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
     QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryNews,
-    QueryTable, QueryTrust, Report, ReportLocal, SearchTags, SubmitJobs, TokenIssue, WaitJob,
-    job_path,
+    QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
+    TokenIssue, WaitJob, job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -275,6 +276,7 @@ impl Actor for ClusterActor {
             .on::<ClusterKeyFetch>()
             .on::<Report>()
             .on::<ReportLocal>()
+            .on::<ReportReplicas>()
             .on::<ConfirmMaster>()
     }
 

@@ -125,7 +125,7 @@ impl Handler<ConfirmMaster> for ClusterActor {
 }
 
 /// Another node could pass on a report in its own name that is not its own.
-fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
+pub(super) fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
     if !ctx.delivery().passed_on {
         return Ok(());
     }
@@ -136,7 +136,7 @@ fn check_direct(ctx: &Context<ClusterActor>) -> Result<(), Fault> {
 
 impl ClusterActor {
     /// Whether a message comes from the node that it is about, which is a member.
-    fn is_sent_by(&self, node: NodeUuid, ctx: &Context<Self>) -> bool {
+    pub(super) fn is_sent_by(&self, node: NodeUuid, ctx: &Context<Self>) -> bool {
         let is_its_own = match &ctx.delivery().from {
             Sender::Peer(peer) => peer.node == node.into(),
             Sender::Local => node == self.context.config.node,

@@ -382,7 +382,13 @@ impl Rig {
             FactQuery::Mirror(disk) => {
                 let role = self.nodes.disks.get(&(node, disk.uuid)).copied().flatten();
                 let trouble = self.troubles.get(&node).copied();
-                Fact::Mirror(MirrorState { role, in_sync: self.in_sync, missing: MiB(0), trouble })
+                Fact::Mirror(MirrorState {
+                    role,
+                    in_sync: self.in_sync,
+                    is_inconsistent: false,
+                    missing: MiB(0),
+                    trouble,
+                })
             }
             FactQuery::DiskRoom(disk) => {
                 let (size, free) = (self.nodes.size(node, disk), self.storage_free);

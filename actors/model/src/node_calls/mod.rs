@@ -37,7 +37,7 @@ pub use node::{
 };
 pub use oob::NodeOob;
 pub use os::{InstanceRunHelper, InstanceRunOsScript};
-pub use storage::{StorageModify, StorageRepair};
+pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
 
 use std::time::Duration;
 
@@ -252,6 +252,8 @@ node_calls! {
     NodeRunRestricted = "node.run-restricted", Urgent + timeout, |_| Node => Ran(Ran);
     /// Resets the node's machine.
     NodePowerCycle = "node.power-cycle", Urgent, |_| Node;
+    /// Brings the log up to date on the node's replicas.
+    NodeReportReplicas = "node.report-replicas", Normal, |_| Node;
     /// Lets LVM put new data on a device, or not.
     StorageModify = "storage.modify", Normal, |_| Node;
     /// Removes missing devices from a volume group.

@@ -117,6 +117,7 @@ impl NodeCall {
             | Self::NodeRunRestricted(_)
             | Self::NodePowerCycle(_)
             | Self::StorageModify(_)
+            | Self::NodeReportReplicas(_)
             | Self::StorageRepair(_) => Vec::new(),
         };
         volumes.into_iter().map(|volume| &mut volume.location).collect()

@@ -20,3 +20,8 @@ pub struct StorageRepair {
     /// is one.
     pub remove_volumes: bool,
 }
+
+/// Makes a node tell the log now what it sees of its replicas, and follow the fencing policy.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeReportReplicas {}

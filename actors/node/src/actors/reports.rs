@@ -41,6 +41,7 @@ impl NodeActor {
         self.follow_peers(ctx.system().watch_nodes(), ctx);
         self.follow_effects(ctx);
         self.measure_later(ctx);
+        ctx.spawn_then(crate::replicas::watch(Arc::clone(&self.env)), |_, (), _| {});
         self.feed(FeedEvent::Reconnected, ctx);
     }
 

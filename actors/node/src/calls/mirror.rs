@@ -7,7 +7,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
-    Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, Recovery, ReplicaChange,
+    Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
+    Recovery, ReplicaChange,
 };
 use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
 use gantry_model::units::MiB;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::CallHandler;
 use super::disk::{again, fault, in_words, name_of, storage_of};
 use crate::env::NodeEnv;
+use crate::replicas;
 
 /// How often it is looked whether the replicas are the same. Lower asks the storage more often than
 /// it has news; higher holds a migration up for that long after a sync that was quick.
@@ -94,6 +96,8 @@ impl CallHandler for DiskChangeReplica {
                 ReplicaChange::Confirm => "confirm the replication of",
                 ReplicaChange::Outdate => "mark as outdated",
                 ReplicaChange::Renew { .. } => "replace the storage of",
+                ReplicaChange::Discard => "discard the changes of",
+                ReplicaChange::DetachStorage => "detach the storage of",
                 ReplicaChange::DropOld => "remove the old storage of",
                 ReplicaChange::Adopt { .. } => "start replicating",
                 ReplicaChange::Release => "stop replicating",
@@ -104,20 +108,24 @@ impl CallHandler for DiskChangeReplica {
                 let trouble = state(env, &self.disk, &attempted).await?.trouble;
                 let Some(trouble) = trouble.filter(|it| *it != ReplicaTrouble::StorageFailed)
                 else {
-                    return Ok(CallOutcome::default());
+                    return report(env).await;
                 };
                 let error = StorageError::ReplicaInTrouble { disk: self.disk.uuid, trouble };
                 return Err(fault(&error, &attempted));
             }
             let changed = change(env, &self.disk, &self.change, &attempted).await;
             env.resources_changed.notify_one();
+            env.replicas.changed.notify_one();
             changed?;
             if self.change != ReplicaChange::Verify {
                 return Ok(CallOutcome::default());
             }
             let disk = self.disk.uuid;
             let error = match state(env, &self.disk, &attempted).await? {
-                MirrorState { in_sync: true, .. } => return Ok(CallOutcome::default()),
+                MirrorState { in_sync: true, .. } => {
+                    replicas::permit(env, disk).await.map_err(|fault| fault.within(attempted))?;
+                    return Ok(CallOutcome::default());
+                }
                 MirrorState { trouble: Some(trouble @ ReplicaTrouble::StorageFailed), .. } => {
                     StorageError::ReplicaInTrouble { disk, trouble }
                 }
@@ -129,6 +137,21 @@ impl CallHandler for DiskChangeReplica {
     }
 
     /// Each change continues where it was interrupted.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// The next step may rely on the log to know that a replica has caught up.
+async fn report(env: &NodeEnv) -> Result<CallOutcome, Fault> {
+    replicas::report(env).await.map(|()| CallOutcome::default())
+}
+
+impl CallHandler for NodeReportReplicas {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        report(env).boxed()
+    }
+
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         again()
     }
@@ -153,11 +176,11 @@ impl CallHandler for DiskAwaitSync {
             let (mut most, mut last, mut since) = (MiB(0), None, begun);
             let mut reconnected = false;
             loop {
-                let MirrorState { role, in_sync, missing, trouble } =
+                let MirrorState { role, in_sync, missing, trouble, .. } =
                     state(env, disk, &attempted).await?;
                 // Without a connection it cannot know what it lacks.
                 if in_sync && trouble.is_none() {
-                    return Ok(CallOutcome::default());
+                    return report(env).await;
                 }
                 // Its peer may have refused it before a step of this job gave both the same
                 // options. Or its machine has booted since that step.

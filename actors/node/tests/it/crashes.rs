@@ -120,6 +120,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::InstanceRunHelper(_)
         | NodeCall::NodeRunRestricted(_)
         | NodeCall::NodePowerCycle(_)
+        | NodeCall::NodeReportReplicas(_)
         | NodeCall::StorageModify(_)
         | NodeCall::StorageRepair(_) => {}
         NodeCall::NodeRunHooks(_) => bench.scripts.put("instance-start-post.d", "10-log", None),
@@ -189,6 +190,7 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             assert_eq!(*bench.membership.believed.lock().expect("no panic inside"), call.bundle);
         }
         NodeCall::NodeRenewCertificate(_) => assert_eq!(bench.membership.times_renewed(), 1),
+        NodeCall::NodeReportReplicas(_) => {}
         NodeCall::NodeOob(_) => assert_eq!(bench.management.power(), (true, 1)),
         NodeCall::NodeRunHooks(_) => assert_eq!(bench.scripts.runs().len(), 1),
         NodeCall::StorageModify(_) | NodeCall::StorageRepair(_) => {

@@ -105,6 +105,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         hooks(HookPhase::Post).into(),
         NodeRunRestricted { command: "df".into(), timeout: Millis(1_000) }.into(),
         NodePowerCycle { boot: Uuid::max() }.into(),
+        NodeReportReplicas {}.into(),
         StorageModify { name: "/dev/sdb".into(), allocatable: false }.into(),
         StorageRepair { group: "vg0".into(), remove_volumes: false }.into(),
     ];

@@ -162,7 +162,9 @@ impl Nodes {
                 return fail("it does not run".into());
             }
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
-            NodeCall::StorageModify(_) | NodeCall::InstanceHotplug(_) => {}
+            NodeCall::StorageModify(_)
+            | NodeCall::NodeReportReplicas(_)
+            | NodeCall::InstanceHotplug(_) => {}
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}
             NodeCall::InstanceRunHelper(call) => {
                 call.spec.disks.iter().try_for_each(|disk| self.writable(node, disk))?;

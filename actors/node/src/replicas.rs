@@ -1,0 +1,287 @@
+//! Tells the log what this node sees of its replicas, and asks it before one is used alone.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, InstanceUuid, Revision};
+use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas, cluster_path};
+use gantry_model::replicas::{DataState, ReplicaStatus};
+use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
+use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::calls::{disk_fault, guest_fault};
+use crate::env::NodeEnv;
+
+/// How often running replicas are inspected. A fenced guest pauses this much longer when its link
+/// fails, and any other guest writes alone for this long before the log knows.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often an unchanged report is repeated, and how often a node without replicas looks for some.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long the master may take for one entry.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a call waits for permission. Lower fails jobs during an election.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// How often a report is repeated at once because the log or the fencing policy has changed.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// The node's exchange with the master about its replicas.
+#[derive(Default)]
+pub(crate) struct ReplicaReports {
+    /// Held from an observation to its answer.
+    last: Mutex<LastReport>,
+    /// Told when a call may have started a replica.
+    pub(crate) changed: Notify,
+}
+
+#[derive(Default)]
+struct LastReport {
+    revision: Revision,
+    /// `None` until a master has answered.
+    wants_fencing: Option<bool>,
+    /// What the node saw last.
+    seen: Vec<ReplicaStatus>,
+    /// When the master took that, if it need not hear it again.
+    acknowledged: Option<Instant>,
+}
+
+/// Why the node reports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Poll,
+    /// A job wants the log to be up to date.
+    Call,
+    /// This replica is about to be used.
+    Use(DiskUuid),
+}
+
+struct LogArbiter(Weak<NodeEnv>);
+
+impl Arbiter for LogArbiter {
+    fn permit(&self, disk: DiskUuid) -> BoxFuture<'_, Result<(), Fault>> {
+        Box::pin(async move { permit(&*self.0.upgrade().ok_or_else(stopping)?, disk).await })
+    }
+}
+
+fn mirrors(env: &NodeEnv) -> impl Iterator<Item = &dyn Mirror> {
+    env.storage.iter().filter_map(|storage| storage.capabilities().mirror)
+}
+
+/// Makes the node's storage ask the log.
+pub(crate) fn set_arbiters(env: &Arc<NodeEnv>) {
+    for mirror in mirrors(env) {
+        mirror.set_arbiter(Arc::new(LogArbiter(Arc::downgrade(env))));
+    }
+}
+
+/// Reports each change, until the future is dropped.
+pub(crate) async fn watch(env: Arc<NodeEnv>) {
+    let mut was_waiting = false;
+    loop {
+        let mut last = env.replicas.last.lock().await;
+        let outcome = exchange(&env, &mut last, Occasion::Poll).await;
+        let is_waiting = outcome.is_err() && last.seen.iter().any(|status| status.is_request);
+        match outcome {
+            Err(fault) if is_waiting && !was_waiting => tracing::warn!(
+                why = fault.one_line(),
+                "writes are suspended until a replica reaches its peer or the master"
+            ),
+            Err(fault) => tracing::debug!(why = fault.one_line(), "could not report the replicas"),
+            Ok(_) => {}
+        }
+        was_waiting = is_waiting;
+        let is_idle = last.seen.is_empty();
+        drop(last);
+        if is_idle {
+            let _either =
+                tokio::time::timeout(REPEAT_INTERVAL, env.replicas.changed.notified()).await;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns when the log has what the node sees now, and the node follows the fencing policy.
+pub(crate) async fn report(env: &NodeEnv) -> Result<(), Fault> {
+    persist(env, Occasion::Call).await.map(drop)
+}
+
+/// See [`Arbiter::permit`].
+pub(crate) async fn permit(env: &NodeEnv, disk: DiskUuid) -> Result<(), Fault> {
+    let text = match persist(env, Occasion::Use(disk)).await? {
+        Some(ReplicaVerdict::Recorded | ReplicaVerdict::Unknown) => return Ok(()),
+        Some(ReplicaVerdict::Refused(fault)) => return Err(fault),
+        Some(ReplicaVerdict::Superseded(_)) => "the instance has failed over to another node",
+        Some(ReplicaVerdict::Obsolete) | None => "the replica was stopped meanwhile",
+    };
+    Err(Fault::new(FaultCode::WrongState, text))
+}
+
+/// Repeats the exchange until a master answers.
+async fn persist(env: &NodeEnv, occasion: Occasion) -> Result<Option<ReplicaVerdict>, Fault> {
+    env.replicas.changed.notify_one();
+    let deadline = Instant::now() + PERMIT_TIMEOUT;
+    loop {
+        let mut last = env.replicas.last.lock().await;
+        let fault = match exchange(env, &mut last, occasion).await {
+            Ok(verdict) => return Ok(verdict),
+            Err(fault) => fault,
+        };
+        // Two replicas that agree need no master, so `gantry local start` works without one.
+        let is_safe = |status: &ReplicaStatus| {
+            occasion == Occasion::Use(status.disk)
+                && status.is_in_sync()
+                && (status.is_fenced || last.wants_fencing == Some(false))
+        };
+        if last.seen.iter().any(is_safe) {
+            return Ok(Some(ReplicaVerdict::Unknown));
+        }
+        drop(last);
+        if Instant::now() >= deadline {
+            let fault = fault.within("ask the master which replica is current");
+            return Err(Fault { code: FaultCode::EnvironmentError, ..fault });
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns the verdict on the replica that is to be used, if there is one.
+async fn exchange(
+    env: &NodeEnv,
+    last: &mut LastReport,
+    occasion: Occasion,
+) -> Result<Option<ReplicaVerdict>, Fault> {
+    for _ in 0..ATTEMPTS_MAX {
+        let previous = std::mem::take(&mut last.seen);
+        let observed = observe(env, last.wants_fencing, occasion).await;
+        let observed = observed.map_err(|error| disk_fault(&error, "inspect the replicas"))?;
+        last.seen = observed.iter().map(|(_, replica)| replica.status).collect();
+        let is_known = last.seen == previous
+            && last.acknowledged.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL);
+        if observed.is_empty() || (occasion == Occasion::Poll && is_known) {
+            return Ok(None);
+        }
+
+        last.acknowledged = None;
+        let report = ReportReplicas {
+            node: env.node,
+            seen_after: last.revision,
+            replicas: last.seen.clone(),
+        };
+        let ReplicasReported { revision, wants_fencing, verdicts } = send(env, report).await?;
+        last.revision = revision;
+        let is_policy_new = last.wants_fencing.replace(wants_fencing) != Some(wants_fencing);
+        let mut wanted = None;
+        for ((mirror, replica), verdict) in observed.iter().zip(&verdicts) {
+            end_suspensions(env, *mirror, replica, verdict).await?;
+            if occasion == Occasion::Use(replica.status.disk) {
+                wanted = Some(verdict.clone());
+            }
+        }
+        if is_policy_new || verdicts.contains(&ReplicaVerdict::Obsolete) {
+            continue;
+        }
+        let is_open = verdicts.contains(&ReplicaVerdict::Unknown)
+            || last.seen.iter().any(|status| status.is_request);
+        last.acknowledged = (!is_open).then(Instant::now);
+        return Ok(wanted);
+    }
+    Err(Fault::new(FaultCode::WrongState, "the state of the replicas keeps changing"))
+}
+
+/// The running replicas, after they have got the fencing policy.
+async fn observe(
+    env: &NodeEnv,
+    wants_fencing: Option<bool>,
+    occasion: Occasion,
+) -> Result<Vec<(&dyn Mirror, ObservedReplica)>, StorageError> {
+    let mut all = Vec::new();
+    for mirror in mirrors(env).collect::<Vec<_>>() {
+        let mut observed = mirror.observe().await?;
+        let mut has_changed = false;
+        for ObservedReplica { status, .. } in &observed {
+            // Until a master has answered, only what is taken into use changes, to the safe side.
+            let is_wanted =
+                wants_fencing.unwrap_or(status.is_fenced || occasion == Occasion::Use(status.disk));
+            let is_wanted = is_wanted && status.is_primary;
+            if status.is_fenced == is_wanted || status.data == DataState::Diskless {
+                continue;
+            }
+            has_changed = true;
+            // The report then says that it is not fenced, which prevents an automatic failover.
+            if let Err(error) = mirror.set_fencing(status.disk, is_wanted).await {
+                let why = disk_fault(&error, "set the fencing policy").one_line();
+                tracing::warn!(disk = %status.disk, why, "a replica has the wrong fencing policy");
+            }
+        }
+        if has_changed {
+            observed = mirror.observe().await?;
+        }
+        for mut replica in observed {
+            let status = &mut replica.status;
+            status.is_request |= occasion == Occasion::Use(status.disk);
+            if !status.is_primary || status.data == DataState::Diskless {
+                // It cannot write alone, and gets the policy before it can.
+                status.is_fenced = wants_fencing.unwrap_or(true);
+            }
+            all.push((mirror, replica));
+        }
+    }
+    Ok(all)
+}
+
+async fn end_suspensions(
+    env: &NodeEnv,
+    mirror: &dyn Mirror,
+    replica: &ObservedReplica,
+    verdict: &ReplicaVerdict,
+) -> Result<(), Fault> {
+    if replica.suspensions.is_empty() {
+        return Ok(());
+    }
+    match verdict {
+        ReplicaVerdict::Recorded | ReplicaVerdict::Unknown => {}
+        ReplicaVerdict::Obsolete | ReplicaVerdict::Refused(_) => return Ok(()),
+        ReplicaVerdict::Superseded(instance) => kill_guest(env, *instance).await,
+    }
+    tracing::warn!(disk = %replica.status.disk, "a replica continues without its peer");
+    for suspension in &replica.suspensions {
+        mirror.resume(*suspension).await.map_err(|error| disk_fault(&error, "resume writes"))?;
+    }
+    Ok(())
+}
+
+/// The guest must not see its suspended writes complete. Its process cannot end before they have,
+/// so the stop is expected to fail after it has sent its signal.
+async fn kill_guest(env: &NodeEnv, instance: InstanceUuid) {
+    tracing::warn!(%instance, "killing a suspended guest whose instance has failed over");
+    for hypervisor in env.hypervisors.iter() {
+        if let Err(error) = hypervisor.stop(instance, Duration::ZERO.into()).await {
+            let why = guest_fault(&error, "kill the guest").one_line();
+            tracing::debug!(%instance, why, "a suspended guest has not ended yet");
+        }
+    }
+}
+
+/// Through the node's actor, because the environment holds no actor system.
+async fn send(env: &NodeEnv, report: ReportReplicas) -> Result<ReplicasReported, Fault> {
+    let (sender, answer) = oneshot::channel();
+    let sent = env.node_actor.get().ok_or_else(stopping)?.act(move |_, ctx| {
+        let master = ctx.system().actor_ref::<ReportReplicas>(cluster_path());
+        ctx.spawn_then(master.ask(report, REPORT_TIMEOUT), |_, answer, _| {
+            drop(sender.send(answer));
+        });
+    });
+    sent.map_err(|_| stopping())?;
+    answer.await.map_err(|_| stopping())?.map_err(|error| Fault::from_ask(&error))?
+}
+
+fn stopping() -> Fault {
+    Fault::new(FaultCode::EnvironmentError, "the node is starting or stopping")
+}
