@@ -94,6 +94,7 @@ pub fn failover(name: &str) -> InstanceFailover {
         instance_name: instance_name(name),
         shutdown_timeout: SHUTDOWN_TIMEOUT.into(),
         ignore_consistency: false,
+        unattended: false,
         target_node: None,
         iallocator: None,
         ignore_ipolicy: false,
@@ -141,7 +142,11 @@ pub fn move_to(name: &str, machine: MachineNumber) -> InstanceMove {
 /// Reconnects the replicas of an instance, and waits until they are equal.
 #[must_use]
 pub fn resync(name: &str) -> InstanceActivateDisks {
-    InstanceActivateDisks { instance_name: instance_name(name), wait_for_sync: true }
+    InstanceActivateDisks {
+        instance_name: instance_name(name),
+        wait_for_sync: true,
+        ignore_consistency: false,
+    }
 }
 
 /// Adds 1 MiB to the first disk of an instance.

@@ -221,6 +221,7 @@ impl Look<'_> {
                 instance_name: instance.name.clone(),
                 shutdown_timeout: SHUTDOWN_TIMEOUT,
                 ignore_consistency: false,
+                unattended: true,
                 target_node,
                 iallocator: None,
                 // It has run as it is; that its policy has changed is no reason to leave it down.

@@ -52,6 +52,7 @@ impl Reconnecting {
             let op = InstanceActivateDisks {
                 instance_name: instance.name.clone(),
                 wait_for_sync: false,
+                ignore_consistency: false,
             };
             jobs.push(NewJob { ops: vec![OpRequest { op: op.into(), common }] });
         }

@@ -158,6 +158,7 @@ fn way_to(instance: &Instance, target: &NodeName, restarts: bool) -> (OpCode, &'
         instance_name: name,
         shutdown_timeout: SHUTDOWN_TIMEOUT,
         ignore_consistency: false,
+        unattended: false,
         target_node,
         iallocator: None,
         ignore_ipolicy: false,

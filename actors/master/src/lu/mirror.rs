@@ -2,14 +2,16 @@
 //!
 //! Of disks that are not mirrored there are none, so that a unit need not ask.
 
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::{
-    DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, ReplicaChange,
+    DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, NodeReportReplicas, ReplicaChange,
 };
 use gantry_model::objects::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
+use gantry_model::replicas::{Handover, ReplicaUpdate};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -154,6 +156,8 @@ impl Replicas {
             ReplicaChange::Confirm => "confirm the connection of",
             ReplicaChange::Outdate => "mark as outdated",
             ReplicaChange::Renew { .. } => "give new storage to",
+            ReplicaChange::Discard => "discard the changes of",
+            ReplicaChange::DetachStorage => "detach the storage of",
             ReplicaChange::DropOld => "remove the old storage of",
             ReplicaChange::Adopt { .. } => "turn the volume into",
             ReplicaChange::Release => "end",
@@ -190,6 +194,43 @@ impl Replicas {
         self
     }
 
+    /// The same change of the log's record for each.
+    pub(super) fn record(&self, update: &ReplicaUpdate) -> Vec<ConfigDelta> {
+        self.iter()
+            .map(|disk| ConfigDelta::Replicas { disk: disk.uuid, update: update.clone() })
+            .collect()
+    }
+
+    /// Gives them the right to write without their peers. The log refuses stale ones.
+    pub(super) fn take_over(&self, handover: Handover) -> Vec<ConfigDelta> {
+        self.record(&ReplicaUpdate::HandOver { node: self.node, handover })
+    }
+
+    /// The same as a step.
+    pub(super) fn take_over_step(&self, handover: Handover) -> Option<Step> {
+        let step =
+            Step::new("record which replicas are written", Act::Config(self.take_over(handover)));
+        (!self.volumes.is_empty()).then_some(step)
+    }
+
+    /// Makes them primary even if they are outdated. The node refuses an incomplete one.
+    pub(super) fn force(&self) -> Vec<Step> {
+        let step = |disk: &Volume| {
+            let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
+            Step::new(
+                format!("use disk {} even if outdated", disk.index),
+                Act::call(self.node, call),
+            )
+            .undone_by(set_role(self.node, disk, MirrorRole::Secondary))
+        };
+        self.iter().map(step).collect()
+    }
+
+    /// After a copy from them: only their node can tell the log that the peers have caught up.
+    pub(super) fn report(&self) -> Option<Step> {
+        (!self.volumes.is_empty()).then(|| report_step(self.node))
+    }
+
     /// Makes them primary for the time of `writes`.
     pub(super) fn written(&self, writes: Vec<Step>) -> Vec<Step> {
         if writes.is_empty() {
@@ -215,4 +256,9 @@ pub(super) fn discard(what: &str, node: NodeUuid, disk: Volume) -> Step {
 
 pub(super) fn set_role(node: NodeUuid, disk: &Volume, role: MirrorRole) -> Act {
     Act::call(node, DiskSetRole { disk: disk.clone(), role, force: false })
+}
+
+/// If this fails, the node's next regular report has the same effect.
+pub(super) fn report_step(node: NodeUuid) -> Step {
+    Step::new("record the state of the replicas", Act::call(node, NodeReportReplicas {})).may_fail()
 }

@@ -29,6 +29,7 @@ mod node;
 mod os;
 mod parameters;
 mod processors;
+mod replica_checks;
 mod repository;
 #[cfg(test)]
 pub(crate) mod rig;

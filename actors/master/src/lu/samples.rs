@@ -167,6 +167,7 @@ pub(super) fn failover() -> InstanceFailover {
         instance_name: web1(),
         shutdown_timeout: SHUTDOWN_TIMEOUT,
         ignore_consistency: false,
+        unattended: false,
         target_node: None,
         iallocator: None,
         ignore_ipolicy: false,

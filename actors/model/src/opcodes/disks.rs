@@ -78,6 +78,8 @@ opcode! {
         instance_name: InstanceName as Existing,
         /// Wait until the replicas are in sync.
         wait_for_sync: bool,
+        /// Use the primary node's replicas even if they have missed writes. Gantry only.
+        ignore_consistency: bool,
     }
     only {
         ignore_size: false,

@@ -172,6 +172,9 @@ opcode! {
         shutdown_timeout: Seconds = SHUTDOWN_TIMEOUT,
         /// Use its disks also when they lack something on the other node.
         ignore_consistency: bool,
+        /// No operator has decided this: refuse if a loss of writes cannot be ruled out. Gantry
+        /// only.
+        unattended: bool,
         /// Where to; only with disks that every node sees.
         target_node: Option<NodeName> as Existing,
         /// Who chooses that node if it is not named; `None` is the cluster's default.

@@ -52,7 +52,11 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         }
         for name in inactive.into_iter().filter(|name| !missing.contains_key(name.as_str())) {
             ctx.say(&format!("Activating disks for instance '{name}'"))?;
-            let op = InstanceActivateDisks { instance_name: name.clone(), wait_for_sync: false };
+            let op = InstanceActivateDisks {
+                instance_name: name.clone(),
+                wait_for_sync: false,
+                ignore_consistency: false,
+            };
             activations.push((name.to_string(), ctx.request(op, &options)));
         }
     }

@@ -3,6 +3,7 @@
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::InstanceActivateDisks;
 
+use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_one;
@@ -24,13 +25,30 @@ pub(crate) struct Args {
     /// Wait until the replicas are in sync
     #[arg(long)]
     wait_for_sync: bool,
+    /// Use the primary node's copy even if it is outdated and the secondary node is lost
+    ///
+    /// The writes that it has missed are lost. Without this option, the refusal says since when.
+    #[arg(long)]
+    ignore_consistency: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    force: bool,
     #[command(flatten)]
     job: JobArgs,
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let Args { instance_name, wait_for_sync, job } = args;
-    let request = ctx.request(InstanceActivateDisks { instance_name, wait_for_sync }, &job.op());
+    let Args { instance_name, wait_for_sync, ignore_consistency, force, job } = args;
+    if ignore_consistency && !force && job.takes_effect() {
+        let question = format!(
+            "Instance {instance_name} loses the writes that only its secondary node has. Continue?"
+        );
+        ask(ctx, &question, &format!("Use the outdated disks of instance {instance_name}")).await?;
+    }
+    let request = ctx.request(
+        InstanceActivateDisks { instance_name, wait_for_sync, ignore_consistency },
+        &job.op(),
+    );
     let end = run_one(ctx, request, job.submit).await?.filter(|_| !ctx.json());
     let rows = end.iter().filter_map(|end| end.results.first()?.as_array()).flatten();
     for row in rows {

@@ -29,6 +29,8 @@ pub(crate) struct Args {
     #[arg(short, long)]
     force: bool,
     /// Fail over even if the target's copy of the disks is outdated
+    ///
+    /// The writes that it has missed are lost. Without this option, the refusal says since when.
     #[arg(long)]
     ignore_consistency: bool,
     /// Time for the guest to shut down
@@ -79,6 +81,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         instance_name: name,
         shutdown_timeout: args.shutdown_timeout.into(),
         ignore_consistency: args.ignore_consistency,
+        unattended: false,
         target_node: args.target_node,
         iallocator: args.iallocator.and_then(Allocator::named),
         ignore_ipolicy: args.ignore_ipolicy,

@@ -142,7 +142,11 @@ async fn activations(
     let inactive = ends.iter().flat_map(|end| &end.results).flat_map(|answer| {
         items(&answer[1]).iter().map(leaf).filter(|name| answer[2].get(name).is_none())
     });
-    let activate = |instance_name| InstanceActivateDisks { instance_name, wait_for_sync: false };
+    let activate = |instance_name| InstanceActivateDisks {
+        instance_name,
+        wait_for_sync: false,
+        ignore_consistency: false,
+    };
     Ok(inactive
         .filter_map(|it| InstanceName::new(&it).ok())
         .map(|it| activate(it).into())

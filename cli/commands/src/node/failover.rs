@@ -51,6 +51,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             instance_name,
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_consistency: args.ignore_consistency,
+            unattended: false,
             target_node: None,
             iallocator: args.iallocator.clone().and_then(Allocator::named),
             ignore_ipolicy: false,

@@ -157,6 +157,7 @@ fn way_back(row: &Record<'_>, node: &NodeName) -> Option<Move> {
             instance_name: instance.clone(),
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_consistency: false,
+            unattended: false,
             target_node,
             iallocator: None,
             ignore_ipolicy: false,

@@ -203,6 +203,7 @@ fn failover(instance: &Instance, target: &NodeName) -> InstanceFailover {
         instance_name: instance.name.clone(),
         shutdown_timeout: SHUTDOWN_TIMEOUT,
         ignore_consistency: false,
+        unattended: false,
         target_node: instance.secondary.is_none().then(|| target.clone()),
         iallocator: None,
         ignore_ipolicy: true,

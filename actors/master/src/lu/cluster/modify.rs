@@ -34,6 +34,8 @@ pub struct Plan {
     cluster: Box<Cluster>,
     promoted: Promoted,
     changes_master_ip: bool,
+    /// The nodes whose replicas get another fencing policy.
+    replica_nodes: BTreeSet<NodeUuid>,
     /// Changes outside of the cluster's own settings.
     others: Vec<ConfigDelta>,
     /// For the job's log.
@@ -113,7 +115,16 @@ impl LogicalUnit for ClusterSetParams {
         let mut others = guests::private_defaults(self, state, &new)?;
         others.extend(guests::communication(self, state, &mut new)?);
         let changes_master_ip = master_ip.is_some();
-        Ok(Plan { cluster: Box::new(new), promoted, changes_master_ip, others, lines })
+        let replica_nodes =
+            if self.auto_failover.is_some() { automatic::writers(state) } else { BTreeSet::new() };
+        Ok(Plan {
+            cluster: Box::new(new),
+            replica_nodes,
+            promoted,
+            changes_master_ip,
+            others,
+            lines,
+        })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -133,7 +144,8 @@ impl LogicalUnit for ClusterSetParams {
         let lines = (!plan.lines.is_empty()).then(|| plan.lines.join("\n"));
         let modify = Step::new("modify the cluster", Act::Config(deltas)).says_if(lines).settles();
         let follow = plan.changes_master_ip.then(master_ip::follow);
-        std::iter::once(modify).chain(follow).chain(plan.promoted.steps()).collect()
+        let reports = plan.replica_nodes.iter().copied().map(crate::lu::mirror::report_step);
+        std::iter::once(modify).chain(follow).chain(reports).chain(plan.promoted.steps()).collect()
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<serde_json::Value, Fault> {

@@ -9,13 +9,15 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{DiskActivate, ReplicaChange};
-use gantry_model::objects::Instance;
+use gantry_model::objects::{Instance, ReplicaTrouble};
 use gantry_model::opcodes::InstanceActivateDisks;
+use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::lu::mirror::Replicas;
+use crate::lu::replica_checks::{self, Consent};
 use crate::lu::{LogicalUnit, guest, wrong_state};
 
 /// What was decided.
@@ -27,6 +29,10 @@ pub struct Plan {
     secondary: Option<NodeUuid>,
     /// The secondary replicas that miss what the guest writes.
     behind: Option<Replicas>,
+    /// The disks whose primary replica is used although it has missed writes.
+    forced: Vec<u32>,
+    /// What these disks lose.
+    warnings: Vec<String>,
 }
 
 /// The steps that activate or deactivate all disks on one node.
@@ -51,7 +57,12 @@ impl LogicalUnit for InstanceActivateDisks {
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let instance = guest::find(state, &self.instance_name)?;
         let own = Replicas::of(instance, guest::primary(state, instance)?.uuid);
-        Ok(guest::elsewhere_queries(state, instance).chain(own.queries()).collect())
+        let replicas = if self.ignore_consistency {
+            replica_checks::queries(state, instance)
+        } else {
+            own.queries().collect()
+        };
+        Ok(guest::elsewhere_queries(state, instance).chain(replicas).collect())
     }
 
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
@@ -64,7 +75,18 @@ impl LogicalUnit for InstanceActivateDisks {
         }
         let own = Replicas::of(instance, instance.primary);
         let behind = secondary.map(|node| Replicas::of(instance, node).left_behind(&own, facts));
-        Ok(Plan { instance: Instance::clone(instance), primary, secondary, behind })
+        let mut plan = Plan {
+            instance: Instance::clone(instance),
+            primary,
+            secondary,
+            behind,
+            forced: Vec::new(),
+            warnings: Vec::new(),
+        };
+        if self.ignore_consistency {
+            plan_force(state, facts, instance, &mut plan)?;
+        }
+        Ok(plan)
     }
 
     fn steps(&self, plan: &Plan, done: &[StepRecord]) -> Vec<Step> {
@@ -76,9 +98,15 @@ impl LogicalUnit for InstanceActivateDisks {
         steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
         let connects = other.iter().flat_map(|other| other.change(&ReplicaChange::Connect));
         steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
+        let [forced, _] = Replicas::of(instance, instance.primary).split(&plan.forced);
+        steps.extend(forced.force());
+        let record = forced.take_over_step(Handover::Forced);
+        steps.extend(record.map(|step| step.says(plan.warnings.join("\n")).settles()));
         steps.extend(steps_on(instance, instance.primary, true));
-        let syncing = other.iter().filter(|_| self.wait_for_sync);
-        steps.extend(syncing.flat_map(|other| other.await_copy(instance, done)));
+        if let Some(other) = other.filter(|_| self.wait_for_sync) {
+            steps.extend(other.await_copy(instance, done));
+            steps.extend(Replicas::of(instance, instance.primary).report());
+        }
         steps
     }
 
@@ -89,6 +117,42 @@ impl LogicalUnit for InstanceActivateDisks {
         };
         Ok(done.iter().filter_map(row).collect())
     }
+}
+
+/// Chooses the stale primary replicas whose peers cannot bring them up to date.
+fn plan_force(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    plan: &mut Plan,
+) -> Result<(), Fault> {
+    let node = guest::primary(state, instance)?;
+    for disk in &instance.disks {
+        if state.stale_replica(disk.uuid, node.uuid).is_none() {
+            continue;
+        }
+        let is_peer_gone = plan.secondary.is_none_or(|peer| {
+            let found = replica_checks::state_on(facts, instance, disk, peer);
+            found.is_some_and(|found| found.trouble == Some(ReplicaTrouble::StorageFailed))
+        });
+        if !is_peer_gone {
+            return Err(wrong_state(format!(
+                "ignore_consistency: the secondary node has the current data of disk {}; connect \
+                 it, or mark it offline if it is lost",
+                disk.index
+            )));
+        }
+        plan.warnings.extend(replica_checks::check_usable_alone(
+            state,
+            facts,
+            instance,
+            disk,
+            node,
+            Consent::Forced,
+        )?);
+        plan.forced.push(disk.index);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -105,7 +169,11 @@ mod tests {
     #[test]
     fn a_replica_is_marked_as_outdated_first_and_only_if_its_peer_writes_alone() {
         let mut rig = with_drbd();
-        let op = InstanceActivateDisks { instance_name: web1(), wait_for_sync: false };
+        let op = InstanceActivateDisks {
+            instance_name: web1(),
+            wait_for_sync: false,
+            ignore_consistency: false,
+        };
         assert!(rig.step_names(op.clone()).iter().all(|step| !step.contains("outdated")));
         rig.troubles.insert(node_id(2), ReplicaTrouble::Disconnected);
         assert_eq!(

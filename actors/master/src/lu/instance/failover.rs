@@ -13,6 +13,7 @@ use gantry_model::units::Millis;
 use super::choosing;
 use super::moving::{self, Failover, Ignored, Moves, Words};
 use crate::lu::allocator::check_iallocator;
+use crate::lu::replica_checks::Consent;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest};
 
 impl Moves for InstanceFailover {
@@ -69,7 +70,12 @@ impl LogicalUnit for InstanceFailover {
             return Ok(op.check(state, facts)?.chosen(says));
         }
         let (instance, target) = moving::find(self, state)?;
-        let ignored = Ignored { consistency: self.ignore_consistency, policy: self.ignore_ipolicy };
+        let consistency = match (self.ignore_consistency, self.unattended) {
+            (true, _) => Consent::Forced,
+            (false, true) => Consent::Unattended,
+            (false, false) => Consent::Operator,
+        };
+        let ignored = Ignored { consistency, policy: self.ignore_ipolicy };
         moving::check(state, facts, instance, target, ignored)
     }
 

@@ -25,6 +25,7 @@ pub(super) use self::live::{Migration, with_disks};
 use super::choosing;
 use super::moving::{self, Failover, Ignored, Moves, Words};
 use crate::lu::allocator::check_iallocator;
+use crate::lu::replica_checks::Consent;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 
 /// What was decided.
@@ -132,7 +133,7 @@ impl LogicalUnit for InstanceMigrate {
             return Ok(Plan::CleanUp(Box::new(cleanup::check(state, facts, instance, target)?)));
         }
         if let Some(why) = fails_over(self, state, instance, facts)? {
-            let ignored = Ignored { consistency: false, policy: self.ignore_ipolicy };
+            let ignored = Ignored { consistency: Consent::Operator, policy: self.ignore_ipolicy };
             let mut plan = moving::check(state, facts, instance, target, ignored)?;
             plan.notes.insert(0, format!(" - INFO: {why}"));
             return Ok(Plan::Failover(Box::new(plan)));

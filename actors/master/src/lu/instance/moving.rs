@@ -18,6 +18,7 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{DiskSetRole, InstanceStop, ReplicaChange};
 use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, MirrorRole, Node};
+use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ use super::growth::Unfinished;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, locks_of_chosen};
 use crate::lu::mirror::Replicas;
+use crate::lu::replica_checks::{Consent, check_usable_alone};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, mirror,
     need,
@@ -174,6 +176,8 @@ pub struct Failover {
     /// Replicas of disks on the old node that do not even follow, as after a boot of its machine:
     /// they give the new one nothing.
     asleep: Option<Replicas>,
+    /// The same on the new node.
+    inactive: Replicas,
     /// The disks whose replica on the old node cannot be compared with the other one.
     lost: Vec<u32>,
     growths: Unfinished,
@@ -199,8 +203,8 @@ impl Failover {
 /// What may be ignored.
 #[derive(Clone, Copy)]
 pub(super) struct Ignored {
-    /// That disks lack something on the new node.
-    pub(super) consistency: bool,
+    /// That disks lack something on the new node, or may.
+    pub(super) consistency: Consent,
     /// That the policy does not allow the instance.
     pub(super) policy: bool,
 }
@@ -248,20 +252,30 @@ pub(super) fn check(
     let source_answers = source_answers(facts, instance, source)?;
     let here = Replicas::of(instance, source.uuid);
     let asleep = source_answers.then(|| here.clone().inactive(facts));
-    let (lost, forced) = match &asleep {
-        None => {
-            (here.indexes(), lacks_something(facts, instance, source, target, ignored.consistency)?)
-        }
+    let forced = ignored.consistency == Consent::Forced;
+    let lost = match &asleep {
+        None => here.indexes(),
         // The other replica will never catch up with storage that has failed.
-        Some(_) if ignored.consistency => (here.failed(facts).indexes(), true),
+        Some(_) if forced => here.failed(facts).indexes(),
         Some(asleep) => {
             let lost = asleep.clone().failed(facts).indexes();
             let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
             heirs.check_can_succeed(facts, instance)?;
-            (lost, false)
+            lost
         }
     };
+    for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
+        notes.extend(check_usable_alone(
+            state,
+            facts,
+            instance,
+            disk,
+            target,
+            ignored.consistency,
+        )?);
+    }
     let left = left_over(facts, instance, target)?;
+    let inactive = Replicas::of(instance, target.uuid).inactive(facts);
     let leftovers = guest::stop_leftovers(state, facts, instance);
     let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
@@ -276,6 +290,7 @@ pub(super) fn check(
         left,
         leftovers,
         asleep,
+        inactive,
         lost,
         growths,
         notes,
@@ -305,31 +320,6 @@ fn source_answers(facts: &Facts, instance: &Instance, source: &Node) -> Result<b
         return Err(Fault::new(FaultCode::EnvironmentError, text));
     }
     guest::running(facts, instance, source).map(|_| true)
-}
-
-/// Whether disks lack something on the new node, and are to be used all the same.
-fn lacks_something(
-    facts: &Facts,
-    instance: &Instance,
-    source: &Node,
-    target: &Node,
-    ignored: bool,
-) -> Result<bool, Fault> {
-    let mut lacks = false;
-    for disk in Replicas::of(instance, target.uuid).iter() {
-        let state = need(facts, target, &Question::mirror(disk.clone()))?;
-        if !state.in_sync && !ignored {
-            let text = format!(
-                "Disk {} is degraded on target node, aborting failover; --ignore-consistency uses \
-                 it anyway and loses the data that only node {} has. If it was being copied, it is \
-                 unusable: see docs/drbd.md",
-                disk.index, source.name
-            );
-            return Err(Fault::new(FaultCode::WrongState, text));
-        }
-        lacks |= !state.in_sync;
-    }
-    Ok(lacks)
 }
 
 /// An old run of the instance that is left on its new node. A newer one is no rest.
@@ -416,8 +406,10 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     }
     script.add_all(there.follow());
     script.add_all(there.await_sync());
-    if *source_answers && !plan.forced {
-        script.add_all(heirs.change(&ReplicaChange::Verify));
+    if !plan.forced {
+        // One that is not running only says after its start whether it is complete.
+        let unchecked = if *source_answers { &heirs } else { &plan.inactive };
+        script.add_all(unchecked.change(&ReplicaChange::Verify));
     }
     script.say("* shutting down instance on source node");
     if !source_answers {
@@ -436,17 +428,22 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.add_all(here.change(&ReplicaChange::Confirm));
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     // Before the configuration changes: afterwards no command could repeat it.
-    script.add_all(heirs.iter().filter(|_| plan.forced).map(|disk| {
-        let call = DiskSetRole { disk: disk.clone(), role: MirrorRole::Primary, force: true };
-        let name = format!("use disk {} even if outdated", disk.index);
-        Step::new(name, Act::call(target.uuid, call)).undone_by(mirror::set_role(
-            target.uuid,
-            disk,
-            MirrorRole::Secondary,
-        ))
-    }));
+    if plan.forced {
+        script.add_all(heirs.force());
+    }
     script.say("* deactivating the instance's disks on source node");
-    script.add(give(instance, source, target, spec.epoch, *source_answers));
+    let mut handovers = there.take_over(Handover::InSync);
+    handovers.extend(heirs.take_over(if plan.forced {
+        Handover::Forced
+    } else {
+        Handover::WithoutPeer
+    }));
+    let mut assign = give(instance, source, target, spec.epoch, *source_answers);
+    // In the same entry: the old node may have reported lone writes since the check.
+    if let Act::Config(deltas) = &mut assign.act {
+        deltas.extend(handovers);
+    }
+    script.add(assign);
     script.add_all(plan.growths.steps(done));
     if is_up {
         let node = &target.name;

@@ -295,7 +295,12 @@ impl LogicalUnit for InstanceRecreateDisks {
             expected,
             change,
         };
-        let deltas = changes.zip([Some(old.serial), None]).map(delta).collect();
+        let mut deltas: Vec<_> = changes.zip([Some(old.serial), None]).map(delta).collect();
+        let fresh = Replicas::among(
+            chosen(self, new).map(|disk| new.volume(disk, primary)).collect(),
+            primary,
+        );
+        deltas.extend(fresh.record(&ReplicaUpdate::Resolve { keep: primary }));
         let offline = plan.left.iter().filter(|(.., is_offline)| *is_offline);
         let warnings = offline.map(|(_, name, _)| {
             format!(

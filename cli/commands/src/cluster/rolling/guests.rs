@@ -166,7 +166,14 @@ pub(super) async fn resynchronise(
     let Some(names) = listed(mirrored.iter()) else { return Ok(()) };
     ctx.say(&format!("  Synchronizing the disks of {names}"))?;
     let job = |guest: Guest| {
-        vec![InstanceActivateDisks { instance_name: guest.name, wait_for_sync: true }.into()]
+        vec![
+            InstanceActivateDisks {
+                instance_name: guest.name,
+                wait_for_sync: true,
+                ignore_consistency: false,
+            }
+            .into(),
+        ]
     };
     run_quietly(ctx, mirrored.into_iter().map(job).collect()).await.map(drop)
 }

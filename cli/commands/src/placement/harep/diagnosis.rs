@@ -42,7 +42,9 @@ pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
         None => it.template.is_on_lvm(),
     };
     Some(match it.primary {
-        Mark::Offline if can_leave => (Kind::Failover, vec![op("FAILOVER", json!({}))]),
+        Mark::Offline if can_leave => {
+            (Kind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
+        }
         Mark::Offline if is_lost && it.can_reinstall => {
             let stop = op("SHUTDOWN", json!({ "ignore_offline_nodes": true }));
             let mut ops = Vec::from_iter(it.should_run.then_some(stop));

@@ -1,8 +1,11 @@
 //! Whether instances can leave dead machines by themselves, and which will not. What then happens
 //! is in [`gantry_engine::state::Fencing`].
 
+use std::collections::BTreeSet;
+
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::NodeUuid;
 
 /// Most instances that are named; the others are counted.
 const NAMED_MAX: usize = 20;
@@ -36,4 +39,10 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
         lines.push(format!(" - WARNING: {n_more} more instances will not fail over"));
     }
     Ok(lines)
+}
+
+/// The online nodes that may write to a mirrored disk.
+pub(super) fn writers(state: &ClusterState) -> BTreeSet<NodeUuid> {
+    let is_online = |node: &NodeUuid| state.nodes.get(node).is_some_and(|node| !node.offline);
+    state.replicas.values().map(|set| set.writer).filter(is_online).collect()
 }

@@ -11,6 +11,7 @@ use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{MigrationLimits, ReplicaChange};
 use gantry_model::objects::{Instance, Node};
+use gantry_model::replicas::Handover;
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
@@ -155,6 +156,7 @@ pub(super) fn steps(plan: &CleanUp, done: &[StepRecord]) -> Vec<Step> {
     if plan.has_to_begin {
         script.add_all(Replicas::of(instance, other.uuid).change(&ReplicaChange::Confirm));
     }
+    script.add_all(Replicas::of(instance, home.uuid).take_over_step(Handover::Found));
     if home.uuid == instance.primary {
         script
             .say(format!("* instance confirmed to be running on its primary node ({})", home.name));

@@ -16,6 +16,7 @@ use gantry_model::node_calls::{
 use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
 use gantry_model::params::HvParams;
+use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
@@ -195,6 +196,7 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     let split = send_memory(plan, &mut script, done);
     // If the link has failed meanwhile, the guest has written to its old replica only.
     script.add_all(Replicas::of(instance, source.uuid).change(&ReplicaChange::Confirm));
+    script.add_all(hand_over_replicas(plan).filter(|_| split.is_none()));
     let name = format!("resume instance {} on node {}", instance.name, target.name);
     let arrives = Act::call(target.uuid, resume(instance, spec.epoch));
     script.add(split.map_or_else(|| Step::new(name, arrives), |it| it.resume()).settles());
@@ -209,6 +211,13 @@ pub(super) fn steps(plan: &Migration, done: &[StepRecord]) -> Vec<Step> {
     script.say(format!("* opening instance disks on node {} in exclusive mode", target.name));
     script.add_all(Replicas::of(instance, target.uuid).use_alone());
     script.steps_of(instance, target, plan.chosen)
+}
+
+/// Both replicas are primary, so both would ask to write alone if the link failed now.
+fn hand_over_replicas(plan: &Migration) -> Option<Step> {
+    let back = Replicas::of(&plan.instance, plan.source.uuid).take_over(Handover::Found);
+    let step = Replicas::of(&plan.instance, plan.target.uuid).take_over_step(Handover::InSync)?;
+    Some(step.undone_by(Act::Config(back)))
 }
 
 /// The new node gets a guest that waits for the memory.
@@ -246,6 +255,7 @@ fn send_memory<'a>(
             // The last moment at which a replica that has fallen behind lets the guest stay.
             let replicas = Replicas::of(&plan.instance, plan.source.uuid);
             script.add_all(replicas.change(&ReplicaChange::Confirm));
+            script.add_all(hand_over_replicas(plan));
             script.add(plan.split().switch());
             return Some(plan.split());
         }
