@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::names::InstanceName;
-use crate::units::MiB;
+use crate::units::{MiB, Timestamp};
 
 /// What is wrong with a disk, as one of its nodes sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -11,6 +11,10 @@ use crate::units::MiB;
 pub enum DiskTrouble {
     /// Its storage on this node is missing or has failed.
     Failed,
+    /// The same, and the log knows that the other replica is stale.
+    OnlyCopyFailed,
+    /// The log knows that this replica has missed writes since this time.
+    Outdated { since: Timestamp },
     /// The storage of the other replica has failed.
     PeerFailed,
     /// The replicas try to reach each other, in vain.
@@ -29,6 +33,8 @@ impl DiskTrouble {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Failed => "failed",
+            Self::OnlyCopyFailed => "only-copy-failed",
+            Self::Outdated { .. } => "outdated",
             Self::PeerFailed => "secondary-failed",
             Self::Disconnected => "disconnected",
             Self::StandAlone => "standalone",
@@ -55,6 +61,16 @@ impl DiskTrouble {
                 "its storage has failed; if the device does not return, run `gnt-node \
                  repair-storage` and `gnt-instance recreate-disks {instance}`, and restore a backup"
             ),
+            Self::OnlyCopyFailed => format!(
+                "its storage on the primary node has failed, and the other replica is outdated; \
+                 bring the device back, then run `gnt-instance shutdown {instance}` and \
+                 `gnt-instance deactivate-disks {instance}`, and start it again"
+            ),
+            Self::Outdated { since } => format!(
+                "only the secondary node has the writes since {}; bring that node back, and run \
+                 `gnt-instance activate-disks --wait-for-sync {instance}`",
+                since.to_utc_text()
+            ),
             Self::PeerFailed => {
                 format!("its storage on the secondary node has failed; run {}", replace("--auto"))
             }
@@ -64,9 +80,8 @@ impl DiskTrouble {
                 replace("-I hail")
             ),
             Self::StandAlone => format!(
-                "the replicas refuse each other, usually after a split brain; {} discards the \
-                 data on the secondary node",
-                replace("--on-secondary")
+                "the replicas refuse each other, usually after a split brain; decide whose data \
+                 to keep, and run `gnt-instance resolve-split-brain --keep NODE {instance}`"
             ),
             Self::Syncing { missing } => {
                 let done = disk.size.0.saturating_sub(missing.0) * 100 / disk.size.0.max(1);

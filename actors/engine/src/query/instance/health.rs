@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::disks::DiskTrouble::{self, Disconnected, StandAlone};
+use gantry_model::disks::DiskTrouble::{self, Disconnected, Failed, PeerFailed, StandAlone};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::{AdminState, Disk, Instance};
 use gantry_model::query::{Cell, FieldKind};
@@ -14,6 +14,7 @@ use crate::state::ClusterState;
 
 /// `None` if the node does not report.
 pub(super) fn troubles<'a>(
+    state: &'a ClusterState,
     picture: &'a Picture,
     instance: &'a Instance,
 ) -> Option<impl Iterator<Item = (&'a Disk, Option<DiskTrouble>)>> {
@@ -23,9 +24,34 @@ pub(super) fn troubles<'a>(
         let own = node.info.troubles.get(&disk.uuid).copied();
         // Only the replica that notices a split brain first may give up; the other keeps waiting.
         let theirs = other.and_then(|other| other.info.troubles.get(&disk.uuid).copied());
-        let is_refused = (own, theirs) == (Some(Disconnected), Some(StandAlone));
-        (disk, if is_refused { theirs } else { own })
+        let seen = match (own, theirs) {
+            (Some(Disconnected), Some(StandAlone)) => theirs,
+            // DRBD only notices a lost device when it writes to it.
+            (None, Some(Failed)) => Some(PeerFailed),
+            _ => own,
+        };
+        (disk, with_log(state, instance, disk, seen))
     }))
+}
+
+/// Adds what only the log knows: a replica that is not running reports nothing.
+fn with_log(
+    state: &ClusterState,
+    instance: &Instance,
+    disk: &Disk,
+    seen: Option<DiskTrouble>,
+) -> Option<DiskTrouble> {
+    let Some(secondary) = instance.secondary else { return seen };
+    let is_peer_stale = state.stale_replica(disk.uuid, secondary).is_some();
+    let is_peer_offline = state.nodes.get(&secondary).is_some_and(|node| node.offline);
+    match (seen, state.stale_replica(disk.uuid, instance.primary)) {
+        (None | Some(Disconnected | PeerFailed), Some(own)) => {
+            Some(DiskTrouble::Outdated { since: own.since })
+        }
+        (Some(Failed), _) if is_peer_stale => Some(DiskTrouble::OnlyCopyFailed),
+        (None, _) if is_peer_stale || is_peer_offline => Some(Disconnected),
+        _ => seen,
+    }
 }
 
 /// The running instances whose replicas are cut off from each other, although both nodes report.
@@ -36,7 +62,7 @@ pub fn cut_off_instances(state: &ClusterState, picture: &Picture) -> BTreeSet<In
         is_online && picture.node(node).is_some_and(|node| node.connected)
     };
     let is_cut_off = |instance: &&Instance| {
-        let mut all = troubles(picture, instance).into_iter().flatten();
+        let mut all = troubles(state, picture, instance).into_iter().flatten();
         instance.admin_state == AdminState::Up
             && all.any(|(_, trouble)| trouble.is_some_and(DiskTrouble::is_cut_off))
             && instance.nodes().all(reports)
@@ -50,10 +76,10 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "disk_health",
         "DiskHealth",
         Text,
-        "The first problem of a disk: failed, secondary-failed, disconnected, standalone, syncing \
-         or pool-full; otherwise ok",
+        "The first problem of a disk: failed, secondary-failed, only-copy-failed, outdated, \
+         disconnected, standalone, syncing or pool-full; otherwise ok",
         |_, l, i| {
-            let Some(mut all) = troubles(l.picture, i) else { return Cell::NoData };
+            let Some(mut all) = troubles(l.state, l.picture, i) else { return Cell::NoData };
             text(all.find_map(|(_, trouble)| trouble).map_or("ok", DiskTrouble::as_str))
         }
     ),
@@ -63,7 +89,7 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         Other,
         "For each disk, what is wrong with it and how to repair it",
         |_, l, i| {
-            let Some(all) = troubles(l.picture, i) else { return Cell::NoData };
+            let Some(all) = troubles(l.state, l.picture, i) else { return Cell::NoData };
             list(all.map(|(disk, trouble)| json!(trouble.map(|it| it.advice(&i.name, disk)))))
         }
     ),

@@ -70,7 +70,7 @@ pub struct Condition<'a> {
 /// The condition of an instance. Nothing is held against it that no connected node reports.
 #[must_use]
 pub fn condition<'a>(
-    state: &ClusterState,
+    state: &'a ClusterState,
     picture: &'a Picture,
     instance: &'a Instance,
 ) -> Condition<'a> {
@@ -79,7 +79,7 @@ pub fn condition<'a>(
         Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
     let status =
         (!picture.awaits(instance.primary)).then(|| standing::status(state, live, instance));
-    let troubles = health::troubles(picture, instance).into_iter().flatten();
+    let troubles = health::troubles(state, picture, instance).into_iter().flatten();
     Condition {
         is_down: status == Some(text("ERROR_down")),
         is_unwanted: status == Some(text("ERROR_up")),

@@ -19,6 +19,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::create::create_replica;
+use crate::lu::replica_checks::{check_expendable, check_no_old_copy, is_split, old_copy_queries};
 
 use super::moving::Script;
 use super::policy::check_new_group;
@@ -57,8 +58,8 @@ enum Work {
         new: Box<Instance>,
         /// The same for the configuration, which keeps the sizes that disks are growing to.
         record: Box<Hardware>,
-        /// Whether the old node can remove its replicas.
-        old_answers: bool,
+        /// Whether the old node can remove its replicas, and they have no writes of their own.
+        removes_old: bool,
     },
 }
 
@@ -129,6 +130,7 @@ fn choice<'a>(
     let (space, mut nodes) = (Space::of(&instance.disks), targets(op, state)?);
     nodes.retain(|it| facts.answer(it.uuid, &Question::node()).is_some());
     nodes.retain(|node| space.check(facts, node).is_ok());
+    nodes.retain(|node| check_no_old_copy(state, facts, instance, node).is_ok());
     if nodes.is_empty() {
         let text = "no other node of the group is usable and has room for the disks";
         return Err(Fault::new(FaultCode::InsufficientResources, text));
@@ -177,7 +179,10 @@ impl LogicalUnit for InstanceReplaceDisks {
         queries.extend(sizes.map(|(node, question)| (node, question.into())));
         let space = Space::of(&instance.disks);
         let usable = targets(self, state)?.into_iter().filter(|node| !node.offline);
-        queries.extend(usable.flat_map(|node| space.queries(node.uuid)));
+        for node in usable {
+            queries.extend(space.queries(node.uuid));
+            queries.extend(old_copy_queries(state, instance, node.uuid));
+        }
         if chooses(self) {
             queries.extend(allocator::node_queries(self.iallocator.as_ref(), state)?);
         }
@@ -236,8 +241,8 @@ impl LogicalUnit for InstanceReplaceDisks {
                     ReplicaChange::Renew { mark: *mark, owner: old.name.clone(), keeps_old };
                 renewal_steps(old, (*node, disks, failed), &change, done)
             }
-            Work::Move { new, record, old_answers } => {
-                move_steps((old, new, record), *old_answers, keeps_old, done)
+            Work::Move { new, record, removes_old } => {
+                move_steps((old, new, record), *removes_old, keeps_old, done)
             }
         });
         if !matches!(plan.work, Work::Nothing) && !has_copy_failed(done) {
@@ -253,7 +258,7 @@ impl LogicalUnit for InstanceReplaceDisks {
         }
         let instance = &plan.instance;
         let old = match plan.work {
-            Work::Move { .. } => format!("The old node {}", left(instance)),
+            Work::Move { .. } => format!("The old node {KEEPS_REPLICAS}"),
             _ => "The node keeps its old volumes, whose names end in _replaced".to_owned(),
         };
         let text = format!(
@@ -305,6 +310,9 @@ fn renewal(
         let [heirs, _] = Replicas::of(instance, secondary.uuid).split(&failed);
         heirs.check_can_succeed(facts, instance)?;
     }
+    for disk in instance.disks.iter().filter(|disk| disks.contains(&disk.index)) {
+        check_expendable(state, facts, instance, disk, node.uuid)?;
+    }
     if !op.early_release {
         let chosen = instance.disks.iter().filter(|disk| disks.contains(&disk.index));
         Space::of(chosen).check(facts, node).map_err(|fault| Fault {
@@ -350,6 +358,7 @@ fn renewal_steps(
     let keeps_old = matches!(renew, ReplicaChange::Renew { keeps_old: true, .. });
     steps.extend(target.await_copy(instance, done).into_iter().map(|it| it.may_fail_if(keeps_old)));
     if !has_copy_failed(done) {
+        steps.extend(source.report());
         steps.extend(target.change(&ReplicaChange::DropOld).into_iter().map(Step::may_fail));
     }
     steps
@@ -376,6 +385,7 @@ fn new_secondary(
         return Err(wrong_input(format!("The specified node is {role} node of the instance")));
     }
     check_usable(target)?;
+    check_no_old_copy(state, facts, instance, target)?;
     Space::of(&instance.disks).check(facts, target)?;
     crate::lu::exclusive::check(state, [target.uuid], &instance.disks)?;
     lines.extend(check_new_group(state, (primary, target), instance, op.ignore_ipolicy)?);
@@ -383,31 +393,44 @@ fn new_secondary(
     let mut new = Instance { secondary: Some(target.uuid), ..instance.clone() };
     new.disks.iter_mut().filter_map(|disk| disk.location.link_mut()).for_each(|it| it.port = 0);
     links::wire(state, facts, &mut new)?;
-    let answers =
-        |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
-    let old_answers = Replicas::of(instance, old.uuid).queries().all(answers);
-    if !old_answers {
-        lines.push(format!(
-            " - WARNING: Node {} does not answer, and {}",
-            old.name,
-            left(instance)
-        ));
-    }
+    let removes_old = may_remove_old(state, facts, instance, old, lines)?;
     let record = Box::new(Hardware::of(&new));
     let sizes = with_real_sizes(instance, facts).disks.into_iter().map(|disk| disk.size);
     new.disks.iter_mut().zip(sizes).for_each(|(disk, size)| disk.size = size);
-    Ok(Work::Move { new: Box::new(new), record, old_answers })
+    Ok(Work::Move { new: Box::new(new), record, removes_old })
 }
 
-/// How to remove replicas that the configuration no longer names.
-pub(super) fn left(instance: &Instance) -> String {
-    let commands = instance.disks.iter().map(|disk| {
-        let volumes = disk.location.logical_volumes().into_iter();
-        let volumes: Vec<_> = volumes.map(|(group, name)| format!("{group}/{name}")).collect();
-        format!("drbdsetup down {}; lvremove {}", disk.uuid, volumes.join(" "))
-    });
-    format!("keeps its replicas until you run there: {}", commands.collect::<Vec<_>>().join("; "))
+/// Whether the replicas on the old secondary node can be removed after the copy.
+fn may_remove_old(
+    state: &ClusterState,
+    facts: &Facts,
+    instance: &Instance,
+    old: &Node,
+    lines: &mut Vec<String>,
+) -> Result<bool, Fault> {
+    let answers =
+        |(node, query)| !matches!(facts.get(node, &query), None | Some(Fact::Unreachable { .. }));
+    let mut obstacle = None;
+    if Replicas::of(instance, old.uuid).queries().all(answers) {
+        for disk in &instance.disks {
+            match check_expendable(state, facts, instance, disk, old.uuid) {
+                Err(fault) if is_split(facts, instance, disk) => return Err(fault),
+                Err(_) => obstacle = Some("may have writes that the primary node lacks"),
+                Ok(()) => {}
+            }
+        }
+    } else {
+        obstacle = Some("does not answer");
+    }
+    lines.extend(
+        obstacle.map(|why| format!(" - WARNING: Node {} {why}, and {KEEPS_REPLICAS}", old.name)),
+    );
+    Ok(obstacle.is_none())
 }
+
+/// Only `verify` names the command that deletes them: it knows whether they are still needed.
+pub(super) const KEEPS_REPLICAS: &str =
+    "keeps its replicas; `gnt-cluster verify` says when they can be removed";
 
 fn has_copy_failed(done: &[StepRecord]) -> bool {
     done.iter().any(|record| record.call::<DiskAwaitSync>().is_some() && record.has_failed())
@@ -415,13 +438,13 @@ fn has_copy_failed(done: &[StepRecord]) -> bool {
 
 fn move_steps(
     (old, new, record): (&Instance, &Instance, &Hardware),
-    old_answers: bool,
+    removes_old: bool,
     keeps_old: bool,
     done: &[StepRecord],
 ) -> Vec<Step> {
     let (Some(from), Some(to)) = (old.secondary, new.secondary) else { return Vec::new() };
     let mut steps = Vec::from_iter(links::reserve(new, new.disks.iter(), Some(old)));
-    let leaving = Replicas::among(if old_answers { old.volumes(from) } else { Vec::new() }, from);
+    let leaving = Replicas::among(if removes_old { old.volumes(from) } else { Vec::new() }, from);
     steps.extend(leaving.change(&ReplicaChange::Connect).into_iter().map(Step::may_fail));
     steps.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Verify));
     steps.extend(new.disks.iter().map(|disk| create_replica(new, to, disk)));
@@ -439,6 +462,7 @@ fn move_steps(
     } else {
         steps.extend(removals.chain(copy));
     }
+    steps.extend(Replicas::of(new, new.primary).report());
     steps
 }
 

@@ -138,7 +138,13 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &
     let patterns = scope.cluster.settings.reserved_lvs.iter();
     let patterns: Vec<_> = patterns.filter_map(|text| reserved(text).ok()).collect();
     for volume in &examination.unknown_volumes {
-        if !patterns.iter().any(|pattern| pattern.is_in(volume)) {
+        if patterns.iter().any(|pattern| pattern.is_in(volume)) {
+            continue;
+        }
+        if let Some(text) = needed_copy(scope, node, volume) {
+            let fix = "keep it for now, and see \"Old copies\" in docs/drbd.md".to_owned();
+            found.warning(Code::NodeOrphanLv, name, text, fix);
+        } else {
             let fix = format!(
                 "add it to `gnt-cluster modify --reserved-lvs`, or run `lvremove {volume}` there \
                  if nobody needs its data"
@@ -146,6 +152,33 @@ fn leftovers(scope: &Scope<'_>, node: &Node, examination: &Examination, found: &
             found.warning(Code::NodeOrphanLv, name, format!("volume {volume} is unknown"), fix);
         }
     }
+}
+
+/// Describes a volume that is an old replica of a disk, unless it is certainly redundant.
+fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
+    let has_volume = |disk: &&Disk| {
+        let mut own = disk.location.logical_volumes().into_iter();
+        volume.contains(&format!("/{}.disk", disk.uuid))
+            || own.any(|(group, name)| {
+                volume.trim_end_matches("_replaced") == format!("{group}/{name}")
+            })
+    };
+    let mut instances = scope.state.instances.values();
+    let (instance, disk) =
+        instances.find_map(|one| Some((one, one.disks.iter().find(has_volume)?)))?;
+    let set = scope.state.replicas.get(&disk.uuid);
+    let why = match (set, set.and_then(|set| set.own_writes_on(node.uuid))) {
+        (_, Some(copy)) => format!(
+            "may have writes from around {} that exist nowhere else",
+            copy.since.to_utc_text()
+        ),
+        (Some(set), None) if set.stale.is_none() => return None,
+        _ => "that disk has only one current copy".to_owned(),
+    };
+    Some(format!(
+        "volume {volume} is an old copy of disk/{} of {}, and {why}",
+        disk.index, instance.name
+    ))
 }
 
 /// An instance can only be installed, renamed or exported on a node that has its definition.

@@ -18,9 +18,10 @@ use super::Plan;
 use crate::lu::instance::activate_disks::steps_on;
 use crate::lu::instance::create::{check_disk, check_enabled, create_replica};
 use crate::lu::instance::growth::check_finished;
+use crate::lu::instance::replace_disks::KEEPS_REPLICAS;
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable, discard};
-use crate::lu::{guest, need, node, wrong_input, wrong_state};
+use crate::lu::{guest, need, node, replica_checks, wrong_input, wrong_state};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     let problem = match op.disk_template {
@@ -126,7 +127,11 @@ pub(super) fn queries(
         old.volumes(primary).into_iter().map(|it| (primary, Question::disk_room(it).into()));
     let space = Space::of(&new.disks);
     let rooms = creating(old, &new).flat_map(|node| space.queries(node));
-    Ok(guest::elsewhere_queries(state, old).chain(sizes).chain(rooms).collect())
+    Ok(guest::elsewhere_queries(state, old)
+        .chain(sizes)
+        .chain(rooms)
+        .chain(replica_checks::queries(state, old))
+        .collect())
 }
 
 pub(super) fn change(
@@ -142,6 +147,11 @@ pub(super) fn change(
         false => guest::check_stopped(state, facts, &plan.old, "change its disk template")?,
     }
     check_finished(&plan.old)?;
+    if let Some(secondary) = guest::online_secondary(state, &plan.old) {
+        for disk in &plan.old.disks {
+            replica_checks::check_expendable(state, facts, &plan.old, disk, secondary.uuid)?;
+        }
+    }
     // LVM rounds up, and the guest may have used all that it was given.
     for (disk, volume) in new.disks.iter_mut().zip(plan.old.volumes(plan.old.primary)) {
         let missing = wrong_state(format!("disk {} does not exist on its node", disk.index));
@@ -191,8 +201,7 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
         let replicas = old.volumes(other).into_iter();
         plan.after.extend(replicas.map(|disk| discard("the replica of disk", other, disk)));
     } else {
-        let left = crate::lu::instance::replace_disks::left(old);
-        plan.lines.push(format!(" - WARNING: The secondary node is offline, and {left}"));
+        plan.lines.push(format!(" - WARNING: The secondary node is offline, and {KEEPS_REPLICAS}"));
     }
     // Last, because its failure ends the job.
     plan.after.extend(Replicas::of(old, old.primary).change(&ReplicaChange::Release));
