@@ -87,6 +87,16 @@ opcode! {
 }
 
 opcode! {
+    /// Keeps one side of replicas that were written independently, and overwrites the other one.
+    /// Gantry only.
+    InstanceResolveSplitBrain(instance_name) {
+        instance_name: InstanceName as Existing,
+        /// The node whose data stay. If it is the secondary node, the instance must be stopped.
+        keep_node: NodeName as Existing,
+    }
+}
+
+opcode! {
     /// Takes the disks of a stopped instance out of use, and stops their replication (O45).
     InstanceDeactivateDisks(instance_name) {
         instance_name: InstanceName as Existing,

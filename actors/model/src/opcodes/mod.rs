@@ -36,7 +36,8 @@ pub use devices::{
 pub use disks::{
     ExtStorageDiagnose, InstanceActivateDisks, InstanceDeactivateDisks, InstanceMove,
     InstanceRecreateDisks, InstanceRelocate, InstanceRemoveSnapshot, InstanceReplaceDisks,
-    InstanceRevertSnapshot, InstanceTakeSnapshot, RecreatedDisk, RecreatedValues, ReplaceMode,
+    InstanceResolveSplitBrain, InstanceRevertSnapshot, InstanceTakeSnapshot, RecreatedDisk,
+    RecreatedValues, ReplaceMode,
 };
 pub use ganeti_json::OpJsonError;
 pub use group::{
@@ -328,6 +329,8 @@ opcodes! {
     InstanceActivateDisks = "OP_INSTANCE_ACTIVATE_DISKS", "instance/activate_disks";
     /// Takes them out of use.
     InstanceDeactivateDisks = "OP_INSTANCE_DEACTIVATE_DISKS", "instance/deactivate_disks";
+    /// Keeps one side of a split brain.
+    InstanceResolveSplitBrain = "OP_INSTANCE_RESOLVE_SPLIT_BRAIN", "instance/resolve_split_brain";
     /// Creates empty disks in place of lost ones.
     InstanceRecreateDisks = "OP_INSTANCE_RECREATE_DISKS", "instance/recreate_disks";
     /// Copies the disks of an instance to another node.

@@ -28,6 +28,7 @@ mod remove;
 mod remove_snapshot;
 mod rename;
 mod replace_disks;
+mod resolve_split_brain;
 mod revert_snapshot;
 mod shutdown;
 mod snapshot;
@@ -68,6 +69,7 @@ pub(crate) enum InstanceCommand {
     ReplaceDisks(replace_disks::Args),
     ActivateDisks(activate_disks::Args),
     DeactivateDisks(deactivate_disks::Args),
+    ResolveSplitBrain(resolve_split_brain::Args),
     Snapshot(snapshot::Args),
     ListSnapshots(list_snapshots::Args),
     RevertSnapshot(revert_snapshot::Args),
@@ -102,6 +104,7 @@ impl InstanceCommand {
             Self::RecreateDisks(args) => recreate_disks::run(ctx, args).await,
             Self::ReplaceDisks(args) => replace_disks::run(ctx, args).await,
             Self::ActivateDisks(args) => activate_disks::run(ctx, args).await,
+            Self::ResolveSplitBrain(args) => resolve_split_brain::run(ctx, args).await,
             Self::DeactivateDisks(args) => deactivate_disks::run(ctx, args).await,
             Self::Snapshot(args) => snapshot::run(ctx, args).await,
             Self::ListSnapshots(args) => list_snapshots::run(ctx, args).await,

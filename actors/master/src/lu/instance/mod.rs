@@ -33,6 +33,7 @@ mod remove;
 mod remove_snapshot;
 mod rename;
 mod replace_disks;
+mod resolve_split_brain;
 mod revert_snapshot;
 mod shutdown;
 mod snapshots;

@@ -1,13 +1,13 @@
 //! Cases of the opcodes on disks.
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::objects::{DiskTemplate, ReplicaTrouble};
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};
 
 use super::model::{modify, op};
 use super::{Sample, create, create_mirrored, shutdown, with_mirrored_down};
-use crate::lu::rig::Rig;
+use crate::lu::rig::{Rig, node_id};
 
 pub(in crate::lu) fn replace(mut fields: Value) -> OpCode {
     fields["instance_name"] = json!("web1");
@@ -86,6 +86,9 @@ pub(super) fn all() -> Vec<Sample> {
     lost.nodes.disks.clear();
     lost.nodes.sizes.clear();
     lost.nodes.images.clear();
+    let mut split = with_drbd();
+    split.troubles.insert(node_id(3), ReplicaTrouble::StandAlone);
+    let keep = json!({ "instance_name": "web1", "keep_node": "node2" });
     let new_node = json!({ "mode": "replace_new_secondary" });
     let anywhere = json!({ "instance_name": "web1", "iallocator": "hail" });
     let elsewhere = json!({ "instance_name": "web1", "pnode": "node1", "snode": "node3" });
@@ -106,6 +109,7 @@ pub(super) fn all() -> Vec<Sample> {
             with_lvm(),
         ),
         named("recreate elsewhere", op("INSTANCE_RECREATE_DISKS", anywhere), lost.clone()),
+        named("resolve a split brain", op("INSTANCE_RESOLVE_SPLIT_BRAIN", keep), split),
         named("relocate", op("INSTANCE_RELOCATE", elsewhere), with_drbd()),
         named("move live", move_live(), with_kvm(Plain)),
         named("convert live", convert(File), with_kvm(Plain)),
