@@ -37,6 +37,7 @@ mod scenario;
 mod sites;
 mod slow_disk;
 mod spread;
+mod stale_replicas;
 mod submission;
 mod transitions;
 mod verify;

@@ -1,5 +1,6 @@
 //! Tests of the replicated state, and a small cluster for the tests of what works on it.
 
+mod replica_model;
 pub(crate) mod sample;
 
 mod config;
