@@ -68,7 +68,10 @@ impl Allocated {
     /// What the job is told.
     #[must_use]
     pub fn outcome(self) -> CallOutcome {
-        DiskCreate::outcome(self.reads_as_zeros)
+        DiskCreate::outcome(Allocation {
+            size: MiB::whole(self.size_bytes),
+            reads_as_zeros: self.reads_as_zeros,
+        })
     }
 }
 

@@ -356,10 +356,20 @@ questions! {
 pub struct DiskRoom {
     /// Its size, rounded down; nothing if it does not exist.
     pub size: Option<MiB>,
+    /// Whether a fraction of a MiB follows.
+    pub has_fraction: bool,
     /// Free space.
     pub free: MiB,
     /// Whether something on the node has it open, as far as its storage can tell.
     pub in_use: bool,
+}
+
+impl DiskRoom {
+    /// The size that holds all of it; nothing if it does not exist.
+    #[must_use]
+    pub fn rounded_up(&self) -> Option<MiB> {
+        self.size.map(|size| MiB(size.0.saturating_add(self.has_fraction.into())))
+    }
 }
 
 /// A guest that can move to another node while it runs.

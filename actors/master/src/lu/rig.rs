@@ -392,7 +392,7 @@ impl Rig {
             }
             FactQuery::DiskRoom(disk) => {
                 let (size, free) = (self.nodes.size(node, disk), self.storage_free);
-                Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use })
+                Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use, has_fraction: false })
             }
             FactQuery::CanRun(_) => self.can_run.clone(),
             FactQuery::Checkup(checkup) => self.nodes.examine(node, checkup),

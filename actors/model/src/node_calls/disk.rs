@@ -17,6 +17,16 @@ pub struct DiskCreate {
     pub owner: InstanceName,
 }
 
+/// What a storage has made of a [`DiskCreate`] or a [`DiskGrow`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Allocation {
+    /// The size of the device, which may have been rounded up.
+    pub size: MiB,
+    /// Whether the new space reads as zeros. If not, it may hold data of a disk that was removed.
+    pub reads_as_zeros: bool,
+}
+
 /// Removes the storage of a disk. Done again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -21,8 +21,9 @@ mod storage;
 pub use backups::{BackupAction, BackupSource, LiveRestore, LiveStage, NewBackup, NodeBackup};
 pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
-    DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch, DiskGrow,
-    DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage, ReplicaChange,
+    Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch,
+    DiskGrow, DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage,
+    ReplicaChange,
 };
 pub use exports::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 pub use hooks::NodeRunHooks;
@@ -171,7 +172,7 @@ macro_rules! node_calls {
 
 node_calls! {
     /// Makes the storage of a disk.
-    DiskCreate = "disk.create", Long, |call| disk(&call.disk) => ReadsAsZeros(bool);
+    DiskCreate = "disk.create", Long, |call| disk(&call.disk) => Allocation(Allocation);
     /// Removes the storage of a disk.
     DiskRemove = "disk.remove", Normal, |call| disk(&call.disk);
     /// Copies an image onto a disk.
@@ -180,7 +181,7 @@ node_calls! {
     /// Overwrites a part of a disk.
     DiskWipe = "disk.wipe", Long, |call| disk(&call.disk);
     /// Makes a disk larger.
-    DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => ReadsAsZeros(bool);
+    DiskGrow = "disk.grow", Long, |call| disk(&call.disk) => Allocation(Allocation);
     /// Gives the storage of a disk another name.
     DiskRename = "disk.rename", Normal, |call| disk(&call.disk);
     /// Gives the replica of a mirrored disk a role.
@@ -325,9 +326,8 @@ pub struct CallOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum CallAnswer {
-    /// A new disk, or what a disk was extended by: whether all of it reads as zeros.
-    /// If not, it may hold data of a disk that was removed.
-    ReadsAsZeros(bool),
+    /// A disk that was created or has grown.
+    Allocation(Allocation),
     /// Whether somebody cut the delay short.
     Interrupted(bool),
     /// How many bytes of a part of a disk came from another node; the rest were zeros.

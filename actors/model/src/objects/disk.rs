@@ -126,8 +126,10 @@ pub struct DetachedDisk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Growth {
-    /// The size before.
+    /// The size on record before.
     pub from: MiB,
+    /// Where the device ended before, which may have been later.
+    pub unused_from: MiB,
     /// The last run of the instance when it began. A later run may have used the new space.
     pub epoch: RunEpoch,
 }

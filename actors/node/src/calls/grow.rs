@@ -29,9 +29,17 @@ pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
 
     let found = storage.find(disk).await.map_err(refused)?;
     let free = storage.room(disk.location.pool()).await.map_err(refused)?.free;
-    let size = found.map(|found| MiB::whole(found.size_bytes));
+    let mut size = found.map(|found| MiB::whole(found.size_bytes));
+    let has_fraction = found.is_some_and(|found| found.size_bytes % MiB(1).bytes() != 0);
+    if let Some(mirror) = storage.capabilities().mirror
+        && size > Some(disk.size)
+        && mirror.state(disk).await.map_err(refused)?.role.is_none()
+    {
+        // That was the volume under the replica. No guest has seen its padding.
+        size = Some(disk.size);
+    }
     let in_use = found.is_some_and(|found| found.in_use);
-    Ok(Fact::DiskRoom(DiskRoom { size, free, in_use }))
+    Ok(Fact::DiskRoom(DiskRoom { size, has_fraction, free, in_use }))
 }
 
 impl CallHandler for DiskGrow {

@@ -34,13 +34,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(in crate::lu) use self::disks::check_disk;
-pub(super) use self::disks::{create_disk, reads_as_zeros};
+pub(super) use self::disks::create_disk;
 use self::import::{Import, is_import};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};
 use self::nics::{check_arguments, network_port, new_nics, reserve_addresses};
 pub(super) use self::sizes::check_sizes;
-pub(super) use self::wipe::{parts, wipe_disks, wipe_parts};
+pub(super) use self::wipe::{parts, wipe_disks, wipe_padding, wipe_parts};
 use self::words::beginning;
 use super::communication;
 use super::imaging::Imaging;
@@ -48,9 +48,12 @@ use super::name_check::NameCheck;
 use super::nics::{address_locks, keeping, network_locks};
 use super::policy::check_policy;
 use crate::lu::allocator::{self, check_iallocator, locks_of_chosen, takers};
+use crate::lu::disk_sizes::reads_as_zeros;
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
-use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, given, need, one_stage};
+use crate::lu::{
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, disk_sizes, given, need, one_stage,
+};
 use crate::lu::{guest, image, links};
 
 /// Most disks of one instance.
@@ -204,7 +207,8 @@ impl LogicalUnit for InstanceCreate {
             steps.splice(..0, reserve_addresses(plan).into_iter().chain(ports));
         }
         let has_networks = instance.nics.iter().any(|nic| nic.network.is_some());
-        let mut adds = add_to_config(plan);
+        let sized = disk_sizes::allocated(instance, done);
+        let mut adds = add_to_config(plan, &sized);
         match steps.first_mut() {
             Some(first) => {
                 first.says = Some(beginning(self, plan));
@@ -214,7 +218,7 @@ impl LogicalUnit for InstanceCreate {
             None => adds.says = adds.says.map(|says| format!("{}\n{says}", beginning(self, plan))),
         }
         if plan.wipes {
-            let old = instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
+            let old = sized.disks.iter().filter(|disk| !reads_as_zeros(disk, done));
             let wipes =
                 wipe_disks(old.map(|disk| instance.volume(disk, plan.node.uuid)), &plan.node);
             steps.extend(Replicas::of(instance, plan.node.uuid).written(wipes));
@@ -563,7 +567,7 @@ fn write_image(instance: &Instance, node: &Node, disk: &Disk, image: &Imaging) -
 }
 
 /// From here on the instance is there, whatever becomes of its first start (row I1).
-fn add_to_config(Plan { instance, memory_limit, import, .. }: &Plan) -> Step {
+fn add_to_config(Plan { memory_limit, import, .. }: &Plan, instance: &Instance) -> Step {
     let check =
         memory_limit.map(|limit| ConfigDelta::MemoryCheck { node: instance.primary, limit });
     let add = ConfigDelta::InstanceAdd(Box::new(instance.clone()));

@@ -22,9 +22,10 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::create::{DISK_SIZE_MAX, reads_as_zeros, wipe_parts};
+use super::create::{DISK_SIZE_MAX, wipe_parts};
 use super::growth;
 use super::policy::check_change;
+use crate::lu::disk_sizes::{allocated_disk, reads_as_zeros};
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, need};
 
@@ -104,7 +105,7 @@ impl LogicalUnit for InstanceGrowDisk {
         let mut parts = Vec::new();
         for node in [primary].into_iter().chain(secondary) {
             let room = need(facts, node, &Question::disk_room(instance.volume(disk, node.uuid)))?;
-            let Some(size) = room.size else {
+            let Some(size) = room.rounded_up() else {
                 let text = format!(
                     "disk {} does not exist: there is no {} on node {}",
                     disk.index, disk.location, node.name
@@ -120,7 +121,11 @@ impl LogicalUnit for InstanceGrowDisk {
             check_policy(self, guest::defaults(state, instance.primary)?, instance, size)?;
         let present = parts.first().map_or(disk.size, |part| part.size);
         let present = growth::unused_from(instance, disk).unwrap_or(present);
-        let begun = Growth { from: present, epoch: instance.last_epoch() };
+        let begun = Growth {
+            from: present.min(disk.size),
+            unused_from: present,
+            epoch: instance.last_epoch(),
+        };
         let growth = disk.growth.or((size > disk.size).then_some(begun));
         let nodes = [primary].into_iter().chain(secondary);
         Ok(Plan {
@@ -155,6 +160,7 @@ impl LogicalUnit for InstanceGrowDisk {
             let grow = Act::call(*node, DiskGrow { disk: growth::grown(instance, disk, *node) });
             Step::new(format!("grow disk {} on node {name}", disk.index), grow).settles()
         }));
+        let disk = &allocated_disk(disk, done);
         let on_primary = growth::grown(instance, disk, instance.primary);
         if plan.wipes && !reads_as_zeros(disk, done) {
             steps.extend(wipe_parts(&on_primary, plan.present, instance.primary));
@@ -192,7 +198,8 @@ fn find_disk<'a>(op: &InstanceGrowDisk, instance: &'a Instance) -> Result<&'a Di
 /// command means the same size again. No part shrinks, and neither does the size on record.
 fn new_size(op: &InstanceGrowDisk, disk: &Disk, parts: &[Part<'_>]) -> Result<MiB, Fault> {
     let sizes = || parts.iter().map(|part| part.size);
-    let smallest = disk.growth.map(|growth| growth.from).or(sizes().min()).unwrap_or(disk.size);
+    let smallest =
+        disk.growth.map(|growth| growth.unused_from).or(sizes().min()).unwrap_or(disk.size);
     let largest = sizes().max().unwrap_or(disk.size).max(disk.size);
     if op.absolute && op.amount < largest {
         let text = format!("disk {} is {largest} and cannot shrink to {}", disk.index, op.amount);

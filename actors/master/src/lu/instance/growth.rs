@@ -14,7 +14,8 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::create::{reads_as_zeros, wipe_parts};
+use super::create::wipe_parts;
+use crate::lu::disk_sizes::{allocated_disk, reads_as_zeros};
 use crate::lu::wrong_state;
 
 /// The unfinished growths of an instance.
@@ -55,6 +56,8 @@ impl Unfinished {
             if has_failed {
                 continue;
             }
+            let disk = &allocated_disk(disk, done);
+            let volume = &Volume { size: disk.size, ..volume.clone() };
             if let Some(start) = wipe_from.filter(|_| !reads_as_zeros(disk, done)) {
                 steps.extend(wipe_parts(volume, start, *node));
             }
@@ -71,7 +74,9 @@ pub(super) fn grown(instance: &Instance, disk: &Disk, node: NodeUuid) -> Volume 
 
 /// Where the space of an unfinished growth begins, if no guest can have written to it.
 pub(super) fn unused_from(instance: &Instance, disk: &Disk) -> Option<MiB> {
-    disk.growth.filter(|growth| growth.epoch == instance.last_epoch()).map(|growth| growth.from)
+    disk.growth
+        .filter(|growth| growth.epoch == instance.last_epoch())
+        .map(|growth| growth.unused_from)
 }
 
 /// The step that records the end of a growth.

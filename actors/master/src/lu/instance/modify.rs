@@ -28,12 +28,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub(super) use self::balloon::step as balloon_step;
-use super::create::{create_disk, create_replica, reads_as_zeros, wipe_disks};
+use super::create::{create_disk, create_replica, wipe_disks, wipe_padding};
 use super::live_copy::Copies;
 use super::nics::network_locks;
 use super::nics::{address_locks, keeping};
 use super::osparams::check_new_image;
 use super::policy::check_change;
+use crate::lu::disk_sizes::{allocated, allocated_disk, reads_as_zeros};
 use crate::lu::mirror::{Replicas, discard};
 use crate::lu::os;
 use crate::lu::{
@@ -255,10 +256,15 @@ impl LogicalUnit for InstanceSetParams {
             steps.push(create_disk(new, node, disk));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
-        let dirty = plan.created().filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
-        let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, node.uuid)).collect();
-        let wipes = wipe_disks(dirty.iter().cloned(), node);
-        steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
+        if plan.wipes && self.disk_template.is_none() {
+            let dirty = plan.created().filter(|disk| !reads_as_zeros(disk, done));
+            let dirty: Vec<_> =
+                dirty.map(|disk| new.volume(&allocated_disk(disk, done), node.uuid)).collect();
+            let wipes = wipe_disks(dirty.iter().cloned(), node);
+            steps.extend(Replicas::among(dirty, node.uuid).written(wipes));
+        } else if plan.wipes && plan.created().next().is_some() {
+            steps.extend(Replicas::of(new, node.uuid).written(wipe_padding(new, done)));
+        }
         steps.extend(plan.copies.iter().cloned());
         let live = plan.switches.then_some(Copies { old, new });
         steps.extend(live.iter().flat_map(|copies| copies.run(None, done)));
@@ -268,7 +274,8 @@ impl LogicalUnit for InstanceSetParams {
         }
         steps.extend(hotplug::steps_before(plan));
         steps.extend(live.map(|it| Step::new("pause the guest", it.call(CopyStage::Hold))));
-        let record = Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan)));
+        let record =
+            Step::new(format!("modify instance {}", old.name), Act::Config(deltas(plan, done)));
         steps.push(record.says_if(log_entry(&plan.lines)).settles());
         steps.extend(
             live.map(|it| Step::new("switch to the new disks", it.call(CopyStage::Switch))),
@@ -341,7 +348,7 @@ fn check_on_node(plan: &Plan, state: &ClusterState, facts: &Facts) -> Result<(),
     Ok(())
 }
 
-fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
+fn deltas(plan: &Plan, done: &[StepRecord]) -> Vec<ConfigDelta> {
     let Plan { old, new, .. } = plan;
     let os = |it: &Instance| InstanceChange::Os {
         os: it.os.clone(),
@@ -351,7 +358,7 @@ fn deltas(plan: &Plan) -> Vec<ConfigDelta> {
     let (primary, epoch, stopped) = (new.primary, new.run_epoch, !plan.node.offline);
     let changes = [
         // Also if nothing differs, so that the serial is always checked.
-        Some(InstanceChange::Hardware(Box::new(Hardware::of(new)))),
+        Some(InstanceChange::Hardware(Box::new(Hardware::of(&allocated(new, done))))),
         Some(os(new)).filter(|change| *change != os(old)),
         (new.admin_state != old.admin_state).then_some(InstanceChange::AdminState(new.admin_state)),
         (primary != old.primary).then_some(InstanceChange::Move {

@@ -21,11 +21,12 @@ use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 
 use super::activate_disks::steps_on;
-use super::create::{create_disk, parts, reads_as_zeros};
+use super::create::{create_disk, parts, wipe_padding};
 use super::growth::check_finished;
 use super::live_copy::Copies;
 use super::migrate::{Migration, with_disks};
 use super::policy::check_new_group;
+use crate::lu::disk_sizes::{self, reads_as_zeros};
 use crate::lu::links::Space;
 use crate::lu::mirror::{check_usable, discard};
 use crate::lu::{
@@ -49,6 +50,8 @@ pub struct Plan {
     spec: GuestSpec,
     lines: Vec<String>,
     compression: u8,
+    /// Whether the cluster wipes new disks.
+    wipes: bool,
     /// If the guest keeps running.
     migration: Option<Box<Migration>>,
 }
@@ -107,10 +110,9 @@ impl LogicalUnit for InstanceMove {
 
     fn facts(&self, state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         let (instance, target) = find(self, state)?;
-        let source = guest::primary(state, instance)?.uuid;
+        guest::primary(state, instance)?;
         let mut queries: Vec<_> = guest::elsewhere_queries(state, instance).collect();
-        let sizes = instance.volumes(source).into_iter().map(Question::disk_room);
-        queries.extend(sizes.map(|question| (source, question.into())));
+        queries.extend(disk_sizes::queries(instance));
         queries.extend(Space::of(&instance.disks).queries(target.uuid));
         if self.live {
             queries.extend(with_disks::queries(state, instance, target)?);
@@ -136,12 +138,8 @@ impl LogicalUnit for InstanceMove {
             let least = memory::least(state, old);
             balloon = guest::can_run(state, facts, target, &outline(state, old, target)?, least)?;
         }
-        let mut new = Instance { primary: target.uuid, ..old.clone() };
-        for (disk, volume) in new.disks.iter_mut().zip(old.volumes(source.uuid)) {
-            // LVM rounds up, and the guest may have used all that it was given.
-            let missing = wrong_state(format!("disk {} does not exist on its node", disk.index));
-            disk.size = need(facts, source, &Question::disk_room(volume))?.size.ok_or(missing)?;
-        }
+        let mut new =
+            Instance { primary: target.uuid, ..disk_sizes::measured(facts, source, old)? };
         Space::of(&new.disks).check(facts, target)?;
         crate::lu::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
@@ -166,6 +164,7 @@ impl LogicalUnit for InstanceMove {
             spec,
             lines,
             compression,
+            wipes: guest::cluster(state)?.settings.prealloc_wipe_disks,
         })
     }
 
@@ -185,8 +184,11 @@ impl LogicalUnit for InstanceMove {
         let Plan { old, new, source, target, spec, lines, migration, .. } = plan;
         let mut steps: Vec<Step> =
             new.disks.iter().map(|it| create_disk(new, target, it)).collect();
+        if plan.wipes {
+            steps.extend(wipe_padding(new, done));
+        }
         if let Some(migration) = migration {
-            steps.extend(with_disks::steps(migration, new, give(plan), done));
+            steps.extend(with_disks::steps(migration, new, give(plan, done), done));
         } else {
             let stopping = format!("* shutting down the instance on node {}", source.name);
             let says = lines.iter().chain([&stopping]).cloned().collect::<Vec<_>>().join("\n");
@@ -197,7 +199,7 @@ impl LogicalUnit for InstanceMove {
                 let pairs = old.disks.iter().zip(&new.disks);
                 steps.extend(pairs.flat_map(|pair| copy(plan, pair, done)));
             }
-            steps.push(give(plan));
+            steps.push(give(plan, done));
         }
         let originals = old.volumes(source.uuid).into_iter();
         steps.extend(originals.map(|disk| discard("the original of disk", source.uuid, disk)));
@@ -210,7 +212,8 @@ impl LogicalUnit for InstanceMove {
 }
 
 /// The instance gets its new node and its new disks at once.
-fn give(Plan { old, new, target, spec, .. }: &Plan) -> Step {
+fn give(Plan { old, new, target, spec, .. }: &Plan, done: &[StepRecord]) -> Step {
+    let new = &disk_sizes::allocated(new, done);
     let (primary, epoch) = (target.uuid, spec.epoch);
     let changes = [
         (Some(old.serial), InstanceChange::Hardware(Box::new(Hardware::of(new)))),
@@ -228,6 +231,14 @@ fn copy(plan: &Plan, (from, to): (&Disk, &Disk), done: &[StepRecord]) -> Vec<Ste
     let offer = |to| Act::call(source, DiskOffer { disk: plan.old.volume(from, source), to });
     let offering = || Step::new(format!("offer disk {index}"), offer(Some(target)));
     let mut steps = vec![offering().undone_by(offer(None)).says(format!("* copying disk {index}"))];
+    if to.size > from.size {
+        // Parts are whole MiB, and a file that a script has enlarged may end within one.
+        let disk = Volume { size: to.size, ..plan.old.volume(from, source) };
+        steps.insert(
+            0,
+            Step::new(format!("round disk {index} up"), Act::call(source, DiskGrow { disk })),
+        );
+    }
     let is_its =
         |it: &&StepRecord| it.call::<DiskFetch>().is_some_and(|call| call.from == from.uuid);
     let mut failures = done.iter().filter(is_its).map(StepRecord::has_failed);

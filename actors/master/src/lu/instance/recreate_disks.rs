@@ -16,8 +16,9 @@ use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, 
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
-use super::create::{check_disk, create_disk, create_replica, reads_as_zeros, wipe_disks};
+use super::create::{check_disk, create_disk, create_replica, wipe_disks};
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
+use crate::lu::disk_sizes::{allocated, reads_as_zeros};
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable, discard};
 use crate::lu::{
@@ -277,6 +278,7 @@ impl LogicalUnit for InstanceRecreateDisks {
             steps.push(create_disk(new, primary, disk).says_if(says));
             steps.extend(new.secondary.map(|node| create_replica(new, node, disk)));
         }
+        let new = &allocated(new, done);
         let dirty = chosen(self, new).filter(|disk| plan.wipes && !reads_as_zeros(disk, done));
         let dirty: Vec<_> = dirty.map(|disk| new.volume(disk, primary.uuid)).collect();
         let wipes = wipe_disks(dirty.iter().cloned(), primary);

@@ -88,7 +88,7 @@ fn size_questions<'a>(
     disk: &'a Disk,
 ) -> impl Iterator<Item = (NodeUuid, Question<DiskRoom>)> {
     let nodes = instance.nodes().filter(|_| disk.growth.is_some());
-    nodes.map(|node| (node, Question::disk_room(instance.volume(disk, node))))
+    nodes.map(|node| (node, Question::disk_room(super::growth::grown(instance, disk, node))))
 }
 
 /// Only two replicas can finish a growth, so a new one gets the size that the disk has until then.

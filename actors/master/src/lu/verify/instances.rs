@@ -171,6 +171,14 @@ fn of_defect(
             };
             Problem::new(Code::InstanceMissingDisk, format!("{} is missing", subject()), fix)
         }
+        // A replica is no larger than it was set up, whatever its volume has.
+        DiskDefect::Size(size)
+            if *size > disk.size && disk.growth.is_none() && !disk.template().is_mirrored() =>
+        {
+            let text = format!("{} has {size}, but {} are recorded", subject(), disk.size);
+            let fix = format!("run `gnt-cluster repair-disk-sizes {name}`");
+            Problem::new(Code::InstanceFaultyDisk, text, fix).error_if(false)
+        }
         DiskDefect::Size(size) if *size >= disk.size || disk.growth.is_some() => return None,
         DiskDefect::Size(size) => Problem::new(
             Code::InstanceFaultyDisk,

@@ -341,20 +341,6 @@ pub(super) fn adopt_disk(
         .undone_by(Act::call(node.uuid, release))
 }
 
-/// Whether what a disk has got reads as zeros on all its nodes, so that wiping it would change
-/// nothing.
-pub(in crate::lu::instance) fn reads_as_zeros(disk: &Disk, done: &[StepRecord]) -> bool {
-    let mut zeros = done.iter().filter_map(|record| {
-        let created =
-            record.call::<DiskCreate>().map(|call| (&call.disk, record.answer::<DiskCreate>()));
-        let grown = record.call::<DiskGrow>().map(|call| (&call.disk, record.answer::<DiskGrow>()));
-        let (volume, zeros) = created.or(grown)?;
-        (volume.uuid == disk.uuid).then_some(zeros == Some(&true))
-    });
-    let first = zeros.next().unwrap_or(false);
-    first && zeros.all(|zeros| zeros)
-}
-
 #[cfg(test)]
 #[path = "disks_tests.rs"]
 mod tests;

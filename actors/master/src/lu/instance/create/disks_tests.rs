@@ -1,7 +1,7 @@
 //! Tests of the disks of new instances.
 
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{Answered, DiskCreate, NodeCall};
+use gantry_model::node_calls::{Allocation, Answered, DiskCreate, NodeCall};
 use gantry_model::objects::{DiskLocation, DiskTemplate};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::steps::{Act, StepResult};
@@ -134,7 +134,10 @@ fn disks_that_read_as_zeros_are_not_wiped() {
             match call.as_ref() {
                 // Only the first disk.
                 NodeCall::DiskCreate(create) if create.disk.index == 0 => {
-                    record.result = Some(StepResult::Done(DiskCreate::outcome(true)));
+                    record.result = Some(StepResult::Done(DiskCreate::outcome(Allocation {
+                        size: MiB(1),
+                        reads_as_zeros: true,
+                    })));
                 }
                 NodeCall::DiskWipe(wipe) => wiped.push(wipe.disk.index),
                 _ => {}

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Plan, disks, kept_locks, live};
 use crate::lu::backup::{compression, config};
+use crate::lu::disk_sizes::reads_as_zeros;
 use crate::lu::instance::nics::any_address;
 use crate::lu::mirror::Replicas;
 use crate::lu::node::asked::{Asked, usable};
@@ -259,7 +260,7 @@ impl Import {
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
             let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
             let (Some(from), index) = (from, disk.index) else { continue };
-            let is_blank = plan.wipes || disks::reads_as_zeros(disk, done);
+            let is_blank = plan.wipes || reads_as_zeros(disk, done);
             let (instance, target) = (name.clone(), Box::new(volume.clone()));
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
             let words = [
@@ -290,7 +291,7 @@ impl Import {
             let call = InstanceDump {
                 disk: volume.clone(),
                 direction: DumpDirection::Import {
-                    is_blank: plan.wipes || disks::reads_as_zeros(disk, done),
+                    is_blank: plan.wipes || reads_as_zeros(disk, done),
                 },
                 script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
                 keeper,

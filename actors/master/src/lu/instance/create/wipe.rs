@@ -7,6 +7,8 @@ use gantry_model::objects::{Node, Volume};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 
+use crate::lu::disk_sizes::{allocated_disk, reads_as_zeros};
+
 /// A part is a tenth of its disk, as in Ganeti.
 const PARTS: u64 = 10;
 
@@ -29,6 +31,16 @@ pub(in crate::lu::instance) fn wipe_disks(
         first.says = Some("* wiping instance disks...".into());
     }
     steps
+}
+
+/// Wipes what a copy into a new disk will not overwrite: the space by which its storage has rounded
+/// it up, and the rest of the source's last MiB. `instance` has the planned sizes.
+pub(in crate::lu::instance) fn wipe_padding(instance: &Instance, done: &[StepRecord]) -> Vec<Step> {
+    let wipe = |disk: &Disk| {
+        let volume = instance.volume(&allocated_disk(disk, done), instance.primary);
+        wipe_parts(&volume, MiB(disk.size.0.saturating_sub(1)), instance.primary)
+    };
+    instance.disks.iter().filter(|disk| !reads_as_zeros(disk, done)).flat_map(wipe).collect()
 }
 
 /// One step for each part of a disk from `start` on.

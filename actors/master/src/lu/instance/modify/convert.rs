@@ -15,8 +15,9 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::steps::{Act, Step};
 
 use super::Plan;
+use crate::lu::disk_sizes::{self, size_of_copy};
 use crate::lu::instance::activate_disks::steps_on;
-use crate::lu::instance::create::{check_disk, check_enabled, create_replica};
+use crate::lu::instance::create::{check_disk, check_enabled, create_replica, wipe_parts};
 use crate::lu::instance::growth::check_finished;
 use crate::lu::instance::replace_disks::KEEPS_REPLICAS;
 use crate::lu::links::{self, Space};
@@ -111,6 +112,13 @@ fn locate(
     Ok(location)
 }
 
+/// What the new disks are made of. In place, that is the whole volume under a replica.
+fn sources(old: &Instance, new: DiskTemplate) -> Vec<Volume> {
+    let source =
+        |volume: Volume| volume.data_volume().filter(|_| is_in_place(old, new)).unwrap_or(volume);
+    old.volumes(old.primary).into_iter().map(source).collect()
+}
+
 /// The nodes on which whole disks are created.
 fn creating(old: &Instance, new: &Instance) -> impl Iterator<Item = NodeUuid> + use<> {
     new.nodes().skip(usize::from(is_in_place(old, new.disk_template)))
@@ -123,8 +131,11 @@ pub(super) fn queries(
     let Some(new) = outline(op, state)? else { return Ok(Vec::new()) };
     let old = guest::find(state, &op.instance_name)?;
     let primary = guest::primary(state, old)?.uuid;
+    let sizes = sources(old, new.disk_template)
+        .into_iter()
+        .map(|it| (primary, Question::disk_room(it).into()));
     let sizes =
-        old.volumes(primary).into_iter().map(|it| (primary, Question::disk_room(it).into()));
+        sizes.chain(disk_sizes::queries(old).into_iter().filter(|_| old.secondary.is_some()));
     let space = Space::of(&new.disks);
     let rooms = creating(old, &new).flat_map(|node| space.queries(node));
     Ok(guest::elsewhere_queries(state, old)
@@ -153,16 +164,15 @@ pub(super) fn change(
         }
     }
     // LVM rounds up, and the guest may have used all that it was given.
-    for (disk, volume) in new.disks.iter_mut().zip(plan.old.volumes(plan.old.primary)) {
-        let missing = wrong_state(format!("disk {} does not exist on its node", disk.index));
-        disk.size = need(facts, &plan.node, &Question::disk_room(volume))?.size.ok_or(missing)?;
+    for (disk, volume) in new.disks.iter_mut().zip(sources(&plan.old, new.disk_template)) {
+        disk.size = size_of_copy(facts, &plan.node, volume)?;
     }
     let space = Space::of(&new.disks);
     let mut nodes = creating(&plan.old, &new).filter_map(|node| state.nodes.get(&node));
     nodes.try_for_each(|node| space.check(facts, node))?;
     if is_in_place(&plan.old, new.disk_template) {
         links::wire(state, facts, &mut new)?;
-        in_place(state, &new, plan);
+        in_place(state, &disk_sizes::measured(facts, &plan.node, &plan.old)?, &new, plan);
     } else {
         guest::secondary(state, &plan.old)?;
         for disk in &mut new.disks {
@@ -185,7 +195,8 @@ fn check_source(old: &Instance, secondary: Option<NodeUuid>) -> Vec<Step> {
     other.into_iter().flatten().map(Step::may_fail).chain(checks).collect()
 }
 
-fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
+/// `used` has the sizes that the guest has seen.
+fn in_place(state: &ClusterState, used: &Instance, new: &Instance, plan: &mut Plan) {
     let old = &plan.old;
     let other = guest::online_secondary(state, old).map(|node| node.uuid);
     plan.before.extend(check_source(old, other));
@@ -196,6 +207,10 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
         plan.before.extend(Replicas::of(new, new.primary).change(&adopt));
         plan.before.extend(new.disks.iter().map(|disk| create_replica(new, secondary, disk)));
         return;
+    }
+    // The guest gets the padding that DRBD has kept from it.
+    for (disk, volume) in used.disks.iter().zip(new.volumes(new.primary)).filter(|_| plan.wipes) {
+        plan.before.extend(wipe_parts(&volume, disk.size, new.primary));
     }
     if let Some(other) = other {
         let replicas = old.volumes(other).into_iter();
@@ -209,8 +224,7 @@ fn in_place(state: &ClusterState, new: &Instance, plan: &mut Plan) {
 
 fn by_copy(new: &Instance, plan: &mut Plan) {
     let (old, node) = (&plan.old, plan.old.primary);
-    // The copy overwrites everything.
-    plan.wipes = false;
+
     if plan.switches {
         return;
     }
@@ -219,9 +233,9 @@ fn by_copy(new: &Instance, plan: &mut Plan) {
     if new.disk_template.rules().kind == DiskKind::Record {
         return;
     }
-    for (mut from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {
+    for (from, disk) in old.volumes(node).into_iter().zip(new.volumes(node)) {
         let (index, template) = (disk.index, new.disk_template);
-        from.size = disk.size;
+
         let copy =
             Step::new(format!("copy disk {index}"), Act::call(node, DiskCopy { disk, from }));
         plan.copies.push(copy.says(format!("* copying disk {index} to template {template}")));
