@@ -98,11 +98,19 @@ impl Place {
             let mut file = file.map_err(failed())?;
             let is_clone = sparse::clone(&snapshot, &file).map_err(failed())?;
             let cloned_bytes = file.metadata().map_err(failed())?.len();
-            check_room(&self.path, self.size_bytes.saturating_sub(cloned_bytes))?;
+            // Either may be larger than recorded, and a disk never shrinks.
+            let present_bytes = self.path.metadata().map_or(0, |disk| disk.len());
+            let size_bytes = snapshot
+                .metadata()
+                .map_err(failed())?
+                .len()
+                .max(present_bytes)
+                .max(self.size_bytes);
+            check_room(&self.path, size_bytes.saturating_sub(cloned_bytes))?;
             if !replaces {
                 return Ok(());
             }
-            durable::extend(&mut file, self.size_bytes).map_err(failed())?;
+            durable::extend(&mut file, size_bytes).map_err(failed())?;
             if !is_clone {
                 copy_data(&snapshot, &file).map_err(failed())?;
             }

@@ -28,6 +28,9 @@ pub struct InstanceCapture {
 pub struct InstanceDump {
     pub disk: Volume,
     pub direction: DumpDirection,
+    /// The most that is read or written. The disk may be larger than recorded, and its snapshot
+    /// larger than the disk.
+    pub size: crate::units::MiB,
     /// What reads or writes the disk, which is one of its disks. `None` copies it as it is.
     pub script: Option<Box<InstanceRunOsScript>>,
     /// The node that keeps the export.

@@ -62,7 +62,7 @@ fn progress(call: &InstanceDump, n_bytes: u64) -> String {
     let (index, done) = (call.disk.index, n_bytes >> 20);
     match call.script {
         Some(_) => format!("disk/{index}: {done} MiB done"),
-        None => format!("disk/{index}: {done} of {} MiB done", call.disk.size.0),
+        None => format!("disk/{index}: {done} of {} MiB done", call.size.0),
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) fn failed(error: &Failure, attempted: &str) -> Fault {
 }
 
 async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
-    let (storage, bytes) = (storage_of(env, &call.disk, attempted)?, call.disk.size.bytes());
+    let (storage, bytes) = (storage_of(env, &call.disk, attempted)?, call.size.bytes());
     let device = device_of(&*storage, &call.disk).await.map_err(|it| fault(&it, attempted))?;
     let moved = async {
         let writes = matches!(call.direction, DumpDirection::Import { .. });

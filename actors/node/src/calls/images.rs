@@ -16,6 +16,7 @@ use gantry_model::node_calls::{
     Answered, CallOutcome, ImageAction, ImageAnswer, NodeImage, Recovery,
 };
 use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
 use gantry_runtime::BulkKind;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
@@ -144,9 +145,16 @@ async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<Call
     let copied = async {
         let (from, to) =
             on_thread(env, move || Ok((File::open(device)?, files.create(NEW)?))).await?;
-        let source = Source::Here(DumpReader::new(from, disk.size.bytes(), 0));
+        let source = Source::Here(DumpReader::new(from, u64::MAX, 0));
+        let copy = to.try_clone()?;
         let sink = Sink::Here(DumpWriter::new(to, DumpTarget::File));
-        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME).into()).await
+        carry(env, source, sink, env.stops.patience(disk.instance, DUMP_TIME).into()).await?;
+        // The sizes of images are whole MiB.
+        on_thread(env, move || {
+            copy.set_len(copy.metadata()?.len().next_multiple_of(MiB(1).bytes()))?;
+            copy.sync_all()
+        })
+        .await
     };
     let copied = copied.await;
     // If it stays open, detaching says so.

@@ -130,6 +130,7 @@ fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
         foreign: None,
         file: "dump".into(),
         compression: 0,
+        size: MiB(64),
     }
 }
 

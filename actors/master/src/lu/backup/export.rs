@@ -29,8 +29,8 @@ use crate::lu::mirror::Replicas;
 use crate::lu::node::asked::{Asked, usable};
 use crate::lu::os::{Helper, Scripts, has_scripts};
 use crate::lu::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, guest, log_entry, need, some_names,
-    wrong_input, wrong_state,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, disk_sizes, guest, log_entry, need,
+    some_names, wrong_input, wrong_state,
 };
 
 const RESTART: &str = "restart the instance";
@@ -42,6 +42,8 @@ pub struct Plan {
     node: Node,
     target: Node,
     config: ExportConfig,
+    /// The real size of each disk, rounded up.
+    sizes: Vec<MiB>,
     /// `None` copies whole disks.
     scripts: Option<Scripts>,
     compression: u8,
@@ -210,6 +212,7 @@ impl LogicalUnit for BackupExport {
         let (mut queries, node) = (guest::all_queries(state, instance)?, instance.primary);
         queries.extend(Asked::of(&[], state)?.queries(&FactQuery::Exports));
         queries.extend(Replicas::of(instance, node).queries());
+        queries.extend(disk_sizes::queries(instance));
         queries.extend(runs_script(self, instance).then_some((node, FactQuery::OsDefinitions)));
         let image = Helper::zeroing_image(state).filter(|_| self.zero_free_space);
         queries.extend(image.map(|question| (node, question.into())));
@@ -256,10 +259,12 @@ impl LogicalUnit for BackupExport {
         others.retain(|(node, _)| *node != target.uuid);
         warnings.extend(private_warning(self, instance));
         let contents = config::Contents { raw: self.raw, include_private: self.include_private };
+        let measured = disk_sizes::measured(facts, node, instance)?;
         Ok(Plan {
             captures: keeps_running && captures(self, facts, (instance, node))?,
             scripts: runs_script(self, instance).then(scripts).transpose()?,
-            config: config::of_instance(contents, state, instance, facts.now)?,
+            config: config::of_instance(contents, state, &measured, facts.now)?,
+            sizes: measured.disks.iter().map(|disk| disk.size).collect(),
             compression: compression(&self.compress, state)?,
             stops: report.is_some() && (self.shutdown || !runs),
             leftovers: guest::stop_leftovers(state, facts, instance),
@@ -368,11 +373,12 @@ fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
 }
 
 fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step> {
-    let dump = |(source, disk): (&Volume, &Disk)| {
+    let dump = |((source, disk), size): ((&Volume, &Disk), &MiB)| {
         let script = plan.scripts.as_ref();
         let call = InstanceDump {
             disk: source.clone(),
             direction,
+            size: *size,
             script: script.and_then(|it| it.for_dump(OsScript::Export, source, sources)),
             keeper: plan.target.uuid,
             keeper_address: plan.target.address.clone(),
@@ -383,5 +389,5 @@ fn dumps(plan: &Plan, sources: &[Volume], direction: DumpDirection) -> Vec<Step>
         Step::new(format!("export disk {}", disk.index), Act::call(plan.node.uuid, call))
             .says(format!("Exporting disk/{} to {}", disk.index, plan.target.name))
     };
-    sources.iter().zip(&plan.instance.disks).map(dump).collect()
+    sources.iter().zip(&plan.instance.disks).zip(&plan.sizes).map(dump).collect()
 }

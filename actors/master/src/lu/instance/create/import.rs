@@ -290,6 +290,7 @@ impl Import {
             let (Some(file), script) = (file.clone(), plan.scripts.as_ref()) else { continue };
             let call = InstanceDump {
                 disk: volume.clone(),
+                size: disk.size,
                 direction: DumpDirection::Import {
                     is_blank: plan.wipes || reads_as_zeros(disk, done),
                 },
