@@ -4,12 +4,13 @@
 //! The caller makes sure that no guest uses the disk.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek, SeekFrom};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
+use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking, sparse};
 use gantry_model::objects::MirrorRole::Secondary;
 use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
@@ -95,7 +96,8 @@ impl Content {
         self.on_device(storage, disk, "write an image", write).await
     }
 
-    /// Overwrites a part of a disk with zeros and flushes it.
+    /// Makes a part of a disk read as zeros, and flushes it. The last part includes whatever the
+    /// device has beyond the size of the disk.
     ///
     /// # Errors
     /// When the disk is not there, or ends before the part: then nothing was written.
@@ -110,18 +112,21 @@ impl Content {
             return records.wipe(disk, offset, size).await;
         }
         check_part(disk, offset, size)?;
+        let is_thin = storage.allocates_on_demand();
+        let is_last = offset.0 + size.0 == disk.size.0;
         let wipe = move |device: &Path| {
-            let file = open(device)?;
-            BulkWriter::new(&file)
-                .wipe(offset.bytes()..offset.bytes() + size.bytes())
-                .and_then(|()| file.sync_all())
-                .map_err(failed("wipe", device))
+            let mut file = open(device)?;
+            let device_end = file.seek(SeekFrom::End(0)).map_err(failed("measure", device))?;
+            let part =
+                offset.bytes()..if is_last { device_end } else { offset.bytes() + size.bytes() };
+            wipe_device(&file, part, is_thin).map_err(failed("wipe", device))
         };
+        storage.deallocate(disk, offset, size).await?;
         self.on_device(storage, disk, "wipe a disk", wipe).await
     }
 
-    /// Copies a disk or snapshot to the start of another disk on this node, and flushes it. The two
-    /// may be of different storage types.
+    /// Copies a disk or snapshot to the start of another disk on this node, and reads it back. The
+    /// two may be of different storage types.
     ///
     /// # Errors
     /// When one of them does not exist or holds no data, or the target is smaller: then nothing was
@@ -132,12 +137,11 @@ impl Content {
         (to, target): (&dyn Storage, &Volume),
     ) -> Result<(), StorageError> {
         check_part(target, MiB(0), source.size)?;
-        let (path, length) = (attach(from, source).await?, source.size.bytes());
+        let path = attach(from, source).await?;
+        let is_thin = to.allocates_on_demand();
         let copy = move |device: &Path| {
             let source = File::open(&path).map_err(failed("open", &path))?;
-            let file = open(device)?;
-            let copied = BulkWriter::new(&file).copy(&source, length);
-            copied.and_then(|()| file.sync_all()).map_err(failed("copy a disk to", device))
+            copy_device(&source, &open(device)?, is_thin).map_err(failed("copy a disk to", device))
         };
         let copied = self.on_device(to, target, "copy a disk", copy).await;
         copied.and(from.detach(source).await)
@@ -149,10 +153,8 @@ impl Content {
     /// When the disk does not exist, or there is no room.
     pub async fn reserve(&self, storage: &dyn Storage, disk: &Volume) -> Result<(), StorageError> {
         let (path, all) = (attach(storage, disk).await?, 0..disk.size.bytes());
-        let reserve = move || {
-            gantry_host::sparse::reserve(&open(&path)?, all)
-                .map_err(failed("reserve space for", &path))
-        };
+        let reserve =
+            move || sparse::reserve(&open(&path)?, all).map_err(failed("reserve space for", &path));
         self.work("reserve space", reserve).await
     }
 
@@ -190,6 +192,40 @@ impl Content {
             done.map_err(|source| StorageError::NoThread { attempt, source })?
         })
     }
+}
+
+/// Covers the whole source, whatever size is recorded for it.
+fn copy_device(mut source: &File, mut target: &File, is_thin: bool) -> io::Result<()> {
+    let length = source.seek(SeekFrom::End(0))?;
+    if target.seek(SeekFrom::End(0))? < length {
+        return Err(io::Error::other("the source has become larger than the target"));
+    }
+    let writer = BulkWriter::new(target);
+    source.rewind()?;
+    if is_thin {
+        writer.update(0..length, source)?;
+    } else {
+        writer.copy(source, length)?;
+    }
+    target.sync_all()?;
+    sparse::drop_cache(target)?;
+    source.rewind()?;
+    if writer.update(0..length, source)? {
+        return Err(io::Error::other("the storage returns other data than were written to it"));
+    }
+    Ok(())
+}
+
+/// No discard is trusted to leave zeros: on thin storage, the part is read.
+fn wipe_device(file: &File, part: Range<u64>, is_thin: bool) -> io::Result<()> {
+    let writer = BulkWriter::new(file);
+    if is_thin {
+        sparse::drop_cache(file)?;
+        writer.update(part, io::repeat(0))?;
+    } else {
+        writer.zero(part)?;
+    }
+    file.sync_all()
 }
 
 async fn attach(storage: &dyn Storage, disk: &Volume) -> Result<PathBuf, StorageError> {

@@ -231,6 +231,25 @@ pub trait Storage: Send + Sync + 'static {
         self.attach(disk)
     }
 
+    /// Whether zeros that are written to a disk take space that an untouched part does not take.
+    fn allocates_on_demand(&self) -> bool {
+        false
+    }
+
+    /// Gives back the space of a part that is about to be wiped, if it can. What the part reads as
+    /// afterwards is not defined.
+    ///
+    /// # Errors
+    /// When the disk does not exist, or old data could reappear in the part after the wipe.
+    fn deallocate<'a>(
+        &'a self,
+        _disk: &'a Volume,
+        _offset: MiB,
+        _size: MiB,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Takes back [`Storage::attach`].
     ///
     /// # Errors

@@ -9,6 +9,9 @@
 
 use std::fs::File;
 use std::io::{self, Read, Take, Write};
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -113,6 +116,9 @@ pub struct DumpWriter {
     pending: Vec<u8>,
     n_bytes: u64,
     n_unflushed: usize,
+    /// The parts that have data, and the checksum of these data.
+    stored: Vec<Range<u64>>,
+    stored_sum: Hasher,
     /// `None` after the last frame.
     sum: Option<Hasher>,
 }
@@ -122,7 +128,16 @@ impl DumpWriter {
     #[must_use]
     pub fn new(file: File, target: DumpTarget) -> Self {
         let (pending, sum) = (Vec::new(), Some(Hasher::new()));
-        Self { file, target, pending, n_bytes: 0, n_unflushed: 0, sum }
+        Self {
+            file,
+            target,
+            pending,
+            n_bytes: 0,
+            n_unflushed: 0,
+            stored: Vec::new(),
+            stored_sum: Hasher::new(),
+            sum,
+        }
     }
 
     /// How many bytes of the dump it has stored.
@@ -182,6 +197,11 @@ impl DumpWriter {
             }
             (_, true) => Ok(()),
             (_, false) => {
+                self.stored_sum.update(data);
+                match self.stored.last_mut() {
+                    Some(last) if last.end == part.start => last.end = part.end,
+                    _ => self.stored.push(part.clone()),
+                }
                 self.n_unflushed += length;
                 if self.n_unflushed > UNFLUSHED_BYTES_MAX {
                     self.n_unflushed = 0;
@@ -192,7 +212,29 @@ impl DumpWriter {
         }
     }
 
-    /// Flushes the dump, and returns its length.
+    /// Its source, or the previous export, may be deleted next.
+    fn read_back(&self) -> io::Result<()> {
+        // `self.file` may be open for writing only.
+        let file = File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
+        gantry_host::sparse::drop_cache(&file)?;
+        let mut sum = Hasher::new();
+        let mut buffer = vec![0; PIECE_BYTES];
+        for part in &self.stored {
+            for start in part.clone().step_by(PIECE_BYTES) {
+                let piece = &mut buffer[..(part.end - start).min(PIECE_BYTES as u64) as usize];
+                file.read_exact_at(piece, start)?;
+                sum.update(piece);
+                progress::made();
+            }
+        }
+        if sum.finalize() == self.stored_sum.clone().finalize() {
+            Ok(())
+        } else {
+            Err(damaged("the storage returns other data than were written to it"))
+        }
+    }
+
+    /// Flushes the dump, reads it back, and returns its length.
     pub fn finish(self) -> io::Result<u64> {
         if self.sum.is_some() || !self.pending.is_empty() {
             return Err(damaged("the other node did not send the whole dump"));
@@ -202,6 +244,7 @@ impl DumpWriter {
         }
         if self.target != DumpTarget::Pipe {
             self.file.sync_all()?;
+            self.read_back()?;
         }
         Ok(self.n_bytes)
     }
@@ -276,5 +319,19 @@ mod fuzz {
             let _either = DumpWriter::new(file.try_clone().expect("cloned"), target).write(&bytes);
             assert!(file.metadata().expect("there").len() <= 64);
         });
+    }
+
+    #[test]
+    fn a_dump_that_its_storage_has_changed_is_not_finished() {
+        let source = tempfile::tempfile().expect("made");
+        source.write_all_at(b"data", 0).expect("written");
+        let target = tempfile::tempfile().expect("made");
+        let mut reader = DumpReader::new(source, u64::MAX, 0);
+        let mut writer = DumpWriter::new(target.try_clone().expect("cloned"), DumpTarget::File);
+        while let Some(frame) = reader.frame().expect("read") {
+            writer.write(&frame).expect("stored");
+        }
+        target.write_all_at(b"x", 2).expect("written");
+        assert_eq!(writer.finish().expect_err("it differs").kind(), io::ErrorKind::InvalidData);
     }
 }

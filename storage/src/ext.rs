@@ -383,6 +383,10 @@ impl Storage for ExtStorage {
         })
     }
 
+    fn allocates_on_demand(&self) -> bool {
+        true
+    }
+
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { self.scripts(disk).await?.detach().await })
     }

@@ -186,6 +186,10 @@ impl Storage for GlusterStorage {
         })
     }
 
+    fn allocates_on_demand(&self) -> bool {
+        true
+    }
+
     fn detach<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
         Box::pin(async { Ok(()) })
     }

@@ -21,6 +21,7 @@ mod busy;
 pub mod conformance;
 mod content;
 mod contract;
+mod discard;
 mod diskless;
 mod drbd;
 mod dump;

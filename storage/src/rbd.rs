@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use crate::contract::{
     Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
 };
+use crate::discard::discard;
 use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::kept::KeptSnapshots;
@@ -316,6 +317,22 @@ impl Storage for RbdStorage {
         Box::pin(async {
             check_holds(disk, self.image(disk)?.size().await?)?;
             Ok(Device::Rbd(RbdImage { pool, namespace, name, user, conf: String::new() }))
+        })
+    }
+
+    fn allocates_on_demand(&self) -> bool {
+        true
+    }
+
+    fn deallocate<'a>(
+        &'a self,
+        disk: &'a Volume,
+        offset: MiB,
+        size: MiB,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            discard(&*self.0, &self.attach(disk).await?, offset, size).await;
+            self.detach(disk).await
         })
     }
 

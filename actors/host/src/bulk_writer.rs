@@ -16,6 +16,9 @@ use crate::sparse;
 /// flushes; higher takes slow disks for stalled ones.
 const PIECE_BYTES: u64 = 128 << 20;
 
+/// How much is compared at once: the smallest chunk of a thin pool.
+const COMPARED_BYTES: usize = 64 << 10;
+
 /// Writes to one file. All offsets are in bytes.
 ///
 /// Each method fails with the system's error, or with [`Stalled`] if the work was given up.
@@ -58,9 +61,22 @@ impl<'a> BulkWriter<'a> {
             .try_for_each(|it| self.piece(it.end - it.start, || sparse::zero(self.file, it)))
     }
 
-    /// Overwrites a part with zeros.
-    pub fn wipe(&self, part: Range<u64>) -> io::Result<()> {
-        self.fill(part, io::repeat(0))
+    /// Makes a part equal to what `source` yields, and writes only where it differs. So storage
+    /// that allocates on demand gets no zeros. Returns whether anything differed.
+    pub fn update(&self, part: Range<u64>, mut source: impl Read) -> io::Result<bool> {
+        let mut wanted = vec![0; COMPARED_BYTES];
+        let mut present = vec![0; COMPARED_BYTES];
+        let mut has_differed = false;
+        for start in part.clone().step_by(COMPARED_BYTES) {
+            let length = (part.end - start).min(COMPARED_BYTES as u64) as usize;
+            source.read_exact(&mut wanted[..length])?;
+            self.piece(0, || self.file.read_exact_at(&mut present[..length], start))?;
+            if wanted[..length] != present[..length] {
+                has_differed = true;
+                self.write(start, &wanted[..length])?;
+            }
+        }
+        Ok(has_differed)
     }
 
     /// Copies the first `length` bytes of `source`, without reading its holes.
@@ -82,7 +98,7 @@ impl<'a> BulkWriter<'a> {
         self.fill(part, source)
     }
 
-    fn fill(&self, part: Range<u64>, mut source: impl Read) -> io::Result<()> {
+    pub(crate) fn fill(&self, part: Range<u64>, mut source: impl Read) -> io::Result<()> {
         let mut file = self.file;
         file.seek(SeekFrom::Start(part.start))?;
         pieces(part).map(|piece| piece.end - piece.start).try_for_each(|length| {

@@ -137,7 +137,9 @@ fn reserve(file: &mut File, flags: FallocateFlags, start: u64, end: u64) -> io::
     match fallocate(&*file, flags, signed(start)?, signed(end)? - signed(start)?) {
         Ok(()) => Ok(()),
         // Some network file systems cannot reserve: there, only writing tells.
-        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => crate::BulkWriter::new(file).wipe(start..end),
+        Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {
+            crate::BulkWriter::new(file).fill(start..end, io::repeat(0))
+        }
         Err(errno) => Err(errno.into()),
     }
 }
@@ -233,7 +235,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         for (name, make) in [
             ("a", preallocate as fn(&mut File, u64) -> io::Result<()>),
-            ("b", |file, bytes| crate::BulkWriter::new(file).wipe(0..bytes)),
+            ("b", |file, bytes| crate::BulkWriter::new(file).fill(0..bytes, io::repeat(0))),
         ] {
             let path = dir.path().join(name);
             let mut file = File::create(&path).expect("creates");

@@ -19,6 +19,7 @@ use super::{LvmStorage, OWNER_TAG, name_of};
 use crate::contract::{
     Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
 };
+use crate::discard::discard;
 use crate::error::StorageError;
 use crate::grow::Grow;
 use crate::kept::KeptSnapshots;
@@ -142,6 +143,28 @@ impl Storage for ThinStorage {
 
     fn attach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Device, StorageError>> {
         self.0.attach(disk)
+    }
+
+    fn allocates_on_demand(&self) -> bool {
+        true
+    }
+
+    fn deallocate<'a>(
+        &'a self,
+        disk: &'a Volume,
+        offset: MiB,
+        size: MiB,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let tools = &self.0.tools;
+            let group = name_of(disk)?.group;
+            // Otherwise a small write would show the old content of the rest of its chunk.
+            if !self.pool(group).await?.zero {
+                tools.zero_new_chunks(Name { group, volume: THIN_POOL }).await?;
+            }
+            discard(&*tools.runner, &self.attach(disk).await?, offset, size).await;
+            Ok(())
+        })
     }
 
     fn detach<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {

@@ -164,6 +164,13 @@ impl Tools {
         }
     }
 
+    pub(crate) async fn zero_new_chunks(&self, pool: Name<'_>) -> Result<(), StorageError> {
+        self.run("lvchange", ["-y", "--zero", "y", &pool.to_string()])
+            .await
+            .map(drop)
+            .map_err(failed("change", &pool))
+    }
+
     pub(crate) async fn create_thin(
         &self,
         name: Name<'_>,

@@ -20,6 +20,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
 };
+use gantry_model::units::MiB;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
 
@@ -212,12 +213,24 @@ async fn export(
     let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
     let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
     match carry(env, source, Sink::Stream(&mut stream), oversight).await {
-        Ok(()) => hear(&mut stream).await?.map(drop),
+        Ok(()) => tokio::select! {
+            biased;
+            verdict = hear(&mut stream) => verdict?.map(drop),
+            () = allow_read_back(call.size) => Err("the other node did not finish".into()),
+        },
         Err(error) if error.is::<Canceled>() || error.is::<io::Error>() => Err(error),
         Err(error) => match tokio::time::timeout(VERDICT_TIME, hear(&mut stream)).await {
             Ok(Ok(Err(why))) => Err(why),
             _ => Err(error),
         },
+    }
+}
+
+/// The other node is silent while it reads the dump back. This grants it a second for each MiB.
+async fn allow_read_back(size: MiB) {
+    for _ in 0..size.0.div_ceil(60) + 10 {
+        gantry_host::progress::made();
+        tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
 
