@@ -157,6 +157,8 @@ fn added(number: usize) -> anyhow::Result<ConfigDelta> {
         mode: DiskMode::Rw,
         name: None,
         location: DiskLocation::Fake,
+        damage: None,
+        origin: None,
     };
     Ok(ConfigDelta::InstanceAdd(Box::new(Instance {
         uuid,

@@ -92,6 +92,8 @@ fn instance(number: u128) -> Result<Instance, Box<dyn std::error::Error>> {
         mode: DiskMode::Rw,
         name: None,
         location: DiskLocation::Fake,
+        damage: None,
+        origin: None,
     };
     Ok(Instance {
         uuid,

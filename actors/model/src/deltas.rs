@@ -231,6 +231,8 @@ pub enum InstanceChange {
     },
     /// One of its disks has another size. Refused if it has no such disk.
     DiskSize { disk: DiskUuid, size: MiB, growth: Option<Growth> },
+    /// These of its disks are damaged, or no longer. Others are ignored.
+    DiskDamage { disks: Vec<DiskUuid>, damage: Option<crate::objects::DiskDamage> },
     /// These are its snapshots.
     Snapshots(Vec<crate::objects::Snapshot>),
     /// It has other parameters or devices. Refused if a MAC or IP address is in use.
@@ -281,6 +283,7 @@ impl InstanceChange {
             | Self::Move { .. }
             | Self::BeginMigration(_)
             | Self::Snapshots(_)
+            | Self::DiskDamage { .. }
             | Self::DiskSize { .. } => &mut [],
         };
         disks.iter_mut().for_each(|disk| disk.location.redact());

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use gantry_model::deltas::{ClusterChange, ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
+use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::job_filters::{FILTERS_MAX, JobFilter};
 use gantry_model::objects::{
-    AdminState, Cluster, Instance, JoinTokenRecord, Node, NodeChange, NodeRole, OpenMigration,
-    WatcherPause,
+    AdminState, Cluster, DiskDamage, Instance, JoinTokenRecord, Node, NodeChange, NodeRole,
+    OpenMigration, WatcherPause,
 };
 use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
@@ -389,6 +389,7 @@ impl ClusterState {
                 };
                 (found.size, found.growth) = (*size, *growth);
             }
+            InstanceChange::DiskDamage { disks, damage } => mark_damage(instance, disks, *damage),
             InstanceChange::Snapshots(all) => instance.snapshots.clone_from(all),
             InstanceChange::Hardware(hardware) => fit_out(instance, hardware.as_ref().clone()),
             InstanceChange::Rename { name, disks } => {
@@ -468,6 +469,12 @@ fn raise_epoch(instance: &mut Instance, epoch: RunEpoch) -> Result<(), Fault> {
     instance.run_epoch = epoch;
     instance.open_migration = instance.open_migration.filter(|open| open.epoch > epoch);
     Ok(())
+}
+
+fn mark_damage(instance: &mut Instance, disks: &[DiskUuid], damage: Option<DiskDamage>) {
+    for disk in instance.disks.iter_mut().filter(|disk| disks.contains(&disk.uuid)) {
+        disk.damage = damage;
+    }
 }
 
 fn fit_out(instance: &mut Instance, hardware: Hardware) {

@@ -446,7 +446,7 @@ pub(super) fn can_run(
     least: MiB,
 ) -> Result<Option<MiB>, Fault> {
     if let Some(instance) = state.instances.get(&spec.instance) {
-        super::instance::check_not_reverting(instance)?;
+        super::disk_damage::check_intact(instance)?;
         firmware::check(instance, &spec.hvparams)?;
     }
     let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;

@@ -9,6 +9,7 @@
 mod allocator;
 mod backup;
 mod cluster;
+mod disk_damage;
 mod disk_sizes;
 mod evacuation;
 mod exclusive;

@@ -99,6 +99,8 @@ pub(crate) fn instance() -> Instance {
         mode: DiskMode::Rw,
         name: None,
         location: DiskLocation::File { path: format!("/srv/disks/web1/{index}") },
+        damage: None,
+        origin: None,
     };
     Instance {
         uuid: instance_id(),
@@ -349,6 +351,16 @@ impl Rig {
         self.state.instance_by_name(&web1()).expect("there is one")
     }
 
+    fn mirror(&self, node: NodeUuid, disk: DiskUuid) -> MirrorState {
+        MirrorState {
+            role: self.nodes.disks.get(&(node, disk)).copied().flatten(),
+            in_sync: self.in_sync,
+            is_inconsistent: false,
+            missing: MiB(0),
+            trouble: self.troubles.get(&node).copied(),
+        }
+    }
+
     fn answer(&self, node: NodeUuid, query: &FactQuery) -> Fact {
         if let Some(fact) = &self.instead {
             return fact.clone();
@@ -379,17 +391,7 @@ impl Rig {
                 Fact::Movable(self.nodes.guest(node, spec.instance).cloned().map(movable))
             }
             FactQuery::Guests => Fact::Guests(self.nodes.guests_on(node)),
-            FactQuery::Mirror(disk) => {
-                let role = self.nodes.disks.get(&(node, disk.uuid)).copied().flatten();
-                let trouble = self.troubles.get(&node).copied();
-                Fact::Mirror(MirrorState {
-                    role,
-                    in_sync: self.in_sync,
-                    is_inconsistent: false,
-                    missing: MiB(0),
-                    trouble,
-                })
-            }
+            FactQuery::Mirror(disk) => Fact::Mirror(self.mirror(node, disk.uuid)),
             FactQuery::DiskRoom(disk) => {
                 let (size, free) = (self.nodes.size(node, disk), self.storage_free);
                 Fact::DiskRoom(DiskRoom { size, free, in_use: self.in_use, has_fraction: false })

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::names::InstanceName;
+use crate::objects::DiskDamage;
 use crate::units::{MiB, Timestamp};
 
 /// What is wrong with a disk, as one of its nodes sees it.
@@ -23,6 +24,8 @@ pub enum DiskTrouble {
     StandAlone,
     /// One replica is being copied to the other.
     Syncing { missing: MiB },
+    /// The log knows that its content is unusable.
+    Damaged(DiskDamage),
     /// Its thin pool is nearly or completely full, of data or of metadata.
     PoolFull { percent: u8 },
 }
@@ -39,6 +42,8 @@ impl DiskTrouble {
             Self::Disconnected => "disconnected",
             Self::StandAlone => "standalone",
             Self::Syncing { .. } => "syncing",
+            Self::Damaged(DiskDamage::PartlyRestored) => "partly-restored",
+            Self::Damaged(DiskDamage::Lost) => "lost",
             Self::PoolFull { .. } => "pool-full",
         }
     }
@@ -87,6 +92,15 @@ impl DiskTrouble {
                 let done = disk.size.0.saturating_sub(missing.0) * 100 / disk.size.0.max(1);
                 format!("its replicas are being synchronized: {done}% done, {missing} to go")
             }
+            Self::Damaged(DiskDamage::PartlyRestored) => format!(
+                "a restore has overwritten only a part of it; run `gantry backup \
+                 restore-disks {instance}` again"
+            ),
+            Self::Damaged(DiskDamage::Lost) => format!(
+                "it was lost with its device; run `gnt-instance recreate-disks --disk {} \
+                 {instance}`, and restore a backup",
+                disk.index
+            ),
             Self::PoolFull { percent } => format!(
                 "its thin pool is {percent}% full, and guests pause \
                  when it is full; run `lvextend` \

@@ -108,6 +108,23 @@ pub struct Disk {
     /// Set from the beginning of a growth until the disk has its size and is wiped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
+    /// Set while it must not be started or backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<DiskDamage>,
+    /// Its first id, if a move or a conversion has given it another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<DiskUuid>,
+}
+
+/// Why the content of a disk is not what any guest has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum DiskDamage {
+    /// A restore has begun to overwrite it, and has not finished.
+    PartlyRestored,
+    /// Its volume was removed together with a failed device.
+    Lost,
 }
 
 /// A disk that belongs to no instance, and keeps its data until one attaches it (row O117).
@@ -183,6 +200,12 @@ pub const FIRMWARE_DISK_SIZE: MiB = MiB(4);
 pub const FIRMWARE_DISK_SIZE_MAX: MiB = MiB(64);
 
 impl Disk {
+    /// What identifies it across moves and conversions.
+    #[must_use]
+    pub fn lasting_id(&self) -> DiskUuid {
+        self.origin.unwrap_or(self.uuid)
+    }
+
     /// What it is, if it is a [`FirmwareDisk`].
     #[must_use]
     pub fn firmware(&self) -> Option<FirmwareDisk> {

@@ -20,8 +20,9 @@ pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
 pub use defaults::Defaults;
 pub use disk::{
-    DISKS_MAX, DetachedDisk, Disk, DiskMode, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX,
-    FirmwareDisk, Growth, MirrorRole, MirrorState, Replica, ReplicaTrouble, Volume,
+    DISKS_MAX, DetachedDisk, Disk, DiskDamage, DiskMode, FIRMWARE_DISK_SIZE,
+    FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Growth, MirrorRole, MirrorState, Replica, ReplicaTrouble,
+    Volume,
 };
 pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};

@@ -190,6 +190,9 @@ pub(super) fn follow_devices(tables: &mut Tables<'_>, call: &NodeCall) -> Result
         NodeCall::InstanceHotplug(call) => call.instance,
         NodeCall::InstanceCopyDisks(call) => call.instance,
         NodeCall::InstanceSnapshot(call) => call.instance,
+        NodeCall::NodeBackup(NodeBackup { action: BackupAction::Restore { disk, .. }, .. }) => {
+            disk.instance
+        }
         NodeCall::NodeBackup(NodeBackup { action: BackupAction::Live(live), .. }) => live.instance,
         _ => return Ok(()),
     };
@@ -226,6 +229,10 @@ impl LastStart {
                 let at = self.unplugged.iter().position(|id| *id == call.disk.uuid)?;
                 self.unplugged.remove(at);
                 self.spec.disks.retain(|disk| disk.uuid != call.disk.uuid);
+            }
+            // Only the log knows whether the restore has finished.
+            NodeCall::NodeBackup(NodeBackup { action: BackupAction::Restore { .. }, .. }) => {
+                return None;
             }
             // New space in a file reads as zeros, and is never wiped.
             NodeCall::DiskGrow(call) => self.is_growing |= !call.disk.template().is_files(),

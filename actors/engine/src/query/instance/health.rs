@@ -41,6 +41,9 @@ fn with_log(
     disk: &Disk,
     seen: Option<DiskTrouble>,
 ) -> Option<DiskTrouble> {
+    if let Some(damage) = disk.damage {
+        return Some(DiskTrouble::Damaged(damage));
+    }
     let Some(secondary) = instance.secondary else { return seen };
     let is_peer_stale = state.stale_replica(disk.uuid, secondary).is_some();
     let is_peer_offline = state.nodes.get(&secondary).is_some_and(|node| node.offline);
@@ -77,9 +80,9 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "DiskHealth",
         Text,
         "The first problem of a disk: failed, secondary-failed, only-copy-failed, outdated, \
-         disconnected, standalone, syncing or pool-full; otherwise ok",
-        |_, l, i| {
-            let Some(mut all) = troubles(l.state, l.picture, i) else { return Cell::NoData };
+         disconnected, standalone, syncing, pool-full, partly-restored or lost; otherwise ok",
+        |state, l, i| {
+            let Some(mut all) = troubles(state, l.picture, i) else { return Cell::NoData };
             text(all.find_map(|(_, trouble)| trouble).map_or("ok", DiskTrouble::as_str))
         }
     ),
@@ -88,8 +91,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "Disk_problems",
         Other,
         "For each disk, what is wrong with it and how to repair it",
-        |_, l, i| {
-            let Some(all) = troubles(l.state, l.picture, i) else { return Cell::NoData };
+        |state, l, i| {
+            let Some(all) = troubles(state, l.picture, i) else { return Cell::NoData };
             list(all.map(|(disk, trouble)| json!(trouble.map(|it| it.advice(&i.name, disk)))))
         }
     ),

@@ -91,6 +91,8 @@ pub(crate) fn disk(instance: u8, index: u32) -> Disk {
         mode: DiskMode::Rw,
         name: None,
         location: DiskLocation::Fake,
+        damage: None,
+        origin: None,
     }
 }
 

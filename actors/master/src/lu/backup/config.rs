@@ -111,6 +111,7 @@ fn add_devices(
         for (key, value) in [
             ("ivname", format!("disk/{index}")),
             ("dump", disk.uuid.to_string()),
+            ("origin", disk.lasting_id().to_string()),
             ("size", disk.size.0.to_string()),
             ("name", or_none(disk.name.as_ref())),
             ("mode", disk.mode.as_str().to_owned()),

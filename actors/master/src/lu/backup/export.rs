@@ -18,12 +18,13 @@ use gantry_model::opcodes::{BackupExport, InstanceRemove};
 use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
-use gantry_model::units::Millis;
+use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Keeper, compression, config, keepers, remove_from};
+use crate::lu::disk_damage::check_intact;
 use crate::lu::instance::{check_finished, check_not_reverting};
 use crate::lu::mirror::Replicas;
 use crate::lu::node::asked::{Asked, usable};
@@ -172,6 +173,11 @@ fn check_exportable(instance: &Instance, target: &Node) -> Result<(), Fault> {
 
 /// Its disks hold data, and no other work on them is half done.
 pub(super) fn check_readable(instance: &Instance) -> Result<(), Fault> {
+    check_writable(instance).and(check_intact(instance))
+}
+
+/// The same, but a restore may be half done.
+pub(super) fn check_writable(instance: &Instance) -> Result<(), Fault> {
     if !instance.disks.is_empty() && instance.disk_template.rules().kind == DiskKind::Record {
         return Err(wrong_state(format!(
             "disks of template {} hold no data",

@@ -8,14 +8,14 @@ use gantry_model::exports::FoundExport;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::BackupAction;
-use gantry_model::objects::{AdminState, Disk, FirmwareDisk, Instance, Volume};
+use gantry_model::objects::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
 use gantry_model::opcodes::BackupRestoreDisks;
 use gantry_model::steps::{Step, StepRecord};
 
-use super::export::check_readable;
+use super::export::check_writable;
 use crate::lu::mirror::Replicas;
 use crate::lu::repository::{Task, backup_id, find, locks_with_instance};
-use crate::lu::{LogicalUnit, guest, need, wrong_input, wrong_state};
+use crate::lu::{LogicalUnit, disk_damage, guest, need, wrong_input, wrong_state};
 
 fn question(op: &BackupRestoreDisks, state: &ClusterState) -> Result<Question<FoundExport>, Fault> {
     let source = op.source.as_ref().unwrap_or(&op.instance_name).clone();
@@ -36,7 +36,10 @@ fn pairs(
     } else if let Some(index) = op.disks.iter().find(|it| **it as usize >= n_disks.min(n_stored)) {
         return Err(wrong_input(format!("disks: the instance or the backup has no disk {index}")));
     }
-    let is_stored = |disk: &Disk| found.dump_bytes.contains_key(&disk.uuid.to_string());
+    let origin = |index: usize| found.config.get("instance", &format!("disk{index}_origin"));
+    let is_stored = |disk: &Disk| {
+        (0..n_stored).any(|index| origin(index) == Some(&disk.lasting_id().to_string()))
+    };
     if op.source.is_none() && !instance.disks.iter().any(is_stored) {
         return Err(wrong_input(format!(
             "the backup was made of other disks, perhaps those of an earlier instance with this \
@@ -50,7 +53,9 @@ fn pairs(
         let value = |key: &str| found.config.get("instance", &format!("disk{index}_{key}"));
         let from = value("dump").unwrap_or_default();
         // After disks were removed, an index may belong to another disk.
-        let is_other = |it: &&Disk| it.uuid != disk.uuid && it.uuid.to_string() == from;
+        let is_other = |it: &&Disk| {
+            it.uuid != disk.uuid && value("origin") == Some(&it.lasting_id().to_string())
+        };
         if let Some(other) = instance.disks.iter().find(is_other) {
             return Err(wrong_input(format!(
                 "disk {index} of the backup is now disk {}; restore it into a new instance",
@@ -58,7 +63,8 @@ fn pairs(
             )));
         }
         let (own, bytes) = (disk.uuid.to_string(), found.dump_bytes.get(from).copied());
-        if own != from && found.dump_bytes.contains_key(&own) {
+        let is_same = value("origin") == Some(&disk.lasting_id().to_string());
+        if !is_same && is_stored(disk) {
             return Err(wrong_input(format!(
                 "disk {index} had another index in the backup; restore it into a new instance"
             )));
@@ -71,6 +77,15 @@ fn pairs(
         if FirmwareDisk::named(value("name")) != disk.firmware() {
             return Err(wrong_input(format!("disk {index} has another purpose in the backup")));
         }
+        if !is_same && value("name") != disk.name.as_deref() {
+            let [stored, own] =
+                [value("name"), disk.name.as_deref()].map(|name| name.unwrap_or("none"));
+            return Err(wrong_input(format!(
+                "disk {index} has the name {own}, but the name {stored} in the backup; if it \
+                 is the right one, rename it with `gnt-instance modify --disk \
+                 {index}:modify,name={stored}`"
+            )));
+        }
         Ok((instance.volume(disk, instance.primary), from.to_owned()))
     };
     chosen.map(pair).collect()
@@ -79,7 +94,6 @@ fn pairs(
 impl LogicalUnit for BackupRestoreDisks {
     /// The node, the verification, and the restore of each disk.
     type Plan = (NodeUuid, Task, Vec<(Volume, Task)>);
-    const UPDATES_CONFIG: bool = false;
 
     fn arguments(&self) -> Result<(), Fault> {
         backup_id(self.backup.as_ref()).map(drop)
@@ -108,7 +122,7 @@ impl LogicalUnit for BackupRestoreDisks {
         }
         // Another cluster may be reading its disks, and no serial would tell that they changed.
         guest::not_offline(instance)?;
-        check_readable(instance)?;
+        check_writable(instance)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let found = need(facts, node, &question(self, state)?)?;
         let (id, source) = (BackupId(found.stamp), self.source.as_ref().unwrap_or(name));
@@ -122,10 +136,7 @@ impl LogicalUnit for BackupRestoreDisks {
             let (instance, index, target) = (source.clone(), disk.index, Box::new(disk.clone()));
             let action =
                 BackupAction::Restore { instance, id, from, disk: target, is_blank: false };
-            let words = [
-                format!("restore disk {index}"),
-                format!("Restoring disk {index}; if this is interrupted, repeat it before a start"),
-            ];
+            let words = [format!("restore disk {index}"), format!("Restoring disk {index}")];
             let work = guest::derived(facts, "restore", index);
             (disk, Task::new((node.uuid, work), repository, action, words))
         };
@@ -134,7 +145,15 @@ impl LogicalUnit for BackupRestoreDisks {
 
     fn steps(&self, (node, verify, disks): &Self::Plan, done: &[StepRecord]) -> Vec<Step> {
         let replicas = Replicas::among(disks.iter().map(|it| it.0.clone()).collect(), *node);
+        let record = |damage| {
+            let uuids = disks.iter().map(|(disk, _)| disk.uuid).collect();
+            disks.first().map(|(first, _)| disk_damage::record(first.instance, uuids, damage))
+        };
         let writes = disks.iter().flat_map(|(_, task)| task.steps(done)).collect();
-        [verify.steps(done), replicas.written(writes)].concat()
+        let mut steps = verify.steps(done);
+        steps.extend(record(Some(DiskDamage::PartlyRestored)));
+        steps.extend(replicas.written(writes));
+        steps.extend(record(None));
+        steps
     }
 }

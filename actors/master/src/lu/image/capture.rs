@@ -12,7 +12,8 @@ use gantry_model::opcodes::ImageCapture;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::NewImage;
-use crate::lu::instance::{check_finished, check_not_reverting};
+use crate::lu::disk_damage::check_intact;
+use crate::lu::instance::check_finished;
 use crate::lu::mirror::Replicas;
 use crate::lu::{LogicalUnit, guest, wrong_state};
 
@@ -40,7 +41,7 @@ impl LogicalUnit for ImageCapture {
             return Err(wrong_state(format!("instance {name} is running; shut it down first")));
         }
         guest::not_elsewhere(state, facts, instance, None)?;
-        check_finished(instance).and(check_not_reverting(instance))?;
+        check_finished(instance).and(check_intact(instance))?;
         let new = NewImage::on(node.uuid, &self.image_name, &format!("instance {name}"), facts);
         Ok((new, instance.volume(disk, node.uuid)))
     }

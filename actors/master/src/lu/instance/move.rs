@@ -13,8 +13,8 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{DiskFetch, DiskOffer};
-use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node};
+use gantry_model::node_calls::{DiskFetch, DiskGrow, DiskOffer};
+use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
 use gantry_model::opcodes::InstanceMove;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
@@ -30,7 +30,7 @@ use crate::lu::disk_sizes::{self, reads_as_zeros};
 use crate::lu::links::Space;
 use crate::lu::mirror::{check_usable, discard};
 use crate::lu::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, node,
     wrong_input, wrong_state,
 };
 
@@ -143,6 +143,7 @@ impl LogicalUnit for InstanceMove {
         Space::of(&new.disks).check(facts, target)?;
         crate::lu::exclusive::check(state, [target.uuid], &new.disks)?;
         for disk in &mut new.disks {
+            disk.origin = Some(disk.lasting_id());
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
             disk.location = disk.location.named_after(disk.uuid, disk.index);
         }

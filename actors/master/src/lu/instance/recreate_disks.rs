@@ -13,6 +13,7 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Node};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
+use gantry_model::replicas::ReplicaUpdate;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
@@ -314,6 +315,8 @@ impl LogicalUnit for InstanceRecreateDisks {
         steps.push(
             Step::new("record the new disks", Act::Config(deltas)).says_if(warnings).settles(),
         );
+        let fresh: Vec<_> = chosen(self, new).map(|disk| disk.uuid).collect();
+        steps.extend(crate::lu::disk_damage::clear(new, &fresh));
         // DRBD's metadata may have survived the data.
         for (node, ..) in plan.left.iter().filter(|it| old.secondary.is_some() && !it.2) {
             let remains = old.volumes(*node).into_iter();

@@ -59,7 +59,7 @@ impl LogicalUnit for InstanceRevertSnapshot {
             |index| format!(" - INFO: Disk {index} is newer than the snapshot, and stays as it is");
         let notes: Vec<_> = newer.map(|disk| note(disk.index)).collect();
         let revert = plan.call(SnapshotAction::Revert { owner: instance.name.clone() });
-        vec![
+        let mut steps = vec![
             Step::new(
                 format!("check snapshot {}", snapshot.name),
                 plan.call(SnapshotAction::Check),
@@ -67,6 +67,8 @@ impl LogicalUnit for InstanceRevertSnapshot {
             plan.mark(Reverting).says_if(log_entry(&notes)),
             Step::new(format!("revert to snapshot {}", snapshot.name), revert),
             plan.mark(Ready),
-        ]
+        ];
+        steps.extend(crate::lu::disk_damage::clear(instance, &snapshot.disks));
+        steps
     }
 }

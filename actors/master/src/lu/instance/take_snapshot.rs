@@ -14,7 +14,8 @@ use gantry_model::steps::{Step, StepRecord, StepResult};
 use serde_json::{Value, json};
 
 use super::growth::check_finished;
-use super::snapshots::{Subject, check_not_reverting};
+use super::snapshots::Subject;
+use crate::lu::disk_damage::check_intact;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input, wrong_state};
 
 /// One more than the highest number, so that a name does not come back while later ones exist.
@@ -64,7 +65,7 @@ impl LogicalUnit for InstanceTakeSnapshot {
             let text = format!("instance {owner} has {SNAPSHOTS_MAX} snapshots; remove one first");
             return Err(wrong_state(text));
         }
-        check_finished(instance).and(check_not_reverting(instance))?;
+        check_finished(instance).and(check_intact(instance))?;
         guest::running(facts, instance, guest::primary(state, instance)?)?;
         guest::not_elsewhere(state, facts, instance, None)?;
         let snapshot = Snapshot {

@@ -12,13 +12,13 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::node_calls::{DiskCreate, DiskGrow, DiskRemove, DiskRename};
+use gantry_model::node_calls::{DiskCreate, DiskRemove, DiskRename};
 use gantry_model::objects::{
     Cluster, Defaults, Disk, DiskLocation, DiskTemplate, Instance, Node, Volume,
 };
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 use gantry_model::params::is_plain_path;
-use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -253,7 +253,18 @@ pub(super) fn new_disks(
         });
         let location = location.with(request.metavg.as_ref(), request.spindles);
         let (size, mode, name) = (request.size, request.mode, request.name.clone());
-        Disk { uuid, instance, index, size, mode, name, location, growth: None }
+        Disk {
+            uuid,
+            instance,
+            index,
+            size,
+            mode,
+            name,
+            location,
+            growth: None,
+            damage: None,
+            origin: None,
+        }
     };
     (0..).zip(&op.disks).map(disk).collect()
 }

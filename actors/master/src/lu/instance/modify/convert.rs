@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::node_calls::{DiskCopy, ReplicaChange};
-use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance};
+use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::HypervisorKind;
 use gantry_model::steps::{Act, Step};
@@ -22,7 +22,7 @@ use crate::lu::instance::growth::check_finished;
 use crate::lu::instance::replace_disks::KEEPS_REPLICAS;
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable, discard};
-use crate::lu::{guest, need, node, replica_checks, wrong_input, wrong_state};
+use crate::lu::{guest, node, replica_checks, wrong_input};
 
 pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
     let problem = match op.disk_template {
@@ -176,6 +176,7 @@ pub(super) fn change(
     } else {
         guest::secondary(state, &plan.old)?;
         for disk in &mut new.disks {
+            disk.origin = Some(disk.lasting_id());
             disk.uuid = DiskUuid(guest::derived(facts, "disk", disk.index));
             disk.location = locate((op, state), (&plan.old, disk), new.disk_template)?;
         }

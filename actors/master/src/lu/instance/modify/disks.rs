@@ -261,6 +261,8 @@ fn new_disk(
         mode: values.mode.unwrap_or_default(),
         name: device_name(values.name.as_ref(), None),
         location: (template.rules().locate)(&new).with(values.metavg.as_ref(), values.spindles),
+        damage: None,
+        origin: None,
     })
 }
 
