@@ -303,7 +303,14 @@ async fn troubles(env: &NodeEnv) -> BTreeMap<DiskUuid, DiskTrouble> {
     let mut all = BTreeMap::new();
     for storage in env.storage.iter() {
         match storage.troubles().await {
-            Ok(found) => all.extend(found),
+            Ok(found) => {
+                for (disk, trouble) in found {
+                    // LVM and DRBD both report on a replica.
+                    if all.get(&disk) != Some(&DiskTrouble::Failed) {
+                        all.insert(disk, trouble);
+                    }
+                }
+            }
             Err(error) => {
                 let (template, error) = (storage.template(), ErrorChain(&error));
                 tracing::warn!(%template, %error, "the health of disks could not be checked");

@@ -41,11 +41,12 @@ impl LvmStorage {
     }
 }
 
-/// Of the volumes that are named after a disk. DRBD reports its own.
+/// Of the volumes that are named after a disk. An idle replica does not notice a lost device.
 pub(super) fn troubles(all: &[LogicalVolume]) -> Vec<(DiskUuid, DiskTrouble)> {
     let pools: Vec<_> = all.iter().filter(|volume| volume.is_thin_pool()).collect();
     let trouble = |volume: &LogicalVolume| {
         let (disk, index) = volume.lv_name.split_once(".disk")?;
+        let index = index.trim_end_matches("_data").trim_end_matches("_meta");
         let disk = index.parse::<u32>().ok().and(disk.parse().ok())?;
         if ["partial", "failed"].contains(&volume.lv_health_status.as_str()) {
             return Some((disk, DiskTrouble::Failed));

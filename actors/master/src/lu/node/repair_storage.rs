@@ -13,7 +13,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::StorageRepair;
+use gantry_model::node_calls::{ReplicaChange, StorageRepair};
+use gantry_model::objects::{DiskDamage, Volume};
 use gantry_model::opcodes::RepairNodeStorage;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::storage_units::StorageKind;
@@ -21,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::asked::usable;
 use super::volumes::owner;
-use crate::lu::{LogicalUnit, need, one_stage};
+use crate::lu::mirror::Replicas;
+use crate::lu::{LogicalUnit, disk_damage, need, one_stage};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -29,11 +31,12 @@ pub struct Plan {
     node: NodeUuid,
     /// The volumes that are removed, as they are named for people.
     lost: Vec<String>,
+    /// The disks that they belong to.
+    disks: Vec<Volume>,
 }
 
 impl LogicalUnit for RepairNodeStorage {
     type Plan = Plan;
-    const UPDATES_CONFIG: bool = false;
 
     fn arguments(&self) -> Result<(), Fault> {
         let refuse = |text: String| Err(Fault::new(FaultCode::WrongInput, text));
@@ -66,16 +69,20 @@ impl LogicalUnit for RepairNodeStorage {
                 (volume.name.as_str(), format!("{}/{}{owner}", volume.group, volume.name))
             })
             .collect();
+        let disks = disks_on(state, node.uuid, |(group, name)| {
+            group == self.name && lost.contains_key(name)
+        });
         let lost: Vec<String> = lost.into_values().collect();
         if !lost.is_empty() && !self.ignore_consistency {
             let text = format!(
                 "these volumes have data on a missing device and would be removed: {}. Bring the \
-                 device back, or repeat the command with --ignore-consistency",
-                lost.join(", ")
+                 device back, or repeat the command with --ignore-consistency{}",
+                lost.join(", "),
+                only_copies(state, node.uuid, &disks)
             );
             return Err(Fault::new(FaultCode::WrongState, text));
         }
-        Ok(Plan { node: node.uuid, lost })
+        Ok(Plan { node: node.uuid, lost, disks })
     }
 
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
@@ -83,9 +90,46 @@ impl LogicalUnit for RepairNodeStorage {
         let call = StorageRepair { group: self.name.clone(), remove_volumes };
         let name = format!("remove missing devices from volume group {}", self.name);
         let step = Step::new(name, Act::call(plan.node, call));
-        vec![match remove_volumes {
-            true => step.says(format!(" - WARNING: Removing {}", plan.lost.join(", "))),
-            false => step,
-        }]
+        let warning =
+            remove_volumes.then(|| format!(" - WARNING: Removing {}", plan.lost.join(", ")));
+
+        // An idle replica has not noticed the loss, and keeps its volumes open.
+        let replicas = Replicas::among(plan.disks.clone(), plan.node);
+        let mut steps = replicas.change(&ReplicaChange::DetachStorage);
+        steps.push(step.says_if(warning));
+        steps.extend(replicas.report());
+        for disk in plan.disks.iter().filter(|disk| disk.replica.is_none()) {
+            steps.push(
+                disk_damage::record(disk.instance, vec![disk.uuid], Some(DiskDamage::Lost))
+                    .may_fail(),
+            );
+        }
+        steps
     }
+}
+
+/// The disks of instances that have such a logical volume on the node.
+fn disks_on(
+    state: &ClusterState,
+    node: NodeUuid,
+    is_wanted: impl Fn((&str, &str)) -> bool,
+) -> Vec<Volume> {
+    let instances =
+        state.instances.values().filter(|instance| instance.nodes().any(|own| own == node));
+    let disks = instances.flat_map(|instance| instance.volumes(node));
+    disks.filter(|disk| disk.location.logical_volumes().into_iter().any(&is_wanted)).collect()
+}
+
+/// A sentence for each of these replicas whose peer could not replace it.
+fn only_copies(state: &ClusterState, node: NodeUuid, disks: &[Volume]) -> String {
+    let describe = |disk: &Volume| {
+        let stale = state.replicas.get(&disk.uuid)?.stale.filter(|stale| stale.node != node)?;
+        let name = &state.instances.get(&disk.instance)?.name;
+        Some(format!(
+            ". Disk {} of {name} would lose data: {}",
+            disk.index,
+            state.describe_stale(stale)
+        ))
+    };
+    disks.iter().filter_map(describe).collect()
 }
