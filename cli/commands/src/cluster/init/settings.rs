@@ -85,7 +85,7 @@ pub(super) struct SettingsArgs {
     uid_pool: Option<UidPool>,
     #[command(flatten)]
     allocators: AllocatorArgs,
-    /// Overwrite new disks before an instance can read them
+    /// Overwrite new disks before an instance can read them (default: yes)
     #[arg(long, value_name = "yes|no", hide_possible_values = true)]
     prealloc_wipe_disks: Option<Choice>,
     /// Treat a guest that powers itself off as shut down by its user, not as failed
@@ -349,7 +349,7 @@ impl SettingsArgs {
             default_iallocator: self.allocators.name().unwrap_or_default(),
             default_iallocator_params: self.allocators.parameters()?.unwrap_or_default(),
             primary_ip_version: version,
-            prealloc_wipe_disks: is_yes(self.prealloc_wipe_disks),
+            prealloc_wipe_disks: self.prealloc_wipe_disks != Some(Choice::No),
             user_shutdown: is_yes(self.user_shutdown),
             watcher_pause: None,
             queue_drained: false,

@@ -3,8 +3,8 @@
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskWipe;
-use gantry_model::objects::{Node, Volume};
-use gantry_model::steps::{Act, Step};
+use gantry_model::objects::{Disk, Instance, Node, Volume};
+use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 
 use crate::lu::disk_sizes::{allocated_disk, reads_as_zeros};
@@ -15,6 +15,9 @@ const PARTS: u64 = 10;
 /// Largest part, as in Ganeti. Lower makes more entries in the log than there is news, higher makes
 /// a call that a crash repeats for minutes.
 const PART_MAX: MiB = MiB(1024);
+
+/// Up to this size a wipe is one step: attaching the disk for each part would take longer.
+const WHOLE_MAX: MiB = MiB(256);
 
 /// Most parts of one disk: with 16 disks the steps stay below the limit of an opcode. Larger disks
 /// have larger parts.
@@ -49,7 +52,11 @@ pub(in crate::lu::instance) fn wipe_parts(disk: &Volume, start: MiB, node: NodeU
         let name = format!("wipe disk {} from offset {offset}", disk.index);
         Step::new(name, Act::call(node, DiskWipe { disk: disk.clone(), offset, size }))
     };
-    parts(start, disk.size).map(wipe).collect()
+    match MiB(disk.size.0.saturating_sub(start.0)) {
+        MiB(0) => Vec::new(),
+        size if size <= WHOLE_MAX => vec![wipe((start, size))],
+        _ => parts(start, disk.size).map(wipe).collect(),
+    }
 }
 
 /// Where each part begins and how large it is.
