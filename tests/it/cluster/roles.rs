@@ -453,6 +453,7 @@ fn opcodes_as_structs() -> Vec<OpCode> {
         osparams: BTreeMap::new(),
         osparams_private: PrivateParams::default(),
         osparams_secret: SecretParams::default(),
+        wipe_all_disks: false,
     };
     vec![
         ClusterDestroy {}.into(),

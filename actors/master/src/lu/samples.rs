@@ -220,6 +220,7 @@ pub(super) fn reinstall() -> InstanceReinstall {
         osparams: BTreeMap::from([("os-image".into(), "/images/new.raw".into())]),
         osparams_private: PrivateParams::default(),
         osparams_secret: SecretParams::default(),
+        wipe_all_disks: false,
     }
 }
 

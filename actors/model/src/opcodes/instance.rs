@@ -143,6 +143,8 @@ opcode! {
         osparams_private: PrivateParams as Private,
         /// OS parameters for this job alone.
         osparams_secret: SecretParams as Secret,
+        /// Also wipe the disks after the first. Gantry only.
+        wipe_all_disks: bool,
     }
 }
 

@@ -46,7 +46,12 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     let calls: Vec<NodeCall> = vec![
         new_disk(&disk(bench)).into(),
         DiskRemove { disk: disk(bench) }.into(),
-        DiskWriteImage { disk: disk(bench), image: bench.image().display().to_string() }.into(),
+        DiskWriteImage {
+            disk: disk(bench),
+            image: bench.image().display().to_string(),
+            wipes: false,
+        }
+        .into(),
         DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
         DiskGrow { disk: grown(bench) }.into(),
         rename(bench).into(),

@@ -15,8 +15,9 @@ use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
 
 /// Reinstall instances
 ///
-/// The OS is installed again: its image is copied to the first disk, or its create script runs. All
-/// data on the disks that it writes to is lost. The instances must be stopped.
+/// The first disk, the TPM and the UEFI variables are wiped. Then the image of the OS is copied to
+/// that disk, or its create script runs, which may write to other disks too. The instances must be
+/// stopped.
 ///
 /// Example: gantry instance reinstall -O os-image=/srv/debian.raw web1
 #[derive(Clone, Debug, clap::Args)]
@@ -32,6 +33,9 @@ pub(crate) struct Args {
     /// Accept a variant that the OS does not list
     #[arg(long)]
     force_variant: bool,
+    /// Also wipe the other disks
+    #[arg(long)]
+    wipe_all_disks: bool,
     /// Choose the OS or image from a list
     #[arg(long, conflicts_with = "os_type")]
     select_os: bool,
@@ -98,6 +102,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
             instance_name: target.name.clone(),
             os_type: args.os_type.clone(),
             force_variant: args.force_variant,
+            wipe_all_disks: args.wipe_all_disks,
             osparams: osparams.clone(),
             osparams_private: osparams_private.clone(),
             osparams_secret: osparams_secret.clone().into(),

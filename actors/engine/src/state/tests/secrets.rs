@@ -36,6 +36,7 @@ fn job(params: SecretParams) -> NewJob {
         osparams: BTreeMap::new(),
         osparams_private: PrivateParams::default(),
         osparams_secret: params,
+        wipe_all_disks: false,
     };
     NewJob { ops: vec![OpCode::from(op).into()] }
 }

@@ -1,7 +1,7 @@
 //! OP_INSTANCE_REINSTALL (rows O33, C69, I8).
 //!
 //! Copies an image onto the first disk of a stopped instance, runs the `create` script of its OS,
-//! or both.
+//! or both. Nothing is wiped before all checks have passed and the image is on the node.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::images::{image_of, is_download};
-use gantry_model::objects::{AdminState, Disk, Instance, Node};
+use gantry_model::objects::{AdminState, Cluster, Disk, Instance, Node};
 use gantry_model::opcodes::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
 };
@@ -21,11 +21,12 @@ use gantry_model::params::PrivateParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
+use super::create::wipe_disks;
 use super::imaging::Imaging;
 use super::osparams::{OS_IMAGE, OsParams, changed_private, check_new_image};
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
-use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest, wrong_input};
+use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, disk_damage, guest, wrong_input};
 
 /// What was decided.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +44,7 @@ pub struct Plan {
     /// The parameters of the OS that nobody is shown, if anything of it differs.
     private: PrivateParams,
     node: Node,
+    wiped: Vec<DiskUuid>,
 }
 
 impl LogicalUnit for InstanceReinstall {
@@ -130,7 +132,8 @@ impl LogicalUnit for InstanceReinstall {
         let scripts = runs_scripts(self, &instance).then(scripts).transpose()?;
         let scripts = scripts.map(|scripts| scripts.with("INSTANCE_REINSTALL", 1));
         let os = differs.then_some((os, osparams));
-        Ok(Plan { instance, disk, image, scripts, os, private, node: node.as_ref().clone() })
+        let wiped = wiped_disks(self, guest::cluster(state)?, &instance);
+        Ok(Plan { instance, disk, wiped, image, scripts, os, private, node: node.as_ref().clone() })
     }
 
     fn hook(&self, state: &ClusterState, _plan: Option<&Plan>) -> Option<Hook> {
@@ -147,10 +150,20 @@ impl LogicalUnit for InstanceReinstall {
         if let Some(image) = &plan.image {
             let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
             steps.extend(image.preparations());
-            let write = image.write(plan.node.uuid, disk.clone());
-            let write = write.settles().says(beginning(self, plan));
-            steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(vec![write]));
+            let mut writes = match plan.wiped.contains(&disk.uuid) {
+                true => image.wipe_and_write(plan.node.uuid, disk.clone()),
+                false => vec![image.write(plan.node.uuid, disk.clone())],
+            };
+            let last = writes.pop().map(|write| write.settles().says(beginning(self, plan)));
+            writes.extend(last);
+            steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(writes));
         }
+        let mut others = plan.instance.volumes(plan.node.uuid);
+        others.retain(|disk| {
+            plan.wiped.contains(&disk.uuid) && (disk.index > 0 || plan.image.is_none())
+        });
+        let wipes = wipe_disks(others.iter().cloned(), &plan.node);
+        steps.extend(Replicas::among(others, plan.node.uuid).written(wipes));
         if let Some(scripts) = &plan.scripts {
             let says = "Running the instance OS create scripts...";
             steps.extend(scripts.run(OsScript::Create, |step| step.says(says)));
@@ -167,8 +180,22 @@ impl LogicalUnit for InstanceReinstall {
             let act = Act::change(ConfigDelta::InstanceChange { instance, expected, change });
             steps.push(Step::new("change the OS of the instance", act).says_if(says));
         }
+        steps.extend(disk_damage::clear(
+            &plan.instance,
+            &[&[plan.disk.uuid][..], &plan.wiped].concat(),
+        ));
         steps
     }
+}
+
+/// The new system never inherits the secrets in the TPM, even where wiping is off.
+fn wiped_disks(op: &InstanceReinstall, cluster: &Cluster, instance: &Instance) -> Vec<DiskUuid> {
+    let is_wiped = |disk: &&Disk| {
+        op.wipe_all_disks
+            || disk.is_firmware()
+            || (disk.index == 0 && cluster.settings.prealloc_wipe_disks)
+    };
+    instance.disks.iter().filter(is_wiped).map(|disk| disk.uuid).collect()
 }
 
 fn runs_scripts(op: &InstanceReinstall, instance: &Instance) -> bool {
