@@ -228,6 +228,8 @@ pub struct BackupInfo {
     pub sent_bytes: u64,
     /// Whether the next prune removes it.
     pub is_expired: bool,
+    /// Whether a verification, a prune or a restore has found that it cannot be restored.
+    pub is_damaged: bool,
 }
 
 impl BackupInfo {
@@ -245,6 +247,7 @@ impl BackupInfo {
             read_bytes,
             sent_bytes,
             is_expired,
+            is_damaged: true,
         }
     }
 }

@@ -50,6 +50,12 @@ pub enum BackupError {
         .0.join("\n")
     )]
     Unsound(Vec<String>),
+    /// A prune has ended, but has kept expired backups. With its summary and the damage.
+    #[error(
+        "{}\nOlder backups of these instances were kept; make a new backup of each, or remove \
+         the damaged ones with `gantry backup forget`"
+    , .0.join("\n"))]
+    Spared(Vec<String>),
     /// The target of a restore cannot hold the backup.
     #[error("the backup has {needed} bytes, but the disk only {present}; grow it first")]
     TooSmall {
@@ -61,6 +67,11 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    pub(crate) fn is_full(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    }
+
     /// Whether the repository has lost data, as opposed to being out of reach.
     pub(crate) fn is_loss(&self) -> bool {
         /// What a disk says about a bad sector.

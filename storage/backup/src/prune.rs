@@ -1,6 +1,10 @@
 //! Removing backups, and then the blobs that no backup needs.
+//!
+//! *Invariant: if a backup that expires could be restored, so can the latest one of its instance.*
+//! To know that, it is enough to read the blobs of the latest one that the expiring ones lack.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use gantry_model::backups::{BackupId, Retention, Victims};
 use uuid::Uuid;
@@ -9,6 +13,7 @@ use crate::error::{BackupError, failed};
 use crate::repository::{Archive, BACKUPS, Entry, Header, Pruning, blob_name};
 use crate::seal::BlobId;
 use crate::store::{blob_directories, in_parallel};
+use crate::verify::Verify;
 use crate::{Progress, Work};
 
 /// How many objects a step removes.
@@ -19,11 +24,16 @@ const NAMED_MAX: usize = 10;
 
 /// A prune under way. No backup can be made meanwhile.
 pub struct Prune {
-    archive: Archive,
+    archive: Arc<Archive>,
     mark: Pruning,
     doomed: Vec<Entry>,
     /// Whether somebody has named them. Others only go if all that remain can be read.
     is_chosen: bool,
+    /// The series whose expired backups wait for a check of those that are kept.
+    unchecked: Vec<Series>,
+    checking: Option<(Verify, Vec<Entry>)>,
+    /// The damage for which expired backups are kept.
+    findings: Vec<String>,
     removed: Vec<BackupId>,
     /// The backups that remain, and whose blobs are not marked yet.
     unmarked: Vec<Entry>,
@@ -33,6 +43,13 @@ pub struct Prune {
     unswept: Vec<String>,
     unused: Vec<String>,
     n_freed: usize,
+}
+
+/// The backups of one instance, oldest first.
+#[derive(Default)]
+struct Series {
+    kept: Vec<Entry>,
+    expired: Vec<Entry>,
 }
 
 fn short(id: &BlobId) -> u64 {
@@ -91,32 +108,103 @@ impl Prune {
     pub fn new(archive: Archive, victims: &Victims, keep: Retention) -> Result<Self, BackupError> {
         // A repeated call finds its victims gone.
         let doomed = archive.doomed(victims, keep)?;
-        let (removed, unmarked, used, unused) = Default::default();
         let mut prune = Self {
-            mark: Pruning { is_active: true, token: Uuid::new_v4() },
-            unswept: blob_directories().collect(),
-            is_chosen: *victims != Victims::Expired,
-            n_kept: 0,
-            n_freed: 0,
-            archive,
+            mark: archive.begin_pruning()?,
+            archive: Arc::new(archive),
             doomed,
-            removed,
-            unmarked,
-            used,
-            unused,
+            is_chosen: *victims != Victims::Expired,
+            unchecked: Vec::new(),
+            checking: None,
+            findings: Vec::new(),
+            removed: Vec::new(),
+            unmarked: Vec::new(),
+            n_kept: 0,
+            used: HashSet::new(),
+            unswept: blob_directories().collect(),
+            unused: Vec::new(),
+            n_freed: 0,
         };
         // A backup that ends after this listing sees the mark, and removes itself.
-        let all = prune.archive.set_pruning(prune.mark).and_then(|()| prune.archive.entries(None));
+        let all = prune.archive.entries(None);
         prune.unmarked = all.inspect_err(|_| drop(prune.abandon()))?;
         prune.unmarked.retain(|entry| prune.doomed.binary_search(entry).is_err());
         prune.n_kept = prune.unmarked.len();
+        if !prune.is_chosen {
+            prune.hold_back_expired();
+        }
         Ok(prune)
     }
 
-    fn remove(&self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
+    fn hold_back_expired(&mut self) {
+        let mut all: BTreeMap<_, Series> = BTreeMap::new();
+        for entry in std::mem::take(&mut self.doomed) {
+            all.entry((entry.owner.clone(), entry.series)).or_default().expired.push(entry);
+        }
+        for entry in &self.unmarked {
+            if let Some(series) = all.get_mut(&(entry.owner.clone(), entry.series)) {
+                series.kept.push(entry.clone());
+            }
+        }
+        self.unchecked = all.into_values().collect();
+    }
+
+    /// What must be intact before backups of this series expire.
+    fn check_of(&self, series: &Series) -> Result<Verify, BackupError> {
+        let mut backups = Vec::new();
+        for entry in &series.kept {
+            if self.archive.is_damaged(entry)? {
+                backups.push(entry.clone());
+            }
+        }
+        // Known damage may be anywhere.
+        let shared =
+            if backups.is_empty() { self.shared_blobs(&series.expired)? } else { HashSet::new() };
+        backups.extend(series.kept.last().cloned());
+        backups.dedup();
+        Ok(Verify::of(Arc::clone(&self.archive), backups, shared))
+    }
+
+    /// The blobs that each of these backups needs, as far as they are readable.
+    fn shared_blobs(&self, backups: &[Entry]) -> Result<HashSet<BlobId>, BackupError> {
+        let mut shared: Option<HashSet<BlobId>> = None;
+        for entry in backups {
+            match (self.archive.blobs_of(entry), &mut shared) {
+                (Ok(blobs), Some(shared)) => shared.retain(|id| blobs.contains(id)),
+                (Ok(blobs), None) => shared = Some(blobs),
+                (Err(error), _) if error.is_loss() => {}
+                (Err(error), _) => return Err(error),
+            }
+        }
+        Ok(shared.unwrap_or_default())
+    }
+
+    fn continue_check(
+        &mut self,
+        mut check: Verify,
+        expired: Vec<Entry>,
+    ) -> Result<(), BackupError> {
+        match check.step() {
+            Ok(Progress::Part(_)) => self.checking = Some((check, expired)),
+            Ok(Progress::Done(_)) => self.doomed.extend(expired),
+            Err(BackupError::Unsound(lines)) => {
+                self.findings.extend(lines.into_iter().skip(1));
+                self.findings.truncate(NAMED_MAX);
+                self.n_kept += expired.len();
+                self.unmarked.extend(expired);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, names: impl Iterator<Item = String> + Send) -> Result<(), BackupError> {
         // Another prune has taken over, and may have let backups begin again.
         if self.archive.pruning()? != self.mark {
             return Err(BackupError::Pruning);
+        }
+        if self.mark == Pruning::UNWRITTEN {
+            // There may be space by now for a marker that tells this prune from others.
+            self.mark = self.archive.begin_pruning()?;
         }
         let store = &self.archive.store;
         let remove = |name: String| store.remove(&name).map_err(failed("remove", &name));
@@ -153,9 +241,14 @@ impl Prune {
 
 impl Work for Prune {
     fn step(&mut self) -> Result<Progress, BackupError> {
-        if !self.doomed.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
+        if let Some((check, expired)) = self.checking.take() {
+            self.continue_check(check, expired)?;
+        } else if let Some(series) = self.unchecked.pop() {
+            self.checking = Some((self.check_of(&series)?, series.expired));
+        } else if !self.doomed.is_empty() && (self.is_chosen || self.unmarked.is_empty()) {
             let next = self.doomed.split_off(self.doomed.len().saturating_sub(STEP_OBJECTS));
             self.remove(next.iter().map(Entry::name))?;
+            self.remove(next.iter().map(Entry::own_damage))?;
             self.removed.extend(next.iter().map(|entry| entry.id));
         } else if let Some(entry) = self.unmarked.pop() {
             match self.mark_blobs(&entry) {
@@ -179,7 +272,13 @@ impl Work for Prune {
             self.find_unused(&directory)?;
         } else {
             self.archive.store.clean().map_err(failed("remove", "temporary files"))?;
-            return self.abandon().map(|()| Progress::Done(self.summary()));
+            self.abandon()?;
+            if self.findings.is_empty() {
+                return Ok(Progress::Done(self.summary()));
+            }
+            return Err(BackupError::Spared(
+                [vec![self.summary()], self.findings.clone()].concat(),
+            ));
         }
         let all = self.n_kept + 256;
         Ok(Progress::of((all - self.unmarked.len() - self.unswept.len()) as u64, all as u64))
@@ -189,6 +288,6 @@ impl Work for Prune {
         if self.archive.pruning()? != self.mark {
             return Ok(());
         }
-        self.archive.set_pruning(Pruning { is_active: false, ..self.mark })
+        self.archive.set_pruning(Pruning { is_active: false, token: Uuid::new_v4() })
     }
 }

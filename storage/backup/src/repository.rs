@@ -1,6 +1,6 @@
 //! An open repository: its headers, maps and blobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use gantry_model::backups::{
     ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, Place, Repository, SECRET_KEY,
@@ -54,6 +54,10 @@ pub(crate) struct Pruning {
     pub(crate) token: Uuid,
 }
 
+impl Pruning {
+    pub(crate) const UNWRITTEN: Self = Self { is_active: true, token: Uuid::nil() };
+}
+
 /// The name of a header.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry {
@@ -66,6 +70,11 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn name(&self) -> String {
         format!("{BACKUPS}/{}-{}-{:x}", self.owner, self.id, self.series)
+    }
+
+    /// The object that says that this backup was found damaged.
+    pub(crate) fn own_damage(&self) -> String {
+        format!("{BACKUPS}/{}-{}-damaged", self.owner, self.id)
     }
 
     /// The object that says that a backup of this name was found damaged.
@@ -137,7 +146,8 @@ impl Archive {
         if !archive.store.create().map_err(failed("create", &place))? {
             return Err(BackupError::NotEmpty(place));
         }
-        archive.write(FIRST, &Uuid::new_v4()).map(|()| true)
+        archive.write(FIRST, &Uuid::new_v4())?;
+        archive.set_pruning(Pruning::default()).map(|()| true)
     }
 
     /// Tells it from other repositories, whatever their names are.
@@ -184,13 +194,46 @@ impl Archive {
         DiskMap::decode(&parts.concat(), disk.bytes).ok_or_else(damaged)
     }
 
-    /// A damaged marker counts as active, and is replaced by the next prune.
+    /// A marker that is missing or damaged counts as active, and is replaced by the next prune.
     pub(crate) fn pruning(&self) -> Done<Pruning> {
         match self.read(PRUNING) {
-            Err(BackupError::Missing(_)) => Ok(Pruning::default()),
-            Err(BackupError::Damaged(_)) => Ok(Pruning { is_active: true, token: Uuid::nil() }),
+            Err(BackupError::Missing(_) | BackupError::Damaged(_)) => Ok(Pruning::UNWRITTEN),
             other => other,
         }
+    }
+
+    /// Marks the repository as being pruned, even if it has no space left. Returns the marker.
+    pub(crate) fn begin_pruning(&self) -> Done<Pruning> {
+        let own = Pruning { is_active: true, token: Uuid::new_v4() };
+        match self.set_pruning(own) {
+            Err(error) if error.is_full() => {
+                self.store
+                    .remove(PRUNING)
+                    .and_then(|()| self.store.flush(""))
+                    .map_err(failed("remove", PRUNING))?;
+                Ok(Pruning::UNWRITTEN)
+            }
+            written => written.map(|()| own),
+        }
+    }
+
+    /// For the catalog, the next prune and the next backup.
+    pub(crate) fn record_damage(&self, entry: &Entry) -> Done {
+        self.write(&entry.own_damage(), &())?;
+        self.write(&entry.damage(), &())
+    }
+
+    pub(crate) fn is_damaged(&self, entry: &Entry) -> Done<bool> {
+        self.store.has(&entry.own_damage()).map_err(failed("look for", "damage"))
+    }
+
+    /// The blobs with the data of a backup.
+    pub(crate) fn blobs_of(&self, entry: &Entry) -> Done<HashSet<BlobId>> {
+        let mut blobs = HashSet::new();
+        for disk in self.read::<Header>(&entry.name())?.disks {
+            blobs.extend(self.map(&disk)?.blobs);
+        }
+        Ok(blobs)
     }
 
     pub(crate) fn set_pruning(&self, pruning: Pruning) -> Done {
@@ -290,6 +333,7 @@ impl Archive {
             match self.read::<Header>(&entry.name()) {
                 Ok(header) => {
                     (info.instance, info.capture) = (Some(header.instance), Some(header.capture));
+                    info.is_damaged = self.is_damaged(entry)?;
                     info.disk_bytes = header.disks.iter().map(|disk| disk.bytes).sum();
                     (info.read_bytes, info.sent_bytes) = (header.read_bytes, header.sent_bytes);
                     Ok(info)

@@ -9,7 +9,7 @@ use gantry_model::names::InstanceName;
 
 use crate::error::{BackupError, failed};
 use crate::map::DiskMap;
-use crate::repository::{Archive, blob_name};
+use crate::repository::{Archive, Entry, blob_name};
 use crate::source::Source;
 use crate::store::in_parallel;
 use crate::{Progress, Work, in_mib};
@@ -23,6 +23,7 @@ const STEP_ZERO_BYTES: u64 = 256 << 20;
 /// A restore under way.
 pub struct Restore {
     archive: Archive,
+    entry: Option<Entry>,
     target: File,
     /// Its extents are sorted by blob.
     map: DiskMap,
@@ -54,7 +55,8 @@ impl Restore {
         let gaps = ends.zip(starts).map(|(end, start)| end..start);
         let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
         map.extents.sort_by_key(|extent| extent.blob);
-        Ok(Self { archive, target, map, n_done: 0, zeros })
+        let entry = archive.chosen(Some(instance), Some(id))?.pop();
+        Ok(Self { archive, entry, target, map, n_done: 0, zeros })
     }
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
@@ -62,7 +64,14 @@ impl Restore {
         let fetched = in_parallel(self.archive.store.n_workers(), next.take(STEP_BLOBS), |same| {
             let id = &self.map.blobs[same[0].blob as usize];
             self.archive.blob(id).map(|content| (id, content, same))
-        })?;
+        });
+        if let (Err(error), Some(entry)) = (&fetched, &self.entry)
+            && error.is_loss()
+        {
+            // The repository may be read-only, and the loss is the error that matters.
+            let _recorded = self.archive.record_damage(entry);
+        }
+        let fetched = fetched?;
         // On this thread, which stops writing when its job has given up.
         let writer = BulkWriter::new(&self.target);
         for (id, content, extents) in fetched {

@@ -336,3 +336,47 @@ fn a_listing_has_more_than_one_page() {
     crate::store::in_parallel(8, 0..1_001, put).expect("written");
     assert_eq!(store.list("backups", "").expect("listed").len(), 1_001);
 }
+
+/// Backup 1 is good, and backup 2 has a blob of its own that `harm` has got.
+fn with_bad_latest(harm: fn(&Archive, &str) -> io::Result<()>) -> Bench {
+    let bench = Bench::new();
+    bench.back_up(1, &[noise(1, MIB), noise(2, MIB)].concat());
+    bench.back_up(2, &[noise(1, MIB), noise(3, MIB)].concat());
+    let archive = bench.open();
+    harm(&archive, &repository::blob_name(&archive.keys.id_of(&noise(3, MIB)))).expect("changed");
+    bench
+}
+
+fn damaged_in_catalog(bench: &Bench) -> Vec<bool> {
+    bench.open().catalog(Some(&web1())).expect("listed").iter().map(|row| row.is_damaged).collect()
+}
+
+#[test]
+fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
+    let removed = with_bad_latest(|archive, name| archive.store.remove(name));
+    let changed = with_bad_latest(|archive, name| archive.store.put(name, b"damage"));
+    for bench in [removed, changed] {
+        assert!(matches!(bench.keep_last(), Err(BackupError::Spared(_))));
+        bench.restore(1, 2 * MIB).expect("it was kept");
+        assert_eq!(damaged_in_catalog(&bench), [false, true]);
+    }
+}
+
+#[test]
+fn the_next_good_backup_lets_the_others_expire() {
+    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
+    bench.keep_last().expect_err("the latest is damaged");
+    bench.back_up(3, &[noise(1, MIB), noise(3, MIB)].concat());
+    bench.keep_last().expect("the latest is good");
+    assert_eq!(bench.ids(), [3]);
+}
+
+#[test]
+fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
+    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
+    bench.restore(2, 2 * MIB).expect_err("a blob is missing");
+    assert_eq!(damaged_in_catalog(&bench), [false, true]);
+    bench.back_up(3, &noise(3, MIB));
+    bench.verify().expect("the blob is back");
+    assert_eq!(damaged_in_catalog(&bench), [false; 3]);
+}

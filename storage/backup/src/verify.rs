@@ -1,12 +1,12 @@
-//! Reading everything that backups need, each blob once. Of damage it leaves a note for the next
-//! backup.
+//! Reading everything that backups need, each blob once. Damage is recorded in the repository.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use gantry_model::backups::BackupId;
 use gantry_model::names::InstanceName;
 
-use crate::error::BackupError;
+use crate::error::{BackupError, failed};
 use crate::repository::{Archive, Entry, Header};
 use crate::seal::BlobId;
 use crate::store::in_parallel;
@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 20;
 
 /// A verification under way.
 pub struct Verify {
-    archive: Archive,
+    archive: Arc<Archive>,
     waiting: Vec<Entry>,
     n_backups: usize,
     /// Only these are read, unless there are none.
@@ -46,19 +46,22 @@ impl Verify {
         disks: Vec<String>,
     ) -> Result<Self, BackupError> {
         let waiting = archive.chosen(instance, id)?;
-        let (current, checked, findings, entry) = Default::default();
-        let n_backups = waiting.len();
-        Ok(Self {
+        Ok(Self { disks, ..Self::of(Arc::new(archive), waiting, HashSet::new()) })
+    }
+
+    /// The blobs in `skipped` count as intact.
+    pub(crate) fn of(archive: Arc<Archive>, backups: Vec<Entry>, skipped: HashSet<BlobId>) -> Self {
+        Self {
             archive,
-            waiting,
-            n_backups,
-            disks,
-            entry,
-            current,
-            checked,
+            n_backups: backups.len(),
+            waiting: backups,
+            disks: Vec::new(),
+            entry: None,
+            current: Default::default(),
+            checked: skipped.into_iter().map(|id| (id, None)).collect(),
             read_bytes: 0,
-            findings,
-        })
+            findings: Vec::new(),
+        }
     }
 
     fn begin(&mut self, entry: &Entry) -> Result<(), BackupError> {
@@ -118,11 +121,19 @@ impl Work for Verify {
             return self.verdict();
         };
         if let Some(damage) = damage {
-            let noted = self.entry.iter().try_for_each(|it| self.archive.write(&it.damage(), &()));
+            let noted = self.entry.iter().try_for_each(|it| self.archive.record_damage(it));
             let note =
                 noted.err().map(|_| "; it could not be noted, so use --full for the next backup");
             self.findings.push(format!("{}: {damage}{}", self.current.0, note.unwrap_or_default()));
             self.current.2.clear();
+        } else if let Some(entry) = &self.entry
+            && self.current.2.is_empty()
+            && self.disks.is_empty()
+            && self.archive.is_damaged(entry)?
+        {
+            // A later backup has written the blobs again.
+            let name = entry.own_damage();
+            self.archive.store.remove(&name).map_err(failed("remove", &name))?;
         }
         let (each, all) = (self.current.1.max(1) as u64, self.n_backups as u64);
         let left = self.waiting.len() as u64 * each + self.current.2.len() as u64;

@@ -55,6 +55,7 @@ const COLUMNS: &[Column<BackupInfo>] = &[
     column!("read", "Read", Unit, |it| size(it.read_bytes)),
     column!("sent", "Sent", Unit, |it| size(it.sent_bytes)),
     column!("expired", "Expired", Bool, |it| Cell::Value(json!(it.is_expired))),
+    column!("damaged", "Damaged", Bool, |row| Cell::Value(json!(row.is_damaged))),
     column!("count", "Backups", Number, |it| Cell::Value(json!(it.n_backups))),
 ];
 
@@ -66,7 +67,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let rows = run_query(ctx, request).await?;
     let rows: Result<Vec<_>, _> = rows.iter().map(BackupInfo::deserialize).collect();
     let rows = rows.map_err(|why| CommandError::argument(format!("unreadable catalog: {why}")))?;
-    let usual = ["instance", "id", "time", "guest", "size", "read", "sent", last];
+    let usual = ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last];
     show_usual_rows_in(ctx, COLUMNS, &usual, &rows, &args.list, args.units)?;
     if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }
 }

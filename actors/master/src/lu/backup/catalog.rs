@@ -40,7 +40,14 @@ impl LogicalUnit for BackupCatalog {
             repository.keep.kept(rows.iter().filter(|it| it.series == *series).map(|it| it.id))
         };
         let kept: BTreeSet<_> = series.iter().flat_map(kept_of).collect();
-        rows.iter_mut().for_each(|row| row.is_expired = !kept.contains(&row.id));
+        let spared: BTreeSet<_> = rows
+            .iter()
+            .filter(|row| row.is_damaged && kept.contains(&row.id))
+            .map(|row| row.series)
+            .collect();
+        for row in &mut rows {
+            row.is_expired = !kept.contains(&row.id) && !spared.contains(&row.series);
+        }
         if rows.is_empty() {
             return Err(none_of(name));
         }
