@@ -18,6 +18,7 @@ pub mod lu;
 mod merging;
 mod reign;
 mod requests;
+mod secrets;
 pub mod witness;
 
 pub use context::{CertificateSigner, MasterConfig, SignError};

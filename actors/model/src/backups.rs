@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{InstanceName, RepositoryName};
 use crate::objects::Capture;
-use crate::params::PrivateParams;
+use crate::params::{PrivateParams, SecretParams};
+use crate::trust::SecretName;
 use crate::units::{MiB, Timestamp};
 
 /// Most repositories of a cluster. Each costs a guest up to two dirty bitmaps for each disk.
@@ -22,6 +23,8 @@ pub const DISK_SIZE_MAX: MiB = MiB(16 << 20);
 
 /// Among the secrets of a repository: what encrypts it, as 64 hexadecimal digits.
 pub const KEY: &str = "key";
+/// What nodes get instead of [`KEY`].
+pub const NODE_KEY: &str = "node_key";
 /// The id of its S3 key.
 pub const ACCESS_KEY: &str = "access_key";
 /// Its S3 key.
@@ -63,8 +66,10 @@ pub struct Repository {
     pub place: String,
     /// Only S3 has one.
     pub region: String,
-    /// [`KEY`], and for S3 [`ACCESS_KEY`] and [`SECRET_KEY`].
-    pub secrets: PrivateParams,
+    /// Has [`KEY`]. It is sealed in the log, and a node gets [`NODE_KEY`] with each call.
+    pub key: SecretParams,
+    /// Has [`ACCESS_KEY`] and [`SECRET_KEY`] for S3. It is sealed too.
+    pub credentials: SecretParams,
     pub keep: Retention,
     /// When rounds of backups begin, in minutes after midnight UTC.
     pub schedule: BTreeSet<u16>,
@@ -78,8 +83,32 @@ impl Repository {
     /// Without a schedule; it keeps all backups.
     #[must_use]
     pub fn new(name: RepositoryName, place: String, secrets: PrivateParams) -> Self {
-        let (keep, schedule, tag, done_until) = Default::default();
-        Self { name, place, region: "us-east-1".into(), secrets, keep, schedule, tag, done_until }
+        Self {
+            name,
+            place,
+            region: "us-east-1".into(),
+            key: secrets.clone().into(),
+            credentials: secrets.into(),
+            keep: Retention::default(),
+            schedule: BTreeSet::new(),
+            tag: None,
+            done_until: Timestamp::default(),
+        }
+    }
+
+    /// The names under which its secrets are sealed.
+    pub fn sealed(&self) -> impl Iterator<Item = &SecretName> {
+        self.key.secret().into_iter().chain(self.credentials.secret())
+    }
+
+    /// Without the values of its secrets, for views and journals.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        Self {
+            key: self.key.redacted().into(),
+            credentials: self.credentials.redacted().into(),
+            ..self.clone()
+        }
     }
 
     /// The time of the latest round, unless that is over. Earlier ones are not made up for.

@@ -154,9 +154,7 @@ impl ConfigDelta {
         match self {
             Self::Trust(change) => Self::Trust(Box::new(change.redacted())),
             Self::Repository(RepositoryChange::Set(repository)) => {
-                let mut shown = repository.clone();
-                shown.secrets = shown.secrets.redacted();
-                Self::Repository(RepositoryChange::Set(shown))
+                Self::Repository(RepositoryChange::Set(Box::new(repository.redacted())))
             }
             Self::OsPrivate { os, parameters } => {
                 Self::OsPrivate { os: os.clone(), parameters: parameters.redacted() }

@@ -37,6 +37,7 @@ pub mod plan;
 pub mod query;
 pub mod replicas;
 pub mod report;
+pub mod repository_key;
 pub mod sabotage;
 pub mod search_paths;
 pub mod steps;

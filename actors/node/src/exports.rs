@@ -97,7 +97,13 @@ impl Exports {
         };
         let (path, dump_bytes) = (dir.display().to_string(), config.dumps().filter_map(length));
         let dump_bytes = dump_bytes.collect();
-        Ok(Some(FoundExport { path, stamp: stamp_of(&about), dump_bytes, config }))
+        Ok(Some(FoundExport {
+            path,
+            stamp: stamp_of(&about),
+            dump_bytes,
+            config,
+            is_signed: false,
+        }))
     }
 
     /// The stamp is compared afterwards, so that all dumps of an import belong to one export.

@@ -1,12 +1,6 @@
 //! Repositories of deduplicated, encrypted backups of disks.
 //!
-//! ```text
-//! repository          its id; proves the key
-//! pruning             changes whenever blobs are deleted
-//! backups/HASH-ID-S   the header of a backup; HASH and S stand for its instance's name and id
-//! backups/HASH-damage left by a verification: the next backup of this name relies on nothing
-//! blobs/AB/AB…        at most 1 MiB of a disk or of a map, named by a keyed hash of the content
-//! ```
+//! `docs/repository-format.md` specifies the objects.
 //!
 //! A header names the map of each disk, and the map says which blob holds which bytes. So a backup
 //! never depends on another one. *Invariant: a header is written after all its blobs are durable,

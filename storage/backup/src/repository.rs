@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, HashSet};
 
 use gantry_model::backups::{
-    ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, Place, Repository, SECRET_KEY,
+    ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, NODE_KEY, Place, Repository,
+    SECRET_KEY,
 };
 use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Capture;
+use gantry_model::params::SecretParams;
+use gantry_model::repository_key::RepositoryKey;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,7 +26,11 @@ use crate::store::{Buffers, Store, in_parallel};
 
 type Done<T = ()> = Result<T, BackupError>;
 
+/// The version of `docs/repository-format.md`.
+const FORMAT: u32 = 1;
+
 const FIRST: &str = "repository";
+const FIRST_COPY: &str = "repository-copy";
 const PRUNING: &str = "pruning";
 pub(crate) const BACKUPS: &str = "backups";
 
@@ -87,6 +94,25 @@ pub(crate) fn blob_name(id: &BlobId) -> String {
     format!("blobs/{:02x}/{}", id[0], blake3::Hash::from(*id).to_hex())
 }
 
+/// The content of the object [`FIRST`].
+#[derive(Serialize, Deserialize)]
+struct Keyring {
+    format: u32,
+    id: Uuid,
+    keys: Keys,
+}
+
+/// A node has the node key, and `gantry backup extract` the operator's.
+fn outer_keys(key: &SecretParams) -> Done<Keys> {
+    if let Some(node_key) = key.reveal(NODE_KEY) {
+        return Ok(Keys::of_node_key(node_key));
+    }
+    let key = key.reveal(KEY).unwrap_or_default().parse::<RepositoryKey>();
+    Ok(Keys::of_node_key(
+        &key.map_err(|error| BackupError::Settings(error.to_string()))?.node_key(),
+    ))
+}
+
 /// A repository whose key has been checked.
 pub struct Archive {
     pub(crate) store: Box<dyn Store>,
@@ -99,7 +125,7 @@ impl Archive {
     fn unchecked(repository: &Repository) -> Done<Self> {
         let secret = |name| {
             let missing = || BackupError::Settings(format!("the repository has no {name}"));
-            repository.secrets.reveal(name).ok_or_else(missing)
+            repository.credentials.reveal(name).ok_or_else(missing)
         };
         let store: Box<dyn Store> = match Place::parse(&repository.place) {
             Ok(Place::Directory(path)) => Box::new(Directory(path.into())),
@@ -112,7 +138,7 @@ impl Archive {
         };
         Ok(Self {
             store,
-            keys: Keys::new(secret(KEY)?),
+            keys: outer_keys(&repository.key)?,
             id: Uuid::nil(),
             sealing: Buffers::default(),
         })
@@ -124,8 +150,14 @@ impl Archive {
     /// When it is out of reach or does not exist, or has another key.
     pub fn open(repository: &Repository) -> Done<Self> {
         let (archive, place) = (Self::unchecked(repository)?, repository.place.clone());
-        match archive.read(FIRST) {
-            Ok(id) => Ok(Self { id, ..archive }),
+        let keyring = archive.read(FIRST).or_else(|error| {
+            if error.is_loss() { archive.read(FIRST_COPY).or(Err(error)) } else { Err(error) }
+        });
+        match keyring {
+            Ok(Keyring { format: FORMAT, id, keys }) => Ok(Self { id, keys, ..archive }),
+            Ok(Keyring { format, .. }) => Err(BackupError::Settings(format!(
+                "the repository has format {format}, which needs a newer Gantry"
+            ))),
             Err(BackupError::Missing(_)) => Err(BackupError::NoRepository(place)),
             Err(BackupError::Damaged(_)) => Err(BackupError::WrongKey(place)),
             Err(BackupError::Io { source, .. }) => Err(failed("open", &place)(source)),
@@ -146,8 +178,32 @@ impl Archive {
         if !archive.store.create().map_err(failed("create", &place))? {
             return Err(BackupError::NotEmpty(place));
         }
-        archive.write(FIRST, &Uuid::new_v4())?;
-        archive.set_pruning(Pruning::default()).map(|()| true)
+        let keys = Keys::generate().map_err(failed("create", &place))?;
+        archive.write_keyring(&Keyring { format: FORMAT, id: Uuid::new_v4(), keys })?;
+        Self::open(repository)?.set_pruning(Pruning::default()).map(|()| true)
+    }
+
+    /// Makes `new` the only key that opens the repository. It can be repeated.
+    ///
+    /// # Errors
+    /// Those of [`Archive::open`], if neither key opens it.
+    pub fn change_key(repository: &Repository, new: &SecretParams) -> Done {
+        let changed = Repository { key: new.clone(), ..repository.clone() };
+        let Self { id, keys, .. } = match Self::open(&changed) {
+            Err(BackupError::WrongKey(_)) => {
+                let mut archive = Self::open(repository)?;
+                archive.keys.rotate().map_err(failed("change", "the key"))?;
+                archive
+            }
+            opened => opened?,
+        };
+        Self::unchecked(&changed)?.write_keyring(&Keyring { format: FORMAT, id, keys })
+    }
+
+    /// Twice, because no backup can be read without it.
+    fn write_keyring(&self, keyring: &Keyring) -> Done {
+        self.write(FIRST, keyring)?;
+        self.write(FIRST_COPY, keyring)
     }
 
     /// Tells it from other repositories, whatever their names are.
@@ -312,7 +368,7 @@ impl Archive {
             config.set("instance", key, size.0);
             dump_bytes.insert(disk.uuid.to_string(), size.bytes());
         }
-        Ok(FoundExport { path: id.to_string(), stamp: id.0, dump_bytes, config })
+        Ok(FoundExport { path: id.to_string(), stamp: id.0, dump_bytes, config, is_signed: false })
     }
 
     /// All backups of an instance, or the latest of each instance.

@@ -1,17 +1,17 @@
 //! How objects are named, compressed and encrypted.
 //!
-//! An object is a version byte, 24 random bytes, and the AES-256-GCM of a codec byte and the data,
-//! with its tag. Its key is derived from the random bytes, so no key is used twice; its name is
-//! authenticated, so objects cannot be exchanged.
+//! An object is the number of a key, 24 random bytes, and the AES-256-GCM of a codec byte and the
+//! data, with its tag. Its key is derived from the random bytes, so no key is used twice; its name
+//! is authenticated, so objects cannot be exchanged.
 
 use std::io;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
+use serde::{Deserialize, Serialize};
 
 use crate::store::OBJECT_BYTES_MAX;
 
-const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 25;
 const TAG_BYTES: usize = 16;
 const PLAIN: u8 = 0;
@@ -21,21 +21,41 @@ const LZ4: u8 = 1;
 /// The keyed hash of a blob's content.
 pub(crate) type BlobId = [u8; 32];
 
+/// The keys of a repository's content. They are stored in it, encrypted with the node key.
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Keys {
     blobs: [u8; 32],
     instances: [u8; 32],
-    objects: [u8; 32],
+    /// New objects are encrypted with the last one.
+    objects: Vec<[u8; 32]>,
+}
+
+fn random_key() -> io::Result<[u8; 32]> {
+    let mut key = [0; 32];
+    SystemRandom::new()
+        .fill(&mut key)
+        .map_err(|_| io::Error::other("there are no random numbers"))?;
+    Ok(key)
 }
 
 impl Keys {
-    /// `key` must be random: nothing slows down guessing.
-    pub(crate) fn new(key: &str) -> Self {
-        let derive = |context| blake3::derive_key(context, key.to_ascii_lowercase().as_bytes());
-        Self {
-            blobs: derive("gantry backup 1: names of blobs"),
-            instances: derive("gantry backup 1: names of instances"),
-            objects: derive("gantry backup 1: encryption"),
+    pub(crate) fn generate() -> io::Result<Self> {
+        Ok(Self { blobs: random_key()?, instances: random_key()?, objects: vec![random_key()?] })
+    }
+
+    /// Only for the object that contains the others.
+    pub(crate) fn of_node_key(node_key: &str) -> Self {
+        let key = blake3::derive_key("gantry backup 1: keyring", node_key.as_bytes());
+        Self { blobs: [0; 32], instances: [0; 32], objects: vec![key] }
+    }
+
+    /// Whoever has only the present keys cannot read what is written from now on.
+    pub(crate) fn rotate(&mut self) -> io::Result<()> {
+        if self.objects.len() > u8::MAX.into() {
+            return Err(io::Error::other("it has been changed 255 times; use a new repository"));
         }
+        self.objects.push(random_key()?);
+        Ok(())
     }
 
     pub(crate) fn id_of(&self, content: &[u8]) -> BlobId {
@@ -47,7 +67,8 @@ impl Keys {
     }
 
     fn cipher(&self, head: &[u8]) -> Option<(LessSafeKey, Nonce)> {
-        let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(&self.objects, head).as_bytes());
+        let numbered = self.objects.get(usize::from(head[0]))?;
+        let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(numbered, head).as_bytes());
         Some((LessSafeKey::new(key.ok()?), Nonce::assume_unique_for_key([0; 12])))
     }
 
@@ -62,7 +83,7 @@ impl Keys {
         let room = lz4_flex::block::get_maximum_output_size(content.len());
         buffer.resize(buffer.len().max(HEAD_BYTES + 5 + room + TAG_BYTES), 0);
         let (head, rest) = buffer.split_at_mut(HEAD_BYTES);
-        head[0] = VERSION;
+        head[0] = self.objects.len().saturating_sub(1) as u8;
         SystemRandom::new().fill(&mut head[1..]).map_err(|_| unable())?;
         let packed = lz4_flex::block::compress_into(content, &mut rest[5..]);
         let length = if let Some(n_bytes) = packed.ok().filter(|it| it + 4 < content.len()) {

@@ -10,6 +10,7 @@ use gantry_model::backups::{
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Capture;
+use gantry_model::params::{PrivateParams, SecretParams};
 use uuid::Uuid;
 
 use super::*;
@@ -64,7 +65,8 @@ impl Bench {
             [place, access, secret] => (format!("{place}/{}", Uuid::new_v4()), [access, secret]),
             _ => (dir.path().display().to_string(), ["", ""]),
         };
-        let secrets = [(KEY, "5e"), (ACCESS_KEY, keys[0]), (SECRET_KEY, keys[1])];
+        let key = "5e".repeat(32);
+        let secrets = [(KEY, &*key), (ACCESS_KEY, keys[0]), (SECRET_KEY, keys[1])];
         let secrets =
             secrets.map(|(name, value)| (name.into(), value.into())).into_iter().collect();
         let repository = Repository::new("main".parse().expect("a name"), place, secrets);
@@ -210,8 +212,8 @@ fn nothing_can_be_read_without_the_key() {
         let text = name + &String::from_utf8_lossy(&object);
         assert!(!text.contains("sesame") && !text.contains("web1"));
     }
-    let secrets = bench.0.secrets.with(&[(KEY.into(), "other".into())].into_iter().collect());
-    let other = Repository { secrets, ..bench.0.clone() };
+    let key = other_key();
+    let other = Repository { key, ..bench.0.clone() };
     assert!(matches!(Archive::create(&other), Err(BackupError::WrongKey(_))));
 }
 
@@ -324,7 +326,10 @@ fn padding_is_not_backed_up() {
 fn a_place_with_other_content_does_not_become_a_repository() {
     let bench = Bench::new();
     bench.back_up(1, b"content");
-    bench.open().store.remove("repository").expect("removed");
+    let store = bench.open().store;
+    for keyring in ["repository", "repository-copy"] {
+        store.remove(keyring).expect("removed");
+    }
     assert!(matches!(Archive::create(&bench.0), Err(BackupError::NotEmpty(_))));
 }
 
@@ -379,4 +384,34 @@ fn damage_that_a_restore_finds_is_shown_until_it_is_repaired() {
     bench.back_up(3, &noise(3, MIB));
     bench.verify().expect("the blob is back");
     assert_eq!(damaged_in_catalog(&bench), [false; 3]);
+}
+
+fn other_key() -> SecretParams {
+    PrivateParams::from_iter([(KEY.into(), "6f".repeat(32))]).into()
+}
+
+#[test]
+fn a_new_key_opens_all_backups_and_the_old_one_none_of_the_new() {
+    let mut bench = Bench::new();
+    bench.back_up(1, &noise(1, MIB));
+    let with_old_keys = bench.open();
+    for _repetition in 0..2 {
+        Archive::change_key(&bench.0, &other_key()).expect("changed");
+    }
+    assert!(matches!(Archive::open(&bench.0), Err(BackupError::WrongKey(_))));
+
+    bench.0.key = other_key();
+    bench.back_up(2, &noise(2, MIB));
+    for id in [1, 2] {
+        assert!(bench.restore(id, MIB).expect("restored") == noise(id, MIB));
+    }
+    with_old_keys.blob(&with_old_keys.keys.id_of(&noise(2, MIB))).expect_err("it has another key");
+}
+
+#[test]
+fn a_damaged_keyring_is_read_from_its_copy() {
+    let bench = Bench::new();
+    bench.back_up(1, &noise(1, MIB));
+    bench.open().store.put("repository", b"damage").expect("written");
+    bench.restore(1, MIB).expect("restored");
 }

@@ -264,6 +264,13 @@ impl ClusterState {
     /// locks.
     pub(super) fn finish_job(&mut self, id: JobId, at: Timestamp) {
         let secrets = &mut self.secrets;
+        // A repository keeps the secret of the job that has set it.
+        let is_kept = |name: &SecretName| {
+            self.repositories
+                .values()
+                .flat_map(|repository| repository.sealed())
+                .any(|kept| kept == name)
+        };
         if let Some(job) = self.jobs.get_mut(&id) {
             let job = Arc::make_mut(job);
             job.end = Some(at);
@@ -271,7 +278,10 @@ impl ClusterState {
                 op.plan = None;
                 op.input.op.redact();
                 if let Some(params) = op.input.op.secret_mut() {
-                    params.secret().and_then(|name| secrets.remove(name));
+                    params
+                        .secret()
+                        .filter(|name| !is_kept(name))
+                        .and_then(|name| secrets.remove(name));
                     *params = params.redacted().into();
                 }
                 op.steps = Vec::new();

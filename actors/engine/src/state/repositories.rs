@@ -26,6 +26,15 @@ const SCHEDULE: &str = "gantry:backup-schedule";
 const RUNNING_MAX: usize = 4;
 
 impl ClusterState {
+    fn erase_unused_secrets(&mut self, old: Option<&Repository>) {
+        for name in old.iter().flat_map(|old| old.sealed()) {
+            if !self.repositories.values().flat_map(|other| other.sealed()).any(|kept| kept == name)
+            {
+                self.secrets.remove(name);
+            }
+        }
+    }
+
     pub(super) fn change_repositories(&mut self, change: &RepositoryChange) -> Result<(), Fault> {
         match change {
             RepositoryChange::Set(new) => {
@@ -33,9 +42,13 @@ impl ClusterState {
                     let text = format!("the cluster has {REPOSITORIES_MAX} repositories already");
                     return Err(Fault::new(FaultCode::WrongState, text));
                 }
-                self.repositories.insert(new.name.clone(), Arc::new((**new).clone()));
+                let old = self.repositories.insert(new.name.clone(), Arc::new((**new).clone()));
+                self.erase_unused_secrets(old.as_deref());
             }
-            RepositoryChange::Remove(name) => drop(self.repositories.remove(name)),
+            RepositoryChange::Remove(name) => {
+                let old = self.repositories.remove(name);
+                self.erase_unused_secrets(old.as_deref());
+            }
             RepositoryChange::RoundEnded(name, at) => {
                 if let Some(repository) = self.repositories.get_mut(name).map(Arc::make_mut) {
                     repository.done_until = repository.done_until.max(*at);

@@ -1,6 +1,7 @@
 //! Both sides of a merge of clusters (row C258). `crate::merging` decides what is added.
 
-use gantry_engine::state::Command;
+use gantry_engine::state::{ClusterState, Command};
+use gantry_model::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeReport, QueryHoldings};
@@ -8,16 +9,20 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 use crate::context::MasterContext;
-use crate::merging;
+use crate::{merging, secrets};
 
 impl Handler<QueryHoldings> for ClusterActor {
     fn handle(
         &mut self,
         _message: QueryHoldings,
         reply: Reply<Result<Box<Holdings>, Fault>>,
-        _ctx: &mut Context<Self>,
+        ctx: &mut Context<Self>,
     ) {
-        reply.send(merging::holdings(&self.context.state()).map(Box::new));
+        let context = self.context.clone();
+        let holdings = async move {
+            merging::holdings(&with_open_repositories(&context).await?).map(Box::new)
+        };
+        ctx.spawn_then(holdings, |_, holdings, _| reply.send(holdings));
     }
 }
 
@@ -51,11 +56,20 @@ impl Handler<Merge> for ClusterActor {
         let (context, until) = (self.context.clone(), ctx.delivery().deadline);
         let merging = async move {
             let turn = place.plan().await;
-            let (state, now, is_dry) = (context.state(), context.now(), message.dry_run);
+            let state = with_open_repositories(&context).await?;
+            let now = context.now();
+            let is_dry = message.dry_run;
             let plan = move || merging::plan(&state, &message, now);
-            let (report, deltas) = turn.compute(&context, ("plan a merge", until), plan).await??;
+            let (report, mut deltas) =
+                turn.compute(&context, ("plan a merge", until), plan).await??;
             if !is_dry && report.conflicts.is_empty() {
-                commit(context, deltas).await?;
+                let mut sealed = Vec::new();
+                for delta in &mut deltas {
+                    if let ConfigDelta::Repository(RepositoryChange::Set(repository)) = delta {
+                        sealed.extend(secrets::seal_repository(&context, repository).await?);
+                    }
+                }
+                commit(context, [sealed, deltas].concat()).await?;
             }
             Ok(report)
         };
@@ -65,4 +79,15 @@ impl Handler<Merge> for ClusterActor {
 
 async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), Fault> {
     context.commit_asked(Command::Config { reign: context.reign, deltas }).await.map(drop)
+}
+
+/// The two clusters seal with different keys, so they compare and exchange the values.
+async fn with_open_repositories(context: &MasterContext) -> Result<ClusterState, Fault> {
+    let mut state = ClusterState::clone(&context.state());
+    for (name, repository) in state.repositories.clone() {
+        state
+            .repositories
+            .insert(name, secrets::open_repository(context, &repository).await?.into());
+    }
+    Ok(state)
 }

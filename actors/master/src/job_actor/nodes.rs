@@ -11,14 +11,12 @@ use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
-use gantry_model::params::PrivateParams;
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
 use super::{JobActor, JobNews, NODE_ANSWER};
 use crate::context::MasterContext;
-use crate::context::SignError;
-use crate::lu;
+use crate::{lu, secrets};
 
 /// How long a node is waited for that is not connected, and down or given up. Lower would miss one
 /// that is just coming back over a slow line, higher makes all jobs wait that long for each that
@@ -117,7 +115,11 @@ pub(crate) async fn gather_facts(
         let asked = context.system.remote::<GatherFacts>(node.into(), node_path(node));
         let context = &context;
         async move {
-            let within = |time| asked.ask(GatherFacts { queries: queries.clone() }, time);
+            let opened = match secrets::open_queries(context, &queries).await {
+                Ok(opened) => opened,
+                Err(fault) => return (node, queries, Ok(Err(fault))),
+            };
+            let within = |time| asked.ask(GatherFacts { queries: opened.clone() }, time);
             let ask = || async {
                 // Each job that waits for a dead node would otherwise keep its locks for that long.
                 let patience = match (is_gone(context, node), is_silent(context, node)) {
@@ -146,19 +148,11 @@ pub(crate) async fn gather_facts(
         }
     });
     for (node, queries, answer) in futures_util::future::join_all(asked).await {
-        let facts = match answer {
-            Ok(Ok(facts)) if facts.len() == queries.len() => {
-                let named = |fact| match fact {
-                    Fact::No { reason } => Fact::No { reason: named(&context.state(), &reason) },
-                    fact => fact,
-                };
-                facts.into_iter().map(Fact::shortened).map(named).collect()
-            }
-            Ok(Ok(_)) => no_facts(&queries, "it returned the wrong number of answers"),
-            Ok(Err(fault)) => no_facts(&queries, &fault.shortened().one_line()),
-            Err(error) => no_facts(&queries, &error.reason()),
-        };
+        let facts = facts_from(&context, &queries, answer);
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
+    }
+    for (_, query, fact) in &mut answers {
+        secrets::check_signature(&context, query, fact).await;
     }
     let seed = std::array::from_fn(|_| context.system.platform().random_u64());
     Facts { now: context.now(), seed, answers }
@@ -234,17 +228,8 @@ pub(super) async fn call_node(
     mut message: CallNode,
     trace: Option<TraceId>,
 ) -> CallEnd {
-    if let Some(params) = message.call.secret_mut()
-        && let Some(name) = params.secret().cloned()
-    {
-        let open = context.keys("open secret parameters", move |keys, state| {
-            let params = gantry_wire::decode::<PrivateParams>(&keys.unseal(state, &name)?);
-            params.map_err(|error| SignError { reason: error.to_string() })
-        });
-        match open.await {
-            Ok(opened) => *params = opened.into(),
-            Err(fault) => return CallEnd::NotSent(fault),
-        }
+    if let Err(fault) = secrets::open_call(&context, &mut message.call).await {
+        return CallEnd::NotSent(fault);
     }
     if message.call.class() != TimeoutClass::Long {
         return send(context, node, message, trace).await;
@@ -401,6 +386,26 @@ async fn reach(context: &MasterContext, node: NodeUuid) -> Result<(), Fault> {
 
 pub(crate) fn connected(context: &MasterContext, node: NodeId) -> bool {
     context.system.link().is_some_and(|link| link.peers().iter().any(|peer| peer.node == node))
+}
+
+/// One fact for each query.
+fn facts_from(
+    context: &MasterContext,
+    queries: &[FactQuery],
+    answer: Result<Result<Vec<Fact>, Fault>, AskError>,
+) -> Vec<Fact> {
+    match answer {
+        Ok(Ok(facts)) if facts.len() == queries.len() => {
+            let named = |fact| match fact {
+                Fact::No { reason } => Fact::No { reason: named(&context.state(), &reason) },
+                fact => fact,
+            };
+            facts.into_iter().map(Fact::shortened).map(named).collect()
+        }
+        Ok(Ok(_)) => no_facts(queries, "it returned the wrong number of answers"),
+        Ok(Err(fault)) => no_facts(queries, &fault.shortened().one_line()),
+        Err(error) => no_facts(queries, &error.reason()),
+    }
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ impl Draft<'_> {
 
 /// What decides which backups a repository can read, and keeps.
 fn content(repository: &Repository) -> impl PartialEq {
-    (&repository.place, &repository.secrets, &repository.keep)
+    (&repository.place, &repository.key, &repository.credentials, &repository.keep)
 }
 
 /// Where the nodes keep disks of a template.

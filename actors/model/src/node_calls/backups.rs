@@ -31,6 +31,8 @@ pub struct NodeBackup {
 pub enum BackupAction {
     /// Creates the repository, or checks the key of one that exists.
     Prepare,
+    /// Makes this the key of the repository, unless it is that already.
+    ChangeKey(crate::params::SecretParams),
     /// Makes a backup, unless it exists.
     Create(Box<NewBackup>),
     /// Writes a disk of a backup, which had the id `from`, to a disk that no guest uses.
@@ -131,7 +133,10 @@ impl NodeBackup {
             BackupAction::Create(new) => Some(new.instance),
             BackupAction::Restore { disk, .. } => Some(disk.instance),
             BackupAction::Live(live) => Some(live.instance),
-            BackupAction::Prepare | BackupAction::Verify { .. } | BackupAction::Prune(_) => None,
+            BackupAction::Prepare
+            | BackupAction::ChangeKey(_)
+            | BackupAction::Verify { .. }
+            | BackupAction::Prune(_) => None,
         }
     }
 }

@@ -12,12 +12,27 @@ impl NodeCall {
         shown.locations().into_iter().for_each(DiskLocation::redact);
         shown.private().into_iter().for_each(|private| *private = private.redacted());
         if let Some(call) = shown.script() {
-            (call.private, call.secret) = (call.private.redacted(), call.secret.redacted().into());
+            call.private = call.private.redacted();
         }
+        shown.forget_secrets();
         shown
     }
 
-    /// The parameters whose values must not be written anywhere.
+    /// Takes out the values that must not be written anywhere. The master sends them with each
+    /// repetition of the call.
+    pub fn forget_secrets(&mut self) {
+        if let Some(secret) = self.secret_mut() {
+            *secret = secret.redacted().into();
+        }
+        if let Self::NodeBackup(call) = self {
+            *call.repository = call.repository.redacted();
+            if let BackupAction::ChangeKey(key) = &mut call.action {
+                *key = key.redacted().into();
+            }
+        }
+    }
+
+    /// The secret parameters of its OS script.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
         self.script().map(|call| &mut call.secret)
     }
@@ -32,9 +47,9 @@ impl NodeCall {
             Self::InstanceDump(call) => call.foreign.iter_mut().collect(),
             Self::NodeBackup(call) => match &mut call.action {
                 BackupAction::Create(new) => {
-                    vec![&mut call.repository.secrets, &mut new.config.private]
+                    vec![&mut new.config.private]
                 }
-                _ => vec![&mut call.repository.secrets],
+                _ => Vec::new(),
             },
             Self::InstanceStart(super::InstanceStart { spec, .. })
             | Self::InstanceAccept(super::InstanceAccept { spec, .. })

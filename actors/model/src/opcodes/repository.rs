@@ -5,7 +5,7 @@
 
 use super::declare::opcode;
 use crate::names::{InstanceName, RepositoryName};
-use crate::params::PrivateParams;
+use crate::params::SecretParams;
 
 opcode! {
     /// Adds a repository, or changes what is given of one.
@@ -13,8 +13,8 @@ opcode! {
         name: RepositoryName,
         /// Adds one here: an absolute path, or `s3:https://HOST[:PORT]/BUCKET[/PREFIX]`.
         place: Option<String>,
-        /// `key`, and for S3 `access_key` and `secret_key`.
-        secrets: PrivateParams as Private,
+        /// `key`, and for S3 `access_key` and `secret_key`. Without `place`, `key` is a new key.
+        secrets: SecretParams as Secret,
         /// The region of S3.
         region: Option<String>,
         /// How many of the latest backups of each instance are kept.

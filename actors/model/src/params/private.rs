@@ -42,6 +42,13 @@ impl PrivateParams {
         Self(all)
     }
 
+    /// Only those with these names.
+    #[must_use]
+    pub fn only(mut self, names: &[&str]) -> Self {
+        self.0.retain(|name, _| names.contains(&name.as_str()));
+        self
+    }
+
     /// These without the ones that have this value.
     #[must_use]
     pub fn without_value(mut self, value: &str) -> Self {

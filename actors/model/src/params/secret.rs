@@ -48,6 +48,15 @@ impl SecretParams {
         }
     }
 
+    /// The value of one; `None` while they are sealed.
+    #[must_use]
+    pub fn reveal(&self, name: &str) -> Option<&str> {
+        match self {
+            Self::Given(params) => params.reveal(name),
+            Self::Sealed { .. } => None,
+        }
+    }
+
     /// Where they are sealed.
     #[must_use]
     pub fn secret(&self) -> Option<&SecretName> {

@@ -87,6 +87,10 @@ async fn begin(
             outcome.notes.push(note.to_owned());
             return Ok(None);
         }
+        BackupAction::ChangeKey(new) => {
+            on_thread(env, move || Archive::change_key(&repository, &new)).await?;
+            return Ok(None);
+        }
         BackupAction::Create(new) => {
             return backup_sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
         }

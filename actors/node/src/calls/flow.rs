@@ -51,6 +51,10 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
     let result = match begin {
         Begin::Finished(result) => return Ended::Answer(answer(result)),
         Begin::New => act(env, &message.call).await,
+        // The journal lacks the key of a repository.
+        Begin::Open(_) if matches!(message.call, NodeCall::NodeBackup(_)) => {
+            resume(env, &message.call).await
+        }
         Begin::Open(intent) => resume(env, &intent.call).await,
     };
     let result = match result {
@@ -81,10 +85,7 @@ fn result_of(outcome: Result<CallOutcome, Fault>) -> StepResult {
 
 async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
     let (mut call, now) = (message.clone(), env.now());
-    // The journal is on disk. A call with secrets is never resumed, so it can do without them.
-    if let Some(secret) = call.call.secret_mut() {
-        *secret = secret.redacted().into();
-    }
+    call.call.forget_secrets();
     let begun = env.journal("begin a step", move |journal| journal.begin(&call, now)).await;
     begun.map_err(|error| {
         let attempted = format!("begin step {} ({})", message.step, message.call.wire_name());

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use gantry_model::backups::{KEY, Place};
 use gantry_model::names::RepositoryName;
+use gantry_model::opcodes::RepositorySet;
+use gantry_model::params::SecretParams;
 
 use super::settings::{Settings, read_secret};
 use crate::context::Context;
@@ -49,18 +51,31 @@ fn new_key(path: Option<&Path>) -> io::Result<String> {
     Ok(key)
 }
 
+/// Gives the opcode the key in a file. If there is no such file, a new key is written to it.
+pub(super) fn add_key(
+    op: &mut RepositorySet,
+    option: &str,
+    path: &Path,
+    takes_effect: bool,
+) -> Result<(), CommandError> {
+    let key = if path.exists() {
+        read_secret(option, path)?
+    } else {
+        new_key(takes_effect.then_some(path)).map_err(|error| {
+            CommandError::argument(format!("{option}: cannot write {}: {error}", path.display()))
+        })?
+    };
+    if let SecretParams::Given(secrets) = &mut op.secrets {
+        *secrets = secrets.with(&[(KEY.to_owned(), key)].into_iter().collect());
+    }
+    Ok(())
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     Place::parse(&args.place).map_err(CommandError::argument)?;
     let (mut op, path) = (args.settings.opcode(args.name)?, args.key_file.as_path());
     let is_new = !path.exists();
-    let key = if is_new {
-        new_key(Some(path).filter(|_| args.job.takes_effect())).map_err(|error| {
-            CommandError::argument(format!("--key-file: cannot write {}: {error}", path.display()))
-        })?
-    } else {
-        read_secret("--key-file", path)?
-    };
-    op.secrets = op.secrets.with(&[(KEY.to_owned(), key)].into_iter().collect());
+    add_key(&mut op, "--key-file", path, args.job.takes_effect())?;
     op.place = Some(args.place);
     let request = ctx.request(op, &args.job.op());
     match run_one(ctx, request, args.job.submit).await {

@@ -1,5 +1,7 @@
 //! `gantry repository modify`
 
+use std::path::PathBuf;
+
 use gantry_model::names::RepositoryName;
 
 use super::settings::Settings;
@@ -8,7 +10,7 @@ use crate::error::CommandError;
 use crate::jobs::run_one;
 use crate::options::JobArgs;
 
-/// Change the schedule, the retention or the credentials of a repository
+/// Change the schedule, the retention, the credentials or the key of a repository
 ///
 /// `gantry backup catalog INSTANCE` then shows which backups the next prune removes.
 ///
@@ -18,6 +20,11 @@ pub(crate) struct Args {
     /// Name of the repository
     #[arg(value_name = "NAME")]
     name: RepositoryName,
+    /// File with the key that replaces the present one; a key is written to it if it does not exist
+    ///
+    /// The new key opens all backups. If the command fails, keep both keys and repeat it.
+    #[arg(long, value_name = "FILE")]
+    new_key_file: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
@@ -25,9 +32,20 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    if args.settings == Settings::default() {
+    if args.settings == Settings::default() && args.new_key_file.is_none() {
         return Err(CommandError::argument("give at least one setting to change"));
     }
-    let request = ctx.request(args.settings.opcode(args.name)?, &args.job.op());
-    run_one(ctx, request, args.job.submit).await.map(drop)
+    let mut op = args.settings.opcode(args.name)?;
+    if let Some(path) = &args.new_key_file {
+        super::add::add_key(&mut op, "--new-key-file", path, args.job.takes_effect())?;
+    }
+    let request = ctx.request(op, &args.job.op());
+    run_one(ctx, request, args.job.submit).await?;
+    if let Some(path) = args.new_key_file.filter(|_| args.job.takes_effect()) {
+        ctx.prompt(&format!(
+            "The new key is in {}. Keep a copy outside the cluster: a restore needs it.\n",
+            path.display()
+        ))?;
+    }
+    Ok(())
 }

@@ -63,7 +63,7 @@ impl Settings {
         Ok(RepositorySet {
             name,
             place: None,
-            secrets: s3_secrets(self.s3_credentials.as_deref())?,
+            secrets: s3_secrets(self.s3_credentials.as_deref())?.into(),
             region: self.s3_region,
             keep_last: self.keep_last,
             keep_daily: self.keep_daily,

@@ -11,6 +11,8 @@ use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::RepositorySet;
+use gantry_model::params::SecretParams;
+use gantry_model::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::check_tag;
 
@@ -27,20 +29,32 @@ fn schedule(text: &str) -> Result<BTreeSet<u16>, Fault> {
     all.ok_or_else(|| wrong_input("schedule must be times in UTC such as 02:30,14:30, or none"))
 }
 
+/// The values can only be checked at the submission: afterwards they are sealed.
+fn check_values(secrets: &SecretParams) -> Result<(), Fault> {
+    if let Some(Err(error)) = secrets.reveal(KEY).map(str::parse::<RepositoryKey>) {
+        return Err(wrong_input(error.to_string()));
+    }
+    let is_valid = |name: &str| {
+        [KEY, ACCESS_KEY, SECRET_KEY].contains(&name)
+            && secrets.reveal(name).is_none_or(|value| (1..=256).contains(&value.len()))
+    };
+    if secrets.names().all(is_valid) {
+        return Ok(());
+    }
+    Err(wrong_input("secrets must be key, access_key or secret_key, of at most 256 characters"))
+}
+
 fn check_secrets(repository: &Repository) -> Result<(), Fault> {
     let is_s3 = matches!(Place::parse(&repository.place).map_err(wrong_input)?, Place::S3(_));
-    let (key, secrets) = (repository.secrets.reveal(KEY).unwrap_or_default(), &repository.secrets);
-    let needed: &[&str] = if is_s3 { &[ACCESS_KEY, KEY, SECRET_KEY] } else { &[KEY] };
-    let is_short = |name| secrets.reveal(name).is_some_and(|it| (1..=256).contains(&it.len()));
-    if key.len() != 64 || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        Err(wrong_input("the key must be 64 random hexadecimal digits"))
-    } else if !secrets.names().eq(needed.iter().copied()) || !secrets.names().all(is_short) {
-        Err(wrong_input(match is_s3 {
-            true => "S3 needs an access key and a secret key; give them with --s3-credentials",
-            false => "a directory has no credentials",
-        }))
-    } else {
-        Ok(())
+    if !repository.key.names().any(|name| name == KEY) {
+        return Err(wrong_input(InvalidKey.to_string()));
+    }
+    match (is_s3, repository.credentials.names().filter(|name| *name != KEY).count()) {
+        (true, 2) | (false, 0) => Ok(()),
+        (true, _) => Err(wrong_input(
+            "S3 needs an access key and a secret key; give them with --s3-credentials",
+        )),
+        (false, _) => Err(wrong_input("a directory has no credentials")),
     }
 }
 
@@ -51,6 +65,7 @@ impl LogicalUnit for RepositorySet {
     fn arguments(&self) -> Result<(), Fault> {
         self.place.as_deref().map(Place::parse).transpose().map_err(wrong_input)?;
         self.schedule.as_deref().map(schedule).transpose()?;
+        check_values(&self.secrets)?;
         let is_region = |it: &String| {
             (1..64).contains(&it.len())
                 && it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
@@ -79,12 +94,17 @@ impl LogicalUnit for RepositorySet {
             (Some(place), None) => {
                 Repository::new(self.name.clone(), place.clone(), Default::default())
             }
-            (None, _) if self.secrets.reveal(KEY).is_some() => {
-                return Err(wrong_input("the key of a repository cannot be changed"));
-            }
+
             (None, _) => find(state, Some(&self.name))?.clone(),
         };
-        new.secrets = new.secrets.with(&self.secrets);
+        let old_key = new.key.clone();
+        let has_key = self.secrets.names().any(|name| name == KEY);
+        if has_key {
+            new.key = self.secrets.clone();
+        }
+        if self.secrets.names().any(|name| name != KEY) {
+            new.credentials = self.secrets.clone();
+        }
         check_secrets(&new)?;
         new.region = self.region.clone().unwrap_or(new.region);
         new.keep.last = self.keep_last.unwrap_or(new.keep.last);
@@ -96,6 +116,12 @@ impl LogicalUnit for RepositorySet {
             (new.schedule, new.done_until) = (schedule(text)?, facts.now);
         }
         let work = (master(state)?.uuid, guest::derived(facts, "work", 0));
+        if has_key && self.place.is_none() {
+            let words = ["change the key".to_owned(), format!("Changing the key of {}", new.place)];
+            let old = Repository { key: old_key, ..new.clone() };
+            let task = Task::new(work, &old, BackupAction::ChangeKey(new.key.clone()), words);
+            return Ok((new, Some(task)));
+        }
         let words = ["open the repository".to_owned(), format!("Opening {}", new.place)];
         let is_new_way = self.region.is_some() || self.secrets.names().next().is_some();
         let task = is_new_way.then(|| Task::new(work, &new, BackupAction::Prepare, words));

@@ -21,7 +21,7 @@ impl LogicalUnit for RepositoryQuery {
     }
 
     fn check(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Plan, Fault> {
-        let shown = |it: &Repository| Repository { secrets: it.secrets.redacted(), ..it.clone() };
+        let shown = |it: &Repository| it.redacted();
         Ok(state.repositories.values().map(|it| shown(it)).collect())
     }
 

@@ -76,7 +76,13 @@ impl Nodes {
     pub(in crate::lu) fn export(&self, node: NodeUuid, path: &str) -> Option<Box<FoundExport>> {
         let config = *self.exports.get(&(node, path.to_owned()))?.clone();
         let dump_bytes = config.dumps().map(|(_, file)| (file.clone(), 1 << 30)).collect();
-        Some(Box::new(FoundExport { path: path.to_owned(), stamp: 1, dump_bytes, config }))
+        Some(Box::new(FoundExport {
+            path: path.to_owned(),
+            stamp: 1,
+            dump_bytes,
+            config,
+            is_signed: false,
+        }))
     }
 
     pub(super) fn guests_on(&self, node: NodeUuid) -> Vec<GuestReport> {

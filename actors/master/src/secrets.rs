@@ -1,0 +1,123 @@
+//! Opens sealed secrets at the last moment: for one message to a node, and never for the log.
+
+use gantry_model::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::facts::{Fact, FactQuery};
+use gantry_model::node_calls::{BackupAction, NodeCall};
+use gantry_model::params::{PrivateParams, SecretParams};
+use gantry_model::repository_key::{InvalidKey, RepositoryKey};
+use gantry_model::trust::{SecretName, TrustChange};
+
+use crate::context::{MasterContext, SignError};
+
+async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
+    let name = match params {
+        SecretParams::Given(given) => return Ok(given.clone()),
+        SecretParams::Sealed { secret, .. } => secret.clone(),
+    };
+    context
+        .keys("open secret parameters", move |keys, state| {
+            gantry_wire::decode(&keys.unseal(state, &name)?)
+                .map_err(|error| SignError { reason: error.to_string() })
+        })
+        .await
+}
+
+async fn open_key(context: &MasterContext, params: &SecretParams) -> Result<RepositoryKey, Fault> {
+    let parsed = open(context, params).await?.reveal(KEY).unwrap_or_default().parse();
+    parsed.map_err(|error: InvalidKey| Fault::new(FaultCode::WrongInput, error.to_string()))
+}
+
+fn node_key(key: &RepositoryKey) -> SecretParams {
+    PrivateParams::from_iter([(NODE_KEY.to_owned(), key.node_key())]).into()
+}
+
+/// With the operator's key, for another master.
+pub(crate) async fn open_repository(
+    context: &MasterContext,
+    repository: &Repository,
+) -> Result<Repository, Fault> {
+    Ok(Repository {
+        key: open(context, &repository.key).await?.only(&[KEY]).into(),
+        credentials: open(context, &repository.credentials)
+            .await?
+            .only(&[ACCESS_KEY, SECRET_KEY])
+            .into(),
+        ..repository.clone()
+    })
+}
+
+/// Seals the secrets of another cluster's repository. Returns the changes that store them.
+pub(crate) async fn seal_repository(
+    context: &MasterContext,
+    repository: &mut Repository,
+) -> Result<Vec<ConfigDelta>, Fault> {
+    let mut deltas = Vec::new();
+    for params in [&mut repository.key, &mut repository.credentials] {
+        let name = SecretName(format!("repository/{}", context.system.platform().random_uuid()));
+        let Some(values) = params.take(name.clone()) else { continue };
+        let sealing = context.keys("seal the key of a repository", move |keys, state| {
+            let bytes = gantry_wire::encode(&values)
+                .map_err(|error| SignError { reason: error.to_string() })?;
+            let secret = keys.seal(state, &name, &bytes)?;
+            Ok(ConfigDelta::Trust(Box::new(TrustChange::SecretSet { name, secret })))
+        });
+        deltas.push(sealing.await?);
+    }
+    Ok(deltas)
+}
+
+/// Leaves what a node may know, and returns the operator's key.
+async fn open_for_node(
+    context: &MasterContext,
+    repository: &mut Repository,
+) -> Result<RepositoryKey, Fault> {
+    *repository = open_repository(context, repository).await?;
+    let key = open_key(context, &repository.key).await?;
+    repository.key = node_key(&key);
+    Ok(key)
+}
+
+/// Gives a call the secrets that its node needs, and signs a new backup.
+pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
+    if let Some(params) = call.secret_mut() {
+        *params = open(context, params).await?.into();
+    }
+    let NodeCall::NodeBackup(call) = call else { return Ok(()) };
+    let key = open_for_node(context, &mut call.repository).await?;
+    match &mut call.action {
+        BackupAction::Create(new) => key.sign(&mut new.config, &new.name, new.id),
+        BackupAction::ChangeKey(new) => *new = node_key(&open_key(context, new).await?),
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The questions as their node gets them.
+pub(crate) async fn open_queries(
+    context: &MasterContext,
+    queries: &[FactQuery],
+) -> Result<Vec<FactQuery>, Fault> {
+    let mut opened = queries.to_vec();
+    for query in &mut opened {
+        if let FactQuery::Catalog { repository, .. }
+        | FactQuery::Victims { repository, .. }
+        | FactQuery::Backup { repository, .. } = query
+        {
+            open_for_node(context, repository).await?;
+        }
+    }
+    Ok(opened)
+}
+
+/// Notes whether a backup that a node has found is one that a master has described.
+pub(crate) async fn check_signature(context: &MasterContext, query: &FactQuery, fact: &mut Fact) {
+    if let (FactQuery::Backup { repository, instance, .. }, Fact::Export(Some(found))) =
+        (query, fact)
+    {
+        let key = open_key(context, &repository.key).await;
+        found.is_signed =
+            key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
+    }
+}
