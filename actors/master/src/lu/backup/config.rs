@@ -160,6 +160,14 @@ pub(in crate::lu) fn fill(
     let (mut op, mut warnings) = (given.clone(), Vec::new());
     let is_raw = config.section(EXPORT).any(|(key, _)| key == LABEL);
     let os = config.get(EXPORT, if is_raw { LABEL } else { OS }).unwrap_or_default().to_owned();
+    let config = &if found.is_signed {
+        config.clone()
+    } else {
+        super::untrusted::confine(config, given, cluster, &os)?
+    };
+    if op.mode == CreateMode::Restore && !found.is_signed {
+        warnings.push(" - WARNING: The backup is not signed with the present key. Unless it is older than that key, a node may have forged it".to_owned());
+    }
     op.os_type =
         Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_of(os).is_some());
     // The variant was accepted when the instance was installed.
@@ -177,7 +185,7 @@ pub(in crate::lu) fn fill(
         warnings.push(format!(" - WARNING: The exported interfaces from {first} on are left out"));
     }
     // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
-    let is_trusted = op.instance_communication || op.mode == CreateMode::Restore;
+    let is_trusted = op.instance_communication || found.is_signed;
     if !is_trusted && given.nics.is_empty() && op.nics.iter().any(NicRequest::is_for_communication)
     {
         op.nics.retain(|nic| !nic.is_for_communication());

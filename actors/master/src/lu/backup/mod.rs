@@ -11,6 +11,7 @@ mod remove;
 mod restore_disks;
 #[cfg(test)]
 mod tests;
+mod untrusted;
 mod verify;
 
 use gantry_engine::state::ClusterState;
