@@ -140,7 +140,10 @@ fn invalid(key: &str, value: &str) -> Fault {
 }
 
 /// A value of the section `instance`, as an opcode would have it in a string.
-fn read<T: DeserializeOwned>(config: &ExportConfig, key: &str) -> Result<Option<T>, Fault> {
+pub(super) fn read<T: DeserializeOwned>(
+    config: &ExportConfig,
+    key: &str,
+) -> Result<Option<T>, Fault> {
     let read = |text| T::deserialize(json!(text)).map_err(|_| invalid(key, text));
     config.get(INSTANCE, key).map(read).transpose()
 }
@@ -166,7 +169,11 @@ pub(in crate::lu) fn fill(
         super::untrusted::confine(config, given, cluster, &os)?
     };
     if op.mode == CreateMode::Restore && !found.is_signed {
-        warnings.push(" - WARNING: The backup is not signed with the present key. Unless it is older than that key, a node may have forged it".to_owned());
+        warnings.push(
+            " - WARNING: The backup is not signed with the present key. Unless it is older \
+             than that key, a node may have forged it"
+                .to_owned(),
+        );
     }
     op.os_type =
         Some(os.clone()).filter(|os| (!is_raw && !os.is_empty()) || image_of(os).is_some());
@@ -180,14 +187,10 @@ pub(in crate::lu) fn fill(
     fill_backend(&mut op, config, cluster)?;
     fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
     fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
-    if !op.no_nics && config.get(INSTANCE, &format!("nic{}_mac", op.nics.len())).is_some() {
-        let first = op.nics.len();
-        warnings.push(format!(" - WARNING: The exported interfaces from {first} on are left out"));
-    }
     // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
     let is_trusted = op.instance_communication || found.is_signed;
-    if !is_trusted && given.nics.is_empty() && op.nics.iter().any(NicRequest::is_for_communication)
-    {
+    let is_trusted = is_trusted || given.nics.iter().any(NicRequest::is_for_communication);
+    if !is_trusted && op.nics.iter().any(NicRequest::is_for_communication) {
         op.nics.retain(|nic| !nic.is_for_communication());
         warnings.push(
             " - WARNING: The interface for the metadata service is left out; --communication yes \
@@ -276,24 +279,20 @@ fn fill_os(
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }
 
-/// An instance that returns under its name also gets its MAC addresses back.
+/// The exported interfaces, with the values that the opcode names changed.
 fn fill_nics(
     op: &mut InstanceCreate,
     config: &ExportConfig,
     cluster: &Cluster,
     is_same_name: bool,
 ) -> Result<(), Fault> {
-    let copies = op.nics.is_empty() && !op.no_nics;
+    if op.no_nics {
+        return Ok(());
+    }
     for index in 0..NICS_MAX {
         let key = |name: &str| format!("nic{index}_{name}");
         let Some(mac) = read::<String>(config, &key("mac"))? else { break };
-        if !copies {
-            let is_open = |it: &&mut NicRequest| it.mac.as_deref().is_none_or(|mac| mac == "auto");
-            if let Some(nic) = op.nics.get_mut(index).filter(is_open).filter(|_| is_same_name) {
-                nic.mac = Some(mac);
-            }
-            continue;
-        }
+
         let (ip, name) = (read(config, &key("ip"))?, read(config, &key("name"))?);
         let network = read(config, &key("network"))?.map(|name| OrNone(Some(name)));
         let mut nic = NicRequest { mac: Some(mac), ip, name, network, ..NicRequest::default() };
@@ -308,11 +307,41 @@ fn fill_nics(
             let mode = read(config, &key("mode"))?;
             nic.mode = mode.filter(|it| all || *it != usual.mode).map(OrDefault::Own);
             nic.link = read(config, &key("link"))?.filter(|it| all || *it != usual.link);
-            nic.vlan = read(config, &key("vlan"))?.filter(|it| all || *it != usual.vlan);
+            // No VLAN is a value too, where the cluster's default has one.
+            let vlan: String = read(config, &key("vlan"))?.unwrap_or_default();
+            nic.vlan = Some(vlan).filter(|vlan| (all && !vlan.is_empty()) || *vlan != usual.vlan);
         }
-        op.nics.push(nic);
+        match op.nics.get_mut(index) {
+            Some(given) => *given = changed_nic(nic, given.clone(), is_same_name),
+            None => op.nics.push(nic),
+        }
     }
     Ok(())
+}
+
+fn changed_nic(mut old: NicRequest, given: NicRequest, is_same_name: bool) -> NicRequest {
+    let is_other_network = given.network != old.network;
+    let leaves_network = old.network.is_some() && is_other_network;
+    if given.own_network().is_some() && is_other_network {
+        old = NicRequest {
+            mac: old.mac,
+            name: old.name,
+            ip: old.ip.map(|_| IpChoice::Pool),
+            ..NicRequest::default()
+        };
+    } else if leaves_network && (given.link.is_some() || given.network.is_some()) {
+        old = NicRequest { mac: old.mac, name: old.name, ..NicRequest::default() };
+    }
+    NicRequest {
+        // As in Ganeti, `auto` gives an instance that returns under its name its address back.
+        mac: given.mac.filter(|mac| mac != "auto" || !is_same_name).or(old.mac),
+        ip: given.ip.or(old.ip),
+        name: given.name.or(old.name),
+        network: given.network.or(old.network),
+        mode: given.mode.or(old.mode),
+        link: given.link.or(old.link),
+        vlan: given.vlan.or(old.vlan),
+    }
 }
 
 /// A disk of an export.

@@ -384,7 +384,7 @@ fn decide(op: &InstanceCreate, state: &ClusterState, facts: &Facts) -> Result<Pl
         check_policy(defaults, &instance)?;
     }
     os::check_allowed(state, &instance.os).and(image::check_parameters(cluster, &instance))?;
-    let may_start = !op.no_install;
+    let may_start = op.start && !op.no_install;
     let scripts = content::scripts(op, (state, facts), (&instance, node))?;
     let helper = scripts.as_ref().and_then(|it| it.helper.as_ref());
     spec.epoch = helper.map_or(spec.epoch, os::Helper::next_epoch);

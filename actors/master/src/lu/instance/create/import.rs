@@ -80,7 +80,7 @@ fn backup_question(
 }
 
 fn takes_nics(op: &InstanceCreate) -> bool {
-    is_import(op) && op.nics.is_empty() && !op.no_nics
+    is_import(op) && !op.no_nics
 }
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -186,6 +186,49 @@ fn outside(nic: &NicRequest) -> Option<(NetworkUuid, Address)> {
     }
 }
 
+/// A copy stays in the networks of its original, where it cannot have the same addresses. Naming an
+/// interface says that a copy is meant. Returns lines for the job's log.
+fn replace_used_addresses(
+    given: &InstanceCreate,
+    nics: &mut [NicRequest],
+    state: &ClusterState,
+) -> Result<Vec<String>, Fault> {
+    let mut lines = Vec::new();
+    for (index, nic) in nics.iter_mut().enumerate() {
+        let named = given.nics.get(index).cloned().unwrap_or_default();
+        if let Some(mac) =
+            nic.mac.take_if(|mac| named.mac.is_none() && state.macs.contains_key(mac))
+        {
+            if given.nics.is_empty() {
+                let text = format!(
+                    "MAC address {mac} already in use in cluster; to import a copy, add --net \
+                     0:mac=generate"
+                );
+                return Err(Fault::new(FaultCode::ResourceNotUnique, text));
+            }
+            lines.push(format!(
+                " - INFO: Interface {index} gets a new MAC address, because {mac} is in use"
+            ));
+        }
+        let Some(IpChoice::Address(ip)) =
+            nic.ip.filter(|_| named.ip.is_none() && !given.nics.is_empty())
+        else {
+            continue;
+        };
+        let network =
+            state.networks.values().find(|network| Some(&network.name) == nic.own_network());
+        let used = network.and_then(|network| state.addresses.get(&network.uuid));
+        if used.is_some_and(|used| used.contains_key(&Address(ip))) {
+            nic.ip = Some(IpChoice::Pool);
+            lines.push(format!(
+                " - INFO: Interface {index} gets another address of its network, because {ip} \
+                 is in use"
+            ));
+        }
+    }
+    Ok(lines)
+}
+
 /// The complete opcode, the OS of the instance, and the rest.
 pub(super) fn fill(
     op: &InstanceCreate,
@@ -200,15 +243,22 @@ pub(super) fn fill(
         return Err(Fault::new(FaultCode::AlreadyExists, text));
     }
     let (source, found) = find(op, state, facts)?;
-    let filled = config::fill(op, found, guest::cluster(state)?)?;
+    let mut filled = config::fill(op, found, guest::cluster(state)?)?;
     super::check_values(&filled.op)?;
-    let macs = filled.op.nics.iter().filter_map(|nic| nic.mac.as_ref());
-    if let Some(mac) = macs.filter(|_| takes_nics(op)).find(|mac| state.macs.contains_key(*mac)) {
-        let text = format!(
-            "MAC address {mac} already in use in cluster; to import a copy, describe its \
-             interfaces, such as --net 0:mac=generate"
-        );
-        return Err(Fault::new(FaultCode::ResourceNotUnique, text));
+    filled.warnings.extend(replace_used_addresses(op, &mut filled.op.nics, state)?);
+    let has_original = state.instance_names.keys().any(|name| name.as_str() == filled.old_name);
+    if op.mode == CreateMode::Restore
+        && has_original
+        && op.start
+        && !op.live
+        && !filled.op.nics.is_empty()
+    {
+        filled.op.start = false;
+        filled.warnings.push(format!(
+            " - WARNING: The copy stays stopped, because its guest may use the addresses of \
+             {}; `gnt-instance startup {}` starts it",
+            filled.old_name, op.instance_name
+        ));
     }
     let import = Import {
         source: source.clone(),
