@@ -7,6 +7,12 @@ use crate::error::StorageError;
 
 /// The volume groups of a node.
 pub trait VolumeGroups: Send + Sync {
+    /// Those of these devices that LVM reads when udev or an administrator runs it.
+    ///
+    /// # Errors
+    /// When LVM's configuration cannot be read.
+    fn scanned(&self, devices: Vec<String>) -> BoxFuture<'_, Result<Vec<String>, StorageError>>;
+
     /// Disks and partitions that LVM uses.
     ///
     /// # Errors

@@ -12,6 +12,21 @@ use crate::error::StorageError;
 use crate::groups::VolumeGroups;
 
 impl VolumeGroups for LvmStorage {
+    fn scanned(
+        &self,
+        mut devices: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<String>, StorageError>> {
+        Box::pin(async {
+            let settings = self
+                .tools
+                .device_settings()
+                .await
+                .map_err(super::tools::failed("read", &"its configuration"))?;
+            devices.retain(|device| settings.scans(device));
+            Ok(devices)
+        })
+    }
+
     fn devices(&self) -> BoxFuture<'_, Result<Vec<StorageUnit>, StorageError>> {
         Box::pin(async {
             let device = |device: PhysicalVolume| StorageUnit {

@@ -5,6 +5,7 @@
 
 mod delta;
 mod exclusive;
+mod filter;
 mod groups;
 mod health;
 pub(crate) mod report;

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use gantry_host::{Command, CommandError, CommandRunner, Output};
 use gantry_model::disks::THIN_POOL;
 use gantry_model::storage_units::VolumeDetails;
 use gantry_model::units::MiB;
+use tokio::sync::Mutex;
 
+use super::filter::DeviceSettings;
 use super::report::{
     HEALTH_FIELDS, LOGICAL_FIELDS, LogicalVolume, PHYSICAL_FIELDS, PhysicalVolume, Report,
     SEGMENT_FIELDS, read,
@@ -19,6 +21,9 @@ use crate::error::StorageError;
 
 /// All commands of LVM are in this program.
 pub(crate) const LVM: &str = "/sbin/lvm";
+
+const DEVICES_FILE: &str = "/etc/lvm/devices/system.devices";
+const CONFIGURATION: [&str; 3] = ["/etc/lvm/lvm.conf", "/etc/lvm/lvmlocal.conf", DEVICES_FILE];
 
 /// How long a command may take. LVM waits for its own locks without a limit, so lower fails jobs
 /// while an administrator moves data; higher keeps an instance locked for a group that hangs.
@@ -55,7 +60,11 @@ pub(crate) struct Group {
 #[derive(Clone)]
 pub(crate) struct Tools {
     pub(super) runner: Arc<dyn CommandRunner>,
+    settings: Arc<Mutex<Option<CachedSettings>>>,
 }
+
+/// With the times at which the files in [`CONFIGURATION`] were changed.
+type CachedSettings = ([Option<SystemTime>; 3], Arc<DeviceSettings>);
 
 pub(super) fn failed(
     attempt: &'static str,
@@ -73,7 +82,22 @@ fn says(error: &CommandError, words: &str) -> bool {
 
 impl Tools {
     pub(crate) fn new(runner: Arc<dyn CommandRunner>) -> Self {
-        Self { runner }
+        Self { runner, settings: Arc::default() }
+    }
+
+    pub(super) async fn device_settings(&self) -> Result<Arc<DeviceSettings>, CommandError> {
+        let changed = CONFIGURATION
+            .map(|path| Path::new(path).metadata().and_then(|file| file.modified()).ok());
+        let mut cached = self.settings.lock().await;
+        if let Some((_, settings)) = cached.as_ref().filter(|(known, _)| *known == changed) {
+            return Ok(Arc::clone(settings));
+        }
+        let command = Command::new(LVM).args(["lvmconfig", "--typeconfig", "full", "devices"]);
+        let text = self.runner.run(command.timeout(TIME)).await?.text();
+        let settings =
+            Arc::new(DeviceSettings::read(&text, self.runner.has_path(Path::new(DEVICES_FILE))));
+        *cached = Some((changed, Arc::clone(&settings)));
+        Ok(settings)
     }
 
     async fn run<'a>(
@@ -81,10 +105,11 @@ impl Tools {
         command: &str,
         arguments: impl IntoIterator<Item = &'a str>,
     ) -> Result<Output, CommandError> {
+        let filters = self.device_settings().await?.without_guests();
         let command = Command::new(LVM)
             .arg(command)
             // Without this, newer versions write their errors into the report.
-            .args(["--config", "log/report_command_log=0"])
+            .args(["--config", &format!("log/report_command_log=0 {filters}")])
             .args(arguments)
             .env("LVM_SUPPRESS_FD_WARNINGS", "1")
             .timeout(TIME);

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_model::disks::{DiskTemplate, THIN_POOL};
+use gantry_model::objects::{DiskLocation, Volume};
 use gantry_model::storage_units::VolumeReport;
 use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
 use gantry_storage::StorageError;
@@ -45,7 +46,32 @@ async fn list(
         let sizes = devices.iter().filter(|device| device.allocatable).map(|device| device.size);
         found.device_sizes = sizes.clone().min().zip(sizes.max());
     }
+    let scanned = groups.scanned(guest_devices(checkup)).await?;
+    found.problems.extend(missing_filter(&scanned));
     groups.volumes().await
+}
+
+/// The paths of guests' disks. One example stands for all of DRBD, and one for all of RBD.
+fn guest_devices(checkup: &Checkup) -> Vec<String> {
+    let path = |disk: &Volume| match &disk.location {
+        DiskLocation::Drbd { .. } => Some("/dev/drbd0".to_owned()),
+        DiskLocation::Rbd { .. } => Some("/dev/rbd0".to_owned()),
+        DiskLocation::Blockdev { path } => Some(path.clone()),
+        _ => None,
+    };
+    checkup.disks.iter().filter_map(path).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Gantry's own commands have a filter, but udev activates whatever group it finds.
+fn missing_filter(scanned: &[String]) -> Option<Problem> {
+    let text = format!("LVM scans the disks of guests, such as {}", scanned.first()?);
+    let rule = |path: &String| match path.as_str() {
+        "/dev/drbd0" | "/dev/rbd0" => format!("\"r|^{}|\"", path.trim_end_matches('0')),
+        _ => format!("\"r|^{path}|\""),
+    };
+    let rules: Vec<_> = scanned.iter().map(rule).collect();
+    let fix = format!("begin devices/global_filter in /etc/lvm/lvm.conf with {}", rules.join(", "));
+    Some(Problem::new(Code::NodeLvm, text, fix).error_if(false))
 }
 
 fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut Examination) {

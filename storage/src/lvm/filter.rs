@@ -1,0 +1,94 @@
+//! Keeps LVM away from the disks of guests.
+//!
+//! A guest that gives a volume group the name of the node's would otherwise make every command
+//! fail. A filter on the command line replaces the operator's, which multipath setups need, so ours
+//! is put in front of theirs.
+
+use gantry_model::query::Pattern;
+
+/// The kinds of device that only guests write to: DRBD, RBD, NBD and ZFS volumes.
+pub(super) const REJECT_GUESTS: &str = "r|^/dev/(drbd|rbd|nbd|zd)|";
+
+/// The node's own settings, as `lvmconfig --typeconfig full devices` prints them.
+#[derive(Debug, Default)]
+pub(crate) struct DeviceSettings {
+    filter: Vec<String>,
+    global_filter: Vec<String>,
+    /// LVM then reads only the devices in a list, and ignores filters.
+    uses_devices_file: bool,
+}
+
+impl DeviceSettings {
+    pub(super) fn read(text: &str, has_devices_file: bool) -> Self {
+        let value =
+            |key| text.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
+        let rules = |key| {
+            let mut rules: Vec<String> =
+                value(key).split('"').skip(1).step_by(2).map(str::to_owned).collect();
+            // That is the default anyway, and it would accept a rejected device by another name.
+            rules.pop_if(|last| last.starts_with('a') && expression(last) == ".*");
+            rules
+        };
+        Self {
+            filter: rules("filter="),
+            global_filter: rules("global_filter="),
+            uses_devices_file: has_devices_file && value("use_devicesfile=") == "1",
+        }
+    }
+
+    /// For `--config`.
+    pub(super) fn without_guests(&self) -> String {
+        if self.uses_devices_file {
+            return String::new();
+        }
+        let list = |own: &[String]| [&[REJECT_GUESTS.to_owned()], own].concat().join("\",\"");
+        format!(
+            "devices/scan_lvs=0 devices/filter=[\"{}\"] devices/global_filter=[\"{}\"]",
+            list(&self.filter),
+            list(&self.global_filter)
+        )
+    }
+
+    /// Whether udev and the administrator's commands read the device with this path.
+    pub(super) fn scans(&self, device: &str) -> bool {
+        let matches = |rule: &&String| {
+            Pattern::new(expression(rule)).is_ok_and(|pattern| pattern.is_in(device))
+        };
+        !self.uses_devices_file
+            && self.global_filter.iter().find(matches).is_none_or(|rule| rule.starts_with('a'))
+    }
+}
+
+/// A rule is `a` or `r`, and a regular expression between two delimiters.
+fn expression(rule: &str) -> &str {
+    rule.get(2..rule.len().saturating_sub(1)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_operators_filter_stays_in_effect() {
+        let text = "devices {\n\tfilter=[\"a|.*|\"]\n\tglobal_filter=[\"a|mpath|\",\"r|.*|\"]\n}";
+        let config = DeviceSettings::read(text, false).without_guests();
+        assert!(config.contains(&format!("/filter=[\"{REJECT_GUESTS}\"]")), "{config}");
+        assert!(
+            config.ends_with(&format!("[\"{REJECT_GUESTS}\",\"a|mpath|\",\"r|.*|\"]")),
+            "{config}"
+        );
+    }
+
+    #[test]
+    fn the_first_rule_that_matches_decides() {
+        for (rules, is_scanned) in [
+            (r#"["a|.*|"]"#, true),
+            (r#""r|/dev/drbd.*|""#, false),
+            (r#"["a|^/dev/sd|","r/.*/"]"#, false),
+            (r#"["a|^/dev/|","r|drbd|"]"#, true),
+        ] {
+            let settings = DeviceSettings::read(&format!("global_filter={rules}"), false);
+            assert_eq!(settings.scans("/dev/drbd0"), is_scanned, "{rules}");
+        }
+    }
+}
