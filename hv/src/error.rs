@@ -189,6 +189,9 @@ pub enum HvError {
         #[source]
         source: Option<Box<CommandError>>,
     },
+    /// The kernel has refused to inspect or change a network interface.
+    #[error("could not {attempt} interface {interface}")]
+    Netlink { attempt: &'static str, interface: String, source: std::io::Error },
     /// Another process holds QEMU's lock on a disk of the guest.
     #[error(
         "could not start instance {instance}: another process has locked one of its disks; the \
@@ -366,6 +369,7 @@ impl HvError {
             | Self::Qmp { .. }
             | Self::Pinning { .. }
             | Self::Network { .. }
+            | Self::Netlink { .. }
             | Self::CannotKill { .. }
             | Self::Io { .. }
             | Self::Process { .. }

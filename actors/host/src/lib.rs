@@ -28,6 +28,7 @@ mod inject;
 mod meter;
 mod moving_address;
 pub mod nbd;
+pub mod netlink;
 mod network;
 mod orphans;
 mod own_program;

@@ -13,6 +13,7 @@ use gantry_model::units::MiB;
 use super::enclosure::{self, cgroup, entrance, on_cgroup, start_failed};
 use crate::error::HvError;
 use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, on_path, until};
+use crate::wiring::refuse_vlans;
 
 /// How long the guest's script may take.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
@@ -107,7 +108,12 @@ impl Driver for Chroot {
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
         let warning =
             "a chroot uses the network of its node; its interfaces only reserve addresses";
-        Box::pin(async { Ok(spec.nics.first().map(|_| warning.to_owned()).into_iter().collect()) })
+        Box::pin(async {
+            spec.nics
+                .iter()
+                .try_for_each(|nic| refuse_vlans(nic, "a chroot uses the network of its node"))?;
+            Ok(spec.nics.first().map(|_| warning.to_owned()).into_iter().collect())
+        })
     }
 
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {

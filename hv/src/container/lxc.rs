@@ -23,7 +23,7 @@ use crate::managed::{
     Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, on_path, until,
 };
 use crate::quiet::read_quietly;
-use crate::wiring::{Wiring, program};
+use crate::wiring::{Wiring, program, tag_uplinks, vlans_of};
 
 /// The first version that can be told the cgroups of a container and of its monitor.
 const VERSION_MIN: u32 = 4;
@@ -98,6 +98,15 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
         let link = nic.nicparams.link.as_deref().unwrap_or_default();
         let values = [("type", "veth"), ("link", link), ("hwaddr", &nic.mac), ("flags", "up")];
         lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
+        // LXC itself gives the node's end a high address and the MTU of the bridge.
+        let vlans = vlans_of(nic).unwrap_or_default();
+        if !vlans.is_empty() {
+            let untagged = vlans.untagged.map_or("none".to_owned(), |id| id.to_string());
+            lines.push(format!("lxc.net.{index}.veth.vlan.id = {untagged}"));
+            lines.extend(
+                vlans.tagged.iter().map(|id| format!("lxc.net.{index}.veth.vlan.tagged.id = {id}")),
+            );
+        }
     }
     lines.extend(LxcParams::items(&params.extra_config).map(str::to_owned));
     lines.join("\n") + "\n"
@@ -119,11 +128,11 @@ impl Lxc {
         }
     }
 
-    fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
+    async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
         let wiring = Wiring { runner: &*self.config.runner, script: None };
         for (index, nic) in spec.nics.iter().enumerate() {
             match nic.nicparams.mode {
-                Some(NicMode::Bridged) => wiring.check_link(index, nic, NicMode::Bridged)?,
+                Some(NicMode::Bridged) => wiring.check_link(index, nic, NicMode::Bridged).await?,
                 mode => return Err(invalid("mode", mode.map_or("", NicMode::as_str), "bridged")),
             }
         }
@@ -269,12 +278,15 @@ impl Driver for Lxc {
     }
 
     fn validate<'a>(&'a self, spec: &'a GuestSpec) -> BoxFuture<'a, Result<Vec<String>, HvError>> {
-        Box::pin(async { self.check(spec).map(|()| Vec::new()) })
+        Box::pin(async { self.check(spec).await.map(|()| Vec::new()) })
     }
 
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async {
             let params = params(&guest.spec)?;
+            for nic in &guest.spec.nics {
+                tag_uplinks(nic).await?;
+            }
             let file = config_file(guest, params);
             on_path("write", guest.dir.join("config"), |path| std::fs::write(path, file)).await?;
             let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();

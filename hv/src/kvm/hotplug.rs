@@ -209,7 +209,7 @@ impl KvmHypervisor {
         let spec = &guest.record().spec;
         let params = kvm_params(spec)?;
         let alone = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
-        let cable = self.taps().plan(&alone, params)?.cables.pop().unwrap_or(Cable::Nowhere);
+        let cable = self.taps().plan(&alone, params).await?.cables.pop().unwrap_or(Cable::Nowhere);
         self.taps().make_one(&guest.record(), params, (place, nic), cable).await?;
         let backend = arguments("type", &netdev(params, nic, cable, place));
         self.open_tap(guest, backend).await?;

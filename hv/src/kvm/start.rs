@@ -116,7 +116,7 @@ impl KvmHypervisor {
         check_places(params, &self.config.images)?;
         let probed = accelerated(params, self.probed(&program).await?)?;
         self.try_machine(program.path(), probed.accelerator, spec, params).await?;
-        let planned = self.taps().plan(spec, params)?;
+        let planned = self.taps().plan(spec, params).await?;
         let display = self.place_of_display(spec, params).await?;
         Ok(Ready { probed, planned, display, warnings })
     }

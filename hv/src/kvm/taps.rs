@@ -8,6 +8,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use gantry_host::netlink::Netlink;
 use gantry_host::{Command, may_execute, may_make_taps};
 use gantry_model::objects::{GuestSpec, Nic};
 use gantry_model::params::KvmParams;
@@ -16,7 +17,9 @@ use super::command_line::invalid;
 use super::network::{Cable, n_queues, tap_name};
 use super::run_dir::GuestRecord;
 use crate::error::HvError;
-use crate::wiring::{IP_PROGRAMS, NETWORK_TIME_MAX, Wiring, failed, program};
+use crate::wiring::{
+    IP_PROGRAMS, NETWORK_TIME_MAX, Wiring, failed, program, refuse_vlans, refused,
+};
 
 /// Where network scripts are looked for: the first that is there connects every interface.
 pub const SCRIPTS: [&str; 2] = ["/etc/gantry/kvm-vif-bridge", "/etc/ganeti/kvm-vif-bridge"];
@@ -40,7 +43,11 @@ pub(super) fn script() -> Option<PathBuf> {
 
 impl Wiring<'_> {
     /// How the interfaces of a guest will be connected, and whether they can be.
-    pub(super) fn plan(&self, spec: &GuestSpec, params: &KvmParams) -> Result<Cables, HvError> {
+    pub(super) async fn plan(
+        &self,
+        spec: &GuestSpec,
+        params: &KvmParams,
+    ) -> Result<Cables, HvError> {
         let wanted = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
         let denied = if wanted { may_make_taps().err() } else { None };
         let vhost =
@@ -55,6 +62,7 @@ impl Wiring<'_> {
                     Cable::Nowhere
                 }
                 (Some(mode), Some(why)) => {
+                    refuse_vlans(nic, why)?;
                     planned.notes.push(format!(
                         "interface {nic_idx} has user mode networking instead of {mode}: {why}; \
                          the guest can connect out, but cannot be reached"
@@ -62,7 +70,7 @@ impl Wiring<'_> {
                     Cable::User
                 }
                 (Some(mode), None) => {
-                    self.check_link(nic_idx, nic, mode)?;
+                    self.check_link(nic_idx, nic, mode).await?;
                     Cable::Tap { vhost }
                 }
             });
@@ -110,10 +118,11 @@ impl Wiring<'_> {
 
     async fn remove_one(&self, nic: &Nic) -> Result<(), HvError> {
         let tap = tap_name(nic);
-        if !Path::new("/sys/class/net").join(&tap).exists() {
-            return Ok(());
-        }
-        self.ip(["link", "del", "dev", &tap]).await?.map_err(failed("remove", &tap))
+        let failed = refused("remove", &tap);
+        let netlink = Netlink::open().map_err(&failed)?;
+        let Some(link) = netlink.link(&tap).await.map_err(&failed)? else { return Ok(()) };
+        netlink.delete(&link).await.map_err(&failed)?;
+        self.forget(&tap, nic).await
     }
 
     /// Every user could open a tap that has no owner.

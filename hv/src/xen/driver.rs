@@ -25,7 +25,7 @@ use crate::managed::{
     Abilities, Driver, Guest, ManagedConfig, Pump, Seen, on_path, pump_terminal, until,
 };
 use crate::resources::{KernelView, Resources};
-use crate::wiring::{Wiring, program};
+use crate::wiring::{Wiring, program, refuse_vlans};
 
 const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];
 const XENSTORE: [&str; 2] = ["/usr/bin/xenstore", "/usr/local/bin/xenstore"];
@@ -139,11 +139,14 @@ impl Xen {
         if guest_type.is_empty() && emulated.any(|disk| disk.mode == DiskMode::Ro) {
             return Err(invalid("mode", "ro", "rw for the first four disks, which are IDE disks"));
         }
-        for (index, nic) in spec.nics.iter().enumerate().filter(|_| vif_script(spec).is_none()) {
-            nic.nicparams
-                .mode
-                .map(|mode| self.wiring().check_link(index, nic, mode))
-                .transpose()?;
+        for (index, nic) in spec.nics.iter().enumerate() {
+            match (vif_script(spec), nic.nicparams.mode) {
+                (None, Some(mode)) => self.wiring().check_link(index, nic, mode).await?,
+                (Some(script), _) if Path::new(&script).ends_with("vif-bridge") => {
+                    refuse_vlans(nic, "Xen's script vif-bridge ignores it")?
+                }
+                _ => {}
+            }
         }
         let pool = text(spec, "cpu_pool");
         if !pool.is_empty() {

@@ -1,5 +1,6 @@
 //! The driver against a recording of the real `xl`; see `gantry_replay`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, RealRunner};
@@ -21,7 +22,9 @@ async fn the_life_of_a_pv_domain() {
         tsc_mode: "native".into(),
         ..XenPvmParams::default()
     };
-    let guests = [sample::guest(&session, params.into())];
+    let mut guests = [sample::guest(&session, params.into())];
+    // Interfaces are connected over netlink, which a recording does not cover.
+    Arc::get_mut(&mut guests[0]).expect("is new").spec.nics.clear();
     let guest = &guests[0];
     let state = async || xen.observe(&guests).await.expect("listed")[0];
 
@@ -34,9 +37,11 @@ async fn the_life_of_a_pv_domain() {
     xen.run(guest).await.expect("unpaused");
     assert_eq!(state().await, Seen::Running);
     if session.is_recording() {
-        let script = "until busybox ping -c 1 -W 1 192.0.2.77; do :; done";
-        let ping = Command::new("/bin/sh").args(["-c", script]).timeout(Duration::from_secs(300));
-        RealRunner.run(ping).await.expect("the guest boots, and answers on the bridge");
+        // The guest counts its boots on its disk.
+        let read = format!("dd if={} iflag=direct count=1", guest.disks[0].display());
+        let script = format!("until {read} | head -c 1 | grep -q '[0-9]'; do sleep 1; done");
+        let wait = Command::new("/bin/sh").args(["-c", &script]).timeout(Duration::from_secs(300));
+        RealRunner.run(wait).await.expect("the guest boots");
     }
 
     xen.set_memory(guest, MiB(112)).await.expect("the guest follows");

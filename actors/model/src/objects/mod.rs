@@ -28,7 +28,9 @@ pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefa
 pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
 pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};
 pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
-pub use nic::{NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, parse_mac};
+pub use nic::{
+    NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac,
+};
 pub use node::{
     Node, NodeTerms, NodeTermsError, States, check_own_parameter, check_states, host_of,
 };

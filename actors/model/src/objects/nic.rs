@@ -73,6 +73,9 @@ pub enum NicError {
     /// Not a VLAN.
     #[error("Specified VLAN parameter is invalid : {0:?} is not N, .N, :A:B or .N:A of 1 to 4094")]
     BadVlan(String),
+    /// A route has no tag.
+    #[error("vlan cannot be used with mode routed")]
+    RoutedVlan,
     /// Not an address of an interface.
     #[error("mac {0:?} is not a unicast MAC address such as aa:00:00:12:34:56")]
     BadMac(String),
@@ -111,32 +114,56 @@ impl NicParams {
         if !self.link.is_empty() && !is_interface(&self.link) {
             return Err(NicError::BadLink(self.link.clone()));
         }
-        if !is_vlan(&self.vlan) {
-            return Err(NicError::BadVlan(self.vlan.clone()));
+        if !self.vlan.parse::<Vlans>()?.is_empty() && self.mode == NicMode::Routed {
+            return Err(NicError::RoutedVlan);
         }
         Ok(())
     }
 }
 
-/// Whether a text is empty, or one of the forms of a VLAN.
-fn is_vlan(text: &str) -> bool {
-    if text.is_empty() {
-        return true;
+/// What the parameter `vlan` means: `N` or `.N` is an access port, `:A:B` a trunk, `.N:A` both.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Vlans {
+    /// The VLAN of the frames that the guest sends and gets without a tag.
+    pub untagged: Option<u16>,
+    /// The tags that the guest may use.
+    pub tagged: Vec<u16>,
+}
+
+impl Vlans {
+    /// The ids of all of them.
+    pub fn all(&self) -> impl Iterator<Item = u16> {
+        self.untagged.iter().chain(&self.tagged).copied()
     }
-    let is_id = |id: &str| {
-        id.bytes().all(|b| b.is_ascii_digit())
-            && id.parse::<u16>().is_ok_and(|id| (1..=VLAN_MAX).contains(&id))
-    };
-    let (tag, trunks) = match text.split_once(':') {
-        Some((tag, trunks)) => (tag, Some(trunks)),
-        None => (text, None),
-    };
-    let tag_fits = match (tag.strip_prefix('.'), trunks) {
-        (Some(tag), _) => is_id(tag),
-        (None, Some(_)) => tag.is_empty(),
-        (None, None) => is_id(tag),
-    };
-    tag_fits && trunks.is_none_or(|trunks| trunks.split(':').all(is_id))
+
+    /// Whether the link's own default applies.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.all().next().is_none()
+    }
+}
+
+impl std::str::FromStr for Vlans {
+    type Err = NicError;
+
+    fn from_str(text: &str) -> Result<Self, NicError> {
+        let invalid = || NicError::BadVlan(text.to_owned());
+        let id = |digits: &str| {
+            let id = digits.parse().ok().filter(|_| !digits.starts_with('+'));
+            id.filter(|id| (1..=VLAN_MAX).contains(id)).ok_or_else(invalid)
+        };
+        let mut parts = text.split(':');
+        let first = parts.next().unwrap_or_default();
+        let mut tagged = parts.map(id).collect::<Result<Vec<_>, _>>()?;
+        let untagged = match first.strip_prefix('.') {
+            Some(digits) => Some(id(digits)?),
+            None if first.is_empty() => None,
+            None if tagged.is_empty() => Some(id(first)?),
+            None => return Err(invalid()),
+        };
+        tagged.retain(|id| Some(*id) != untagged);
+        Ok(Self { untagged, tagged })
+    }
 }
 
 /// In what one interface differs.
@@ -156,6 +183,10 @@ impl NicOverrides {
     /// The cluster's with these.
     #[must_use]
     pub fn over(&self, defaults: &NicParams) -> NicParams {
+        // The name of a bridge is no routing table.
+        let routed = NicParams { mode: NicMode::Routed, link: String::new(), vlan: String::new() };
+        let becomes_routed = self.mode == Some(NicMode::Routed) && defaults.mode != NicMode::Routed;
+        let defaults = if becomes_routed { &routed } else { defaults };
         NicParams {
             mode: self.mode.unwrap_or(defaults.mode),
             link: self.link.clone().unwrap_or_else(|| defaults.link.clone()),
@@ -209,10 +240,10 @@ mod tests {
     #[test]
     fn vlans_have_four_forms() {
         for good in ["", "10", ".10", ":10", ":10:20", ".10:20", ".10:20:30", "4094"] {
-            assert!(is_vlan(good), "{good}");
+            assert!(good.parse::<Vlans>().is_ok(), "{good}");
         }
         for bad in ["0", "4095", "x", ".", ":", "10:20", ".10:", "-1", "+1", "10,20"] {
-            assert!(!is_vlan(bad), "{bad}");
+            assert!(bad.parse::<Vlans>().is_err(), "{bad}");
         }
     }
 

@@ -1,12 +1,17 @@
 //! Connects the node's end of a guest's interface to its bridge, switch or route.
 
-use std::net::IpAddr;
+mod bridged;
+mod routed;
+
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use gantry_host::netlink::{Link, LinkKind, Netlink};
 use gantry_host::{Command, CommandError, CommandRunner};
-use gantry_model::objects::{GuestSpec, Nic, NicMode};
+use gantry_model::objects::{GuestSpec, Nic, NicMode, Vlans};
 
+pub(crate) use self::bridged::tag_uplinks;
 use crate::error::{HvError, invalid};
 use crate::managed::on_path;
 
@@ -42,9 +47,44 @@ pub(crate) fn failed(attempt: &'static str, tap: &str) -> impl FnOnce(CommandErr
     move |source| HvError::Network { attempt, tap: tap.to_owned(), source: Box::new(source) }
 }
 
+pub(crate) fn refused(attempt: &'static str, interface: &str) -> impl Fn(io::Error) -> HvError {
+    let interface = interface.to_owned();
+    move |source| HvError::Netlink { attempt, interface: interface.clone(), source }
+}
+
+fn link_of(nic: &Nic) -> &str {
+    nic.nicparams.link.as_deref().unwrap_or_default()
+}
+
+pub(crate) fn vlans_of(nic: &Nic) -> Result<Vlans, HvError> {
+    let text = nic.nicparams.vlan.as_deref().unwrap_or_default();
+    text.parse().map_err(|_| invalid("vlan", text, "N, .N, :A:B or .N:A"))
+}
+
+/// For a guest whose interface cannot be put into a VLAN. `why` follows "because".
+pub(crate) fn refuse_vlans(nic: &Nic, why: &str) -> Result<(), HvError> {
+    match nic.nicparams.vlan.as_deref().unwrap_or_default() {
+        "" => Ok(()),
+        vlan => Err(invalid("vlan", vlan, &format!("empty, because {why}"))),
+    }
+}
+
+/// A bridge takes the lowest address of its ports, so this one is high. It is the same on every
+/// node, because a routed guest remembers it as that of its gateway.
+fn tap_address(nic: &Nic) -> [u8; 6] {
+    let [a, b, c, d, e, ..] = *nic.uuid.0.as_bytes();
+    [0xfe, a, b, c, d, e]
+}
+
+async fn existing(netlink: &Netlink, name: &str) -> Result<Link, HvError> {
+    let found =
+        netlink.link(name).await.and_then(|found| found.ok_or(io::ErrorKind::NotFound.into()));
+    found.map_err(refused("find", name))
+}
+
 impl Wiring<'_> {
     /// A link that is not there is refused before anything is made; a script knows its own.
-    pub(crate) fn check_link(
+    pub(crate) async fn check_link(
         &self,
         nic_idx: usize,
         nic: &Nic,
@@ -53,26 +93,12 @@ impl Wiring<'_> {
         if self.script.is_some() {
             return Ok(());
         }
-        let link = nic.nicparams.link.as_deref().unwrap_or_default();
-        let class = Path::new("/sys/class/net").join(link);
         match mode {
-            NicMode::Bridged if !class.join("bridge").is_dir() => Err(invalid(
-                "link",
-                link,
-                &format!(
-                    "a bridge of this node, for interface {nic_idx}. Create the bridge, or choose \
-                     another link"
-                ),
-            )),
-            NicMode::Routed if nic.ip.is_none() => Err(invalid(
-                "ip",
-                "none",
-                &format!("an address, because interface {nic_idx} is routed"),
-            )),
+            NicMode::Bridged => bridged::check(nic_idx, nic).await,
+            NicMode::Routed => routed::check(nic_idx, nic),
             NicMode::Openvswitch => {
-                program(self.runner, &OVS_PROGRAMS, "openvswitch-switch").map(|_| ())
+                program(self.runner, &OVS_PROGRAMS, "openvswitch-switch").map(drop)
             }
-            NicMode::Bridged | NicMode::Routed => Ok(()),
         }
     }
 
@@ -86,14 +112,32 @@ impl Wiring<'_> {
         if nic.is_for_communication() {
             isolate(tap).await?;
         }
-        match self.script {
-            Some(script) => self.run_script(script, tap, spec, nic_idx, nic).await,
-            None => self.join_link(tap, nic).await,
+        if nic.nicparams.mode.is_none() && self.script.is_none() {
+            return Ok(());
+        }
+        let netlink = Netlink::open().map_err(refused("connect", tap))?;
+        let port = existing(&netlink, tap).await?;
+        // Xen's own interfaces have such an address already.
+        if port.kind == LinkKind::Tap {
+            netlink
+                .set_address(&port, tap_address(nic))
+                .await
+                .map_err(refused("set the address of", tap))?;
+        }
+        match (self.script, nic.nicparams.mode) {
+            (Some(script), _) => self.run_script(script, tap, spec, nic_idx, nic).await,
+            (None, Some(NicMode::Bridged)) => bridged::connect(&netlink, &port, nic).await,
+            (None, Some(NicMode::Routed)) => routed::connect(&netlink, &port, spec, nic).await,
+            (None, Some(NicMode::Openvswitch)) => self.join_switch(&netlink, &port, nic).await,
+            (None, None) => Ok(()),
         }
     }
 
     /// Removes what [`Wiring::connect`] leaves beyond the life of an interface.
     pub(crate) async fn forget(&self, tap: &str, nic: &Nic) -> Result<(), HvError> {
+        if nic.nicparams.mode == Some(NicMode::Routed) {
+            return routed::forget(tap, nic).await;
+        }
         if self.script.is_some() || nic.nicparams.mode != Some(NicMode::Openvswitch) {
             return Ok(());
         }
@@ -102,40 +146,17 @@ impl Wiring<'_> {
         self.runner.run(command).await.map(drop).map_err(failed("take from its switch", tap))
     }
 
-    async fn join_link(&self, tap: &str, nic: &Nic) -> Result<(), HvError> {
-        let link = nic.nicparams.link.as_deref().unwrap_or_default();
-        let vlan = nic.nicparams.vlan.as_deref().unwrap_or_default();
-        self.ip(["link", "set", "dev", tap, "up"]).await?.map_err(failed("switch on", tap))?;
-        match nic.nicparams.mode {
-            Some(NicMode::Bridged) => {
-                let joined = self.ip(["link", "set", "dev", tap, "master", link]).await?;
-                joined.map_err(failed("put on its bridge", tap))
-            }
-            Some(NicMode::Routed) => {
-                let Some(ip) = nic.ip else { return Ok(()) };
-                let to = match ip {
-                    IpAddr::V4(_) => format!("{ip}/32"),
-                    IpAddr::V6(_) => format!("{ip}/128"),
-                };
-                let mut words = vec!["route", "replace", &to, "dev", tap];
-                // As in Ganeti, the link of a routed interface is a table of routes.
-                if !link.is_empty() {
-                    words.extend(["table", link]);
-                }
-                self.ip(words).await?.map_err(failed("route to", tap))
-            }
-            Some(NicMode::Openvswitch) => {
-                let mut command =
-                    Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
-                        // A port outlives its interface and a reboot, with its old VLANs.
-                        .args(["--if-exists", "del-port", tap, "--", "add-port", link, tap])
-                        .timeout(NETWORK_TIME_MAX);
-                command = command.args(ovs_vlan(vlan));
-                let added = self.runner.run(command).await;
-                added.map(|_| ()).map_err(failed("put on its switch", tap))
-            }
-            None => Ok(()),
-        }
+    async fn join_switch(&self, netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
+        let tap = port.name.as_str();
+        let switch = existing(netlink, link_of(nic)).await?;
+        netlink.set_mtu(port, switch.mtu).await.map_err(refused("set the MTU of", tap))?;
+        netlink.set_up(port).await.map_err(refused("switch on", tap))?;
+        let command = Command::new(program(self.runner, &OVS_PROGRAMS, "openvswitch-switch")?)
+            // A port outlives its interface and a reboot, with its old VLANs.
+            .args(["--if-exists", "del-port", tap, "--", "add-port", &switch.name, tap])
+            .args(ovs_vlan(&vlans_of(nic)?))
+            .timeout(NETWORK_TIME_MAX);
+        self.runner.run(command).await.map(drop).map_err(failed("put on its switch", tap))
     }
 
     async fn run_script(
@@ -206,22 +227,13 @@ pub(crate) fn script_environment<'a>(
     env
 }
 
-/// What `ovs-vsctl add-port` is told of a VLAN: `.n` untagged, `:a:b` trunks, `.n:a` both.
-fn ovs_vlan(vlan: &str) -> Vec<String> {
-    let (tag, trunks) = match vlan.split_once(':') {
-        Some((tag, trunks)) => (tag, trunks),
-        None => (vlan, ""),
-    };
-    let tag = tag.strip_prefix('.').unwrap_or(tag);
-    let mut words = Vec::new();
-    if !tag.is_empty() {
-        words.push(format!("tag={tag}"));
-    }
-    if !trunks.is_empty() {
-        words.push(format!("trunks={}", trunks.replace(':', ",")));
-    }
-    if !tag.is_empty() && !trunks.is_empty() {
-        words.push("vlan_mode=native-untagged".to_owned());
+/// For `ovs-vsctl add-port`.
+fn ovs_vlan(vlans: &Vlans) -> Vec<String> {
+    let mut words = Vec::from_iter(vlans.untagged.map(|id| format!("tag={id}")));
+    if !vlans.tagged.is_empty() {
+        let ids: Vec<_> = vlans.tagged.iter().map(u16::to_string).collect();
+        words.push(format!("trunks={}", ids.join(",")));
+        words.extend(vlans.untagged.map(|_| "vlan_mode=native-untagged".to_owned()));
     }
     words
 }
@@ -233,7 +245,7 @@ mod tests {
     // covers: C221
     #[test]
     fn vlans_become_tags_and_trunks() {
-        let words = |vlan| ovs_vlan(vlan).join(" ");
+        let words = |vlan: &str| ovs_vlan(&vlan.parse().expect("valid")).join(" ");
         assert_eq!(words(""), "");
         assert_eq!(words(".10"), "tag=10");
         assert_eq!(words("10"), "tag=10");

@@ -1,0 +1,294 @@
+//! Interfaces, bridge VLANs, routes and rules of the node, over rtnetlink.
+//!
+//! Each function fails with the kernel's error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::link::{
+    AfSpecBridge, BridgeVlanInfoFlags, InfoBridge, InfoData, InfoKind, InfoVlan, LinkAttribute,
+    LinkExtentMask, LinkInfo, LinkMessage,
+};
+use rtnetlink::packet_route::neighbour::NeighbourFlags;
+use rtnetlink::packet_route::route::RouteScope;
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use rtnetlink::{Handle, LinkBridgeVlan, LinkUnspec, RouteMessageBuilder};
+use tokio::task::JoinHandle;
+
+/// The routing table that applies if no rule names another one.
+pub const MAIN_TABLE: u32 = 254;
+
+/// Where iproute2 keeps the names of routing tables.
+const TABLE_DIRECTORIES: [&str; 3] = ["/etc/iproute2", "/usr/share/iproute2", "/usr/lib/iproute2"];
+
+/// The kernel answers at once, unless another process holds its lock for all interfaces.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A network interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Link {
+    /// The kernel's number for it.
+    pub index: u32,
+    /// Such as `br0`.
+    pub name: String,
+    /// In bytes.
+    pub mtu: u32,
+    /// What drives it.
+    pub kind: LinkKind,
+    /// The index of the bridge or bond that it is a port of.
+    pub controller: Option<u32>,
+    /// The index of the interface under a VLAN interface.
+    pub parent: Option<u32>,
+}
+
+/// The kinds of interface that are treated differently.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A Linux bridge.
+    Bridge {
+        /// Without this, the VLANs of its ports have no effect.
+        filters_vlans: bool,
+    },
+    /// It takes all frames with this tag from its parent.
+    Vlan(u16),
+    /// A tap or a tun.
+    Tap,
+    /// One end of a virtual cable.
+    Veth,
+    /// Such as a card or a bond.
+    #[default]
+    Other,
+}
+
+impl From<LinkMessage> for Link {
+    fn from(message: LinkMessage) -> Self {
+        let mut link = Self { index: message.header.index, ..Self::default() };
+        for attribute in message.attributes {
+            match attribute {
+                LinkAttribute::IfName(name) => link.name = name,
+                LinkAttribute::Mtu(mtu) => link.mtu = mtu,
+                LinkAttribute::Controller(index) => link.controller = Some(index),
+                LinkAttribute::Link(index) => link.parent = Some(index),
+                LinkAttribute::LinkInfo(infos) => {
+                    link.kind = infos.iter().find_map(kind_of).unwrap_or_default();
+                }
+                _ => {}
+            }
+        }
+        link
+    }
+}
+
+fn kind_of(info: &LinkInfo) -> Option<LinkKind> {
+    match info {
+        LinkInfo::Kind(InfoKind::Tun) => Some(LinkKind::Tap),
+        LinkInfo::Kind(InfoKind::Veth) => Some(LinkKind::Veth),
+        LinkInfo::Data(InfoData::Bridge(settings)) => Some(LinkKind::Bridge {
+            filters_vlans: settings.contains(&InfoBridge::VlanFiltering(true)),
+        }),
+        LinkInfo::Data(InfoData::Vlan(settings)) => {
+            settings.iter().find_map(|setting| match setting {
+                InfoVlan::Id(id) => Some(LinkKind::Vlan(*id)),
+                _ => None,
+            })
+        }
+        _ => None,
+    }
+}
+
+async fn ask<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> io::Result<T> {
+    tokio::time::timeout(TIMEOUT, request).await?.map_err(|error| match error {
+        rtnetlink::Error::NetlinkError(message) => message.to_io(),
+        other => io::Error::other(other),
+    })
+}
+
+/// A socket in the network namespace of the thread that has opened it.
+pub struct Netlink {
+    handle: Handle,
+    connection: JoinHandle<()>,
+}
+
+impl Drop for Netlink {
+    fn drop(&mut self) {
+        self.connection.abort();
+    }
+}
+
+impl Netlink {
+    /// Needs a tokio runtime with I/O.
+    pub fn open() -> io::Result<Self> {
+        let (connection, handle, _) = rtnetlink::new_connection()?;
+        Ok(Self { handle, connection: tokio::spawn(connection) })
+    }
+
+    /// All interfaces.
+    pub async fn links(&self) -> io::Result<Vec<Link>> {
+        ask(self.handle.link().get().execute().map_ok(Link::from).try_collect()).await
+    }
+
+    /// `None` if there is no interface with this name.
+    pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
+        let found = self.handle.link().get().match_name(name.to_owned()).execute();
+        match ask(found.map_ok(Link::from).try_collect::<Vec<_>>()).await {
+            Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
+            found => Ok(found?.pop()),
+        }
+    }
+
+    async fn set(&self, change: LinkMessage) -> io::Result<()> {
+        ask(self.handle.link().set(change).execute()).await
+    }
+
+    /// Sets the MAC address of an interface.
+    pub async fn set_address(&self, link: &Link, address: [u8; 6]) -> io::Result<()> {
+        self.set(LinkUnspec::new_with_index(link.index).address(address.to_vec()).build()).await
+    }
+
+    /// Sets the MTU of an interface, in bytes.
+    pub async fn set_mtu(&self, link: &Link, mtu: u32) -> io::Result<()> {
+        self.set(LinkUnspec::new_with_index(link.index).mtu(mtu).build()).await
+    }
+
+    /// Lets an interface pass frames.
+    pub async fn set_up(&self, link: &Link) -> io::Result<()> {
+        self.set(LinkUnspec::new_with_index(link.index).up().build()).await
+    }
+
+    /// Makes an interface a port of a bridge. It is in the bridge's default VLAN then.
+    pub async fn join(&self, link: &Link, bridge: &Link) -> io::Result<()> {
+        self.set(LinkUnspec::new_with_index(link.index).controller(bridge.index).build()).await
+    }
+
+    /// Deletes an interface, with its routes and VLANs but not its rules.
+    pub async fn delete(&self, link: &Link) -> io::Result<()> {
+        ask(self.handle.link().del(link.index).execute()).await
+    }
+
+    /// The VLANs of all ports of all bridges, by the index of the port.
+    pub async fn bridge_vlans(&self) -> io::Result<BTreeMap<u32, BTreeSet<u16>>> {
+        let request = self
+            .handle
+            .link()
+            .get()
+            .set_filter_mask(AddressFamily::Bridge, vec![LinkExtentMask::Brvlan]);
+        let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for port in ask(request.execute().try_collect::<Vec<_>>()).await? {
+            for attribute in port.attributes {
+                let LinkAttribute::AfSpecBridge(entries) = attribute else { continue };
+                let ids = entries.into_iter().filter_map(|entry| match entry {
+                    AfSpecBridge::VlanInfo(vlan) => Some(vlan.vid),
+                    _ => None,
+                });
+                all.entry(port.header.index).or_default().extend(ids);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Lets a port of a bridge pass frames with this tag.
+    pub async fn add_tagged_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
+        self.set(LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build())
+            .await
+    }
+
+    /// Puts the untagged frames of a port into this VLAN.
+    pub async fn add_untagged_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
+        let flags = BridgeVlanInfoFlags::Pvid | BridgeVlanInfoFlags::Untagged;
+        self.set(LinkBridgeVlan::new(port.index).vlan(id, flags).build()).await
+    }
+
+    /// Takes a port out of a VLAN.
+    pub async fn remove_vlan(&self, port: &Link, id: u16) -> io::Result<()> {
+        let message =
+            LinkBridgeVlan::new(port.index).vlan(id, BridgeVlanInfoFlags::empty()).build();
+        ask(self.handle.link().del_with_message(message).execute()).await
+    }
+
+    /// Routes one address to an interface that is up, in place of an earlier route to it.
+    pub async fn route_host(&self, address: IpAddr, link: &Link, table: u32) -> io::Result<()> {
+        let prefix_length = if address.is_ipv4() { 32 } else { 128 };
+        let route = RouteMessageBuilder::<IpAddr>::new()
+            .destination_prefix(address, prefix_length)
+            .map_err(io::Error::other)?;
+        let route = route.output_interface(link.index).scope(RouteScope::Link).table_id(table);
+        ask(self.handle.route().add(route.build()).replace().execute()).await
+    }
+
+    /// Answers neighbour solicitations for an address on an interface that has `proxy_ndp`.
+    pub async fn proxy_neighbour(&self, address: IpAddr, link: &Link) -> io::Result<()> {
+        ask(self
+            .handle
+            .neighbours()
+            .add(link.index, address)
+            .flags(NeighbourFlags::Proxy)
+            .replace()
+            .execute())
+        .await
+    }
+
+    /// Routes what comes from an interface by this table first, for the family of `address`.
+    pub async fn add_rule(&self, interface: &str, address: IpAddr, table: u32) -> io::Result<()> {
+        let rule = self
+            .handle
+            .rule()
+            .add()
+            .input_interface(interface)
+            .table_id(table)
+            .action(RuleAction::ToTable);
+        match address {
+            IpAddr::V4(_) => ask(rule.v4().execute()).await,
+            IpAddr::V6(_) => ask(rule.v6().execute()).await,
+        }
+    }
+
+    /// Takes back every [`Netlink::add_rule`] for an interface, which need not exist any more.
+    pub async fn remove_rules(&self, interface: &str, address: IpAddr) -> io::Result<()> {
+        let mut rule = RuleMessage::default();
+        rule.header.family =
+            if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+        rule.attributes.push(RuleAttribute::Iifname(interface.to_owned()));
+        loop {
+            match ask(self.handle.rule().del(rule.clone()).execute()).await {
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::NotFound | io::ErrorKind::Unsupported
+                    ) =>
+                {
+                    return Ok(());
+                }
+                removed => removed?,
+            }
+        }
+    }
+}
+
+/// The number of the routing table that `ip route` would take this text for.
+#[must_use]
+pub fn routing_table(name: &str) -> Option<u32> {
+    if name == "main" {
+        return Some(MAIN_TABLE);
+    }
+    let in_file = |path| {
+        let text = std::fs::read_to_string(path).ok()?;
+        text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [number, known, ..] if known == name => number.parse().ok(),
+            _ => None,
+        })
+    };
+    let mut files = TABLE_DIRECTORIES.into_iter().flat_map(|directory| {
+        let more =
+            std::fs::read_dir(format!("{directory}/rt_tables.d")).into_iter().flatten().flatten();
+        more.map(|entry| entry.path()).chain([format!("{directory}/rt_tables").into()])
+    });
+    // 0 means none, and 255 has the node's own addresses.
+    name.parse()
+        .ok()
+        .or_else(|| files.find_map(in_file))
+        .filter(|number| ![0, 255].contains(number))
+}

@@ -1,0 +1,107 @@
+//! Interfaces on a Linux bridge.
+
+use std::io;
+
+use gantry_host::netlink::{Link, LinkKind, Netlink};
+use gantry_model::objects::{Nic, Vlans};
+
+use super::{existing, link_of, refuse_vlans, refused, vlans_of};
+use crate::error::{HvError, invalid};
+
+/// The ports of a bridge that do not lead to a guest or a container.
+fn uplinks<'a>(links: &'a [Link], bridge: &'a Link) -> impl Iterator<Item = &'a Link> {
+    let leads_to_guest = |port: &Link| match port.kind {
+        LinkKind::Tap => true,
+        // LXC and Docker add at least six random characters.
+        LinkKind::Veth => port.name.strip_prefix("veth").is_some_and(|rest| rest.len() >= 6),
+        _ => port.name.starts_with("vif"),
+    };
+    links.iter().filter(move |port| port.controller == Some(bridge.index) && !leads_to_guest(port))
+}
+
+pub(super) async fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
+    let name = link_of(nic);
+    let failed = refused("inspect", name);
+    let netlink = Netlink::open().map_err(&failed)?;
+    let found = netlink.link(name).await.map_err(&failed)?;
+    let Some(bridge @ Link { kind: LinkKind::Bridge { filters_vlans }, .. }) = found else {
+        let accepted = format!(
+            "a bridge of this node, for interface {nic_idx}. Create the bridge, or choose \
+             another link"
+        );
+        return Err(invalid("link", name, &accepted));
+    };
+    let vlans = vlans_of(nic)?;
+    if vlans.is_empty() {
+        return Ok(());
+    }
+    if !filters_vlans {
+        return refuse_vlans(
+            nic,
+            &format!(
+                "bridge {name} would not keep VLANs apart; `ip link set {name} type bridge \
+                 vlan_filtering 1` makes it do so"
+            ),
+        );
+    }
+    let links = netlink.links().await.map_err(&failed)?;
+    let takes_frames = |link: &&Link| {
+        vlans.all().any(|id| link.kind == LinkKind::Vlan(id))
+            && uplinks(&links, &bridge).any(|uplink| link.parent == Some(uplink.index))
+    };
+    let Some(other) = links.iter().find(takes_frames) else { return Ok(()) };
+    let accepted = format!(
+        "another one, because interface {} takes its frames before bridge {name} gets them",
+        other.name
+    );
+    Err(invalid("vlan", nic.nicparams.vlan.as_deref().unwrap_or_default(), &accepted))
+}
+
+/// The port goes up last, so that no frame passes in the wrong VLAN.
+pub(super) async fn connect(netlink: &Netlink, port: &Link, nic: &Nic) -> Result<(), HvError> {
+    let bridge = existing(netlink, link_of(nic)).await?;
+    // Before it joins: a bridge takes the lowest MTU of its ports.
+    netlink.set_mtu(port, bridge.mtu).await.map_err(refused("set the MTU of", &port.name))?;
+    netlink.join(port, &bridge).await.map_err(refused("put on its bridge", &port.name))?;
+    let vlans = vlans_of(nic)?;
+    if !vlans.is_empty() {
+        set_vlans(netlink, port, &vlans).await.map_err(refused("set the VLANs of", &port.name))?;
+        tag_uplinks(nic).await?;
+    }
+    netlink.set_up(port).await.map_err(refused("switch on", &port.name))
+}
+
+async fn set_vlans(netlink: &Netlink, port: &Link, vlans: &Vlans) -> io::Result<()> {
+    // In the bridge's default VLAN, the guest would reach the node's own network by that tag.
+    for id in netlink.bridge_vlans().await?.remove(&port.index).unwrap_or_default() {
+        netlink.remove_vlan(port, id).await?;
+    }
+    for id in &vlans.tagged {
+        netlink.add_tagged_vlan(port, *id).await?;
+    }
+    match vlans.untagged {
+        Some(id) => netlink.add_untagged_vlan(port, id).await,
+        None => Ok(()),
+    }
+}
+
+/// Lets the VLANs of an interface leave the node. One that an uplink has already stays as it is,
+/// because it may be the untagged one there.
+pub(crate) async fn tag_uplinks(nic: &Nic) -> Result<(), HvError> {
+    let vlans = vlans_of(nic)?;
+    if vlans.is_empty() {
+        return Ok(());
+    }
+    let failed = refused("add VLANs to the uplinks of", link_of(nic));
+    let netlink = Netlink::open().map_err(&failed)?;
+    let bridge = existing(&netlink, link_of(nic)).await?;
+    let links = netlink.links().await.map_err(&failed)?;
+    let mut present = netlink.bridge_vlans().await.map_err(&failed)?;
+    for uplink in uplinks(&links, &bridge).collect::<Vec<_>>() {
+        let own = present.remove(&uplink.index).unwrap_or_default();
+        for id in vlans.all().filter(|id| !own.contains(id)).collect::<Vec<_>>() {
+            netlink.add_tagged_vlan(uplink, id).await.map_err(&failed)?;
+        }
+    }
+    Ok(())
+}

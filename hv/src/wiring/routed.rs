@@ -1,0 +1,81 @@
+//! Interfaces that the node routes to. As in Ganeti, their link is a routing table.
+
+use std::path::PathBuf;
+
+use gantry_host::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
+use gantry_model::objects::{GuestSpec, Nic};
+
+use super::{link_of, on_path, refused};
+use crate::error::{HvError, invalid};
+
+/// The node answers for the guest's gateway and neighbours, without the usual random delay.
+const IPV4_SETTINGS: [[&str; 3]; 3] = [
+    ["ipv4/conf", "forwarding", "1"],
+    ["ipv4/conf", "proxy_arp", "1"],
+    ["ipv4/neigh", "proxy_delay", "0"],
+];
+const IPV6_SETTINGS: [[&str; 3]; 3] = [
+    ["ipv6/conf", "forwarding", "1"],
+    ["ipv6/conf", "proxy_ndp", "1"],
+    ["ipv6/neigh", "proxy_delay", "0"],
+];
+
+fn table_of(nic: &Nic) -> Result<u32, HvError> {
+    let accepted = "a routing table of this node: main, a number, or a name in rt_tables";
+    match link_of(nic) {
+        "" => Ok(MAIN_TABLE),
+        name => routing_table(name).ok_or_else(|| invalid("link", name, accepted)),
+    }
+}
+
+pub(super) fn check(nic_idx: usize, nic: &Nic) -> Result<(), HvError> {
+    if nic.ip.is_none() {
+        return Err(invalid(
+            "ip",
+            "none",
+            &format!("an address, because interface {nic_idx} is routed"),
+        ));
+    }
+    table_of(nic).map(drop)
+}
+
+pub(super) async fn connect(
+    netlink: &Netlink,
+    port: &Link,
+    spec: &GuestSpec,
+    nic: &Nic,
+) -> Result<(), HvError> {
+    let Some(ip) = nic.ip else { return Ok(()) };
+    let tap = &port.name;
+    let table = table_of(nic)?;
+    let failed = refused("route to", tap);
+    netlink.set_up(port).await.map_err(&failed)?;
+    netlink.route_host(ip, port, table).await.map_err(&failed)?;
+    // It only talks to the metadata service.
+    if nic.is_for_communication() {
+        return Ok(());
+    }
+
+    netlink.remove_rules(tap, ip).await.map_err(&failed)?;
+    if table != MAIN_TABLE {
+        netlink.add_rule(tap, ip, table).await.map_err(&failed)?;
+    }
+    for [group, name, value] in if ip.is_ipv4() { IPV4_SETTINGS } else { IPV6_SETTINGS } {
+        let path = PathBuf::from(format!("/proc/sys/net/{group}/{tap}/{name}"));
+        on_path("write", path, move |path| std::fs::write(path, value)).await?;
+    }
+    // Unlike ARP, neighbour discovery is only proxied for the addresses in a list.
+    let network =
+        nic.network.and_then(|network| spec.networks.get(&network)).filter(|_| ip.is_ipv6());
+    if let Some(gateway) = network.and_then(|network| network.get("NETWORK_GATEWAY6")?.parse().ok())
+    {
+        netlink.proxy_neighbour(gateway, port).await.map_err(&failed)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn forget(tap: &str, nic: &Nic) -> Result<(), HvError> {
+    let Some(ip) = nic.ip else { return Ok(()) };
+    let failed = refused("remove the routing rule of", tap);
+    Netlink::open().map_err(&failed)?.remove_rules(tap, ip).await.map_err(&failed)
+}
