@@ -25,6 +25,15 @@ impl ClusterState {
         found.ok_or_else(|| not_known("Network", typed.as_str()))
     }
 
+    /// The addresses of the nodes, and the master IP.
+    pub fn cluster_addresses(&self) -> impl Iterator<Item = Address> {
+        let of_nodes = self.nodes.values().flat_map(|node| {
+            [node.host().trim_matches(['[', ']']).parse().ok(), node.own_secondary_ip()]
+        });
+        let master = self.cluster.as_ref().and_then(|cluster| cluster.settings.master_ip);
+        of_nodes.chain([master]).flatten().map(Address)
+    }
+
     /// The groups that are connected to a network.
     pub fn groups_on(&self, network: NetworkUuid) -> impl Iterator<Item = &Arc<NodeGroup>> {
         self.groups.values().filter(move |group| group.networks.contains_key(&network))

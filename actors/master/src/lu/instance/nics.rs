@@ -159,8 +159,11 @@ impl Wiring<'_> {
 
     fn free_address(&self, network: Option<&Network>, others: &[Nic]) -> Result<IpAddr, Fault> {
         let network = network.ok_or_else(|| wrong_input("ip=pool needs a network"))?;
+        // Nodes may have joined since the network was added.
+        let of_cluster: Vec<_> = self.state.cluster_addresses().collect();
         let is_free = |address: &Address| {
-            self.state.address_owner(network.uuid, *address).is_none()
+            !of_cluster.contains(address)
+                && self.state.address_owner(network.uuid, *address).is_none()
                 && !has_address(others, network, *address)
         };
         let found = network.allocatable().addresses().find(is_free);
@@ -181,6 +184,13 @@ impl Wiring<'_> {
             format!("IP address {ip} of network {name} is in use by {owner}")
         } else if has_address(others, network, ip) {
             format!("another interface of the instance has IP address {ip}")
+        } else if self.conflicts_check
+            && self.state.cluster_addresses().any(|own| own == ip)
+            && !network.external().contains(ip)
+        {
+            format!(
+                "IP address {ip} belongs to a node or the master; --no-conflicts-check takes it"
+            )
         } else if self.conflicts_check && network.external().contains(ip) {
             format!("IP address {ip} is reserved in network {name}; --no-conflicts-check takes it")
         } else {
@@ -206,6 +216,8 @@ impl Wiring<'_> {
         } else if let Some(other) = others.find(|it| it.nics.iter().any(|n| same(n, it.primary))) {
             let name = &other.name;
             format!("instance {name} already has address {ip} on link {link:?}; choose another")
+        } else if state.cluster_addresses().any(|own| own.0 == ip) {
+            format!("address {ip} belongs to a node or the master; choose another")
         } else if state.address_owner(NO_NETWORK, Address(ip)).is_some() {
             format!("an instance that is being imported has address {ip}; choose another")
         } else {

@@ -1,7 +1,5 @@
 //! OP_NETWORK_ADD (rows O71, X110).
 
-use std::net::IpAddr;
-
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
@@ -40,15 +38,6 @@ fn network(op: &NetworkAdd, uuid: NetworkUuid, now: Timestamp) -> Network {
     }
 }
 
-/// The addresses of the nodes, and the master IP.
-fn cluster_addresses(state: &ClusterState) -> impl Iterator<Item = Address> {
-    let of_nodes = state.nodes.values().flat_map(|node| {
-        [node.host().trim_matches(['[', ']']).parse::<IpAddr>().ok(), node.own_secondary_ip()]
-    });
-    let master = state.cluster.as_ref().and_then(|cluster| cluster.settings.master_ip);
-    of_nodes.chain([master]).flatten().map(Address)
-}
-
 impl LogicalUnit for NetworkAdd {
     /// The network to be.
     type Plan = Network;
@@ -67,7 +56,7 @@ impl LogicalUnit for NetworkAdd {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Network, Fault> {
         super::check_new_name(state, "network_name", &self.network_name)?;
         let mut new = network(self, NetworkUuid(guest::derived(facts, "network", 0)), facts.now);
-        let own = cluster_addresses(state).filter(|ip| self.conflicts_check && new.covers(*ip));
+        let own = state.cluster_addresses().filter(|ip| self.conflicts_check && new.covers(*ip));
         let own: Vec<Address> = own.collect();
         new.reserved.extend(own);
         Ok(new)

@@ -1,5 +1,7 @@
 //! Checks of the instances of a group (rows V7 to V16).
 
+use std::collections::BTreeSet;
+
 use gantry_engine::query::{Condition, condition};
 use gantry_model::disks::DiskTrouble;
 use gantry_model::messages::is_merge_tag;
@@ -18,6 +20,7 @@ pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
     let is_settled = |it: &Instance| {
         !evidence.work.instances.contains(&it.name) && !it.tags.iter().any(is_merge_tag)
     };
+    let of_cluster: BTreeSet<_> = state.cluster_addresses().map(|address| address.0).collect();
     for instance in scope.instances.iter().filter(|it| is_settled(it)) {
         let name = instance.name.as_str();
         let condition = condition(state, &evidence.picture, instance);
@@ -30,6 +33,17 @@ pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
                 let defect = examined.disks.get(&disk.uuid);
                 let problem = defect.and_then(|defect| of_defect(instance, disk, node, defect));
                 problem.into_iter().for_each(|problem| found.add(name, problem));
+            }
+        }
+        for (index, nic) in instance.nics.iter().enumerate() {
+            if let Some(ip) = nic.ip.filter(|ip| of_cluster.contains(ip)) {
+                let text = format!("its address {ip} is also that of a node or the master");
+                found.warning(
+                    Code::InstanceBadNode,
+                    name,
+                    text,
+                    format!("run `gnt-instance modify --net {index}:modify,ip=ADDRESS {name}`"),
+                );
             }
         }
         let broken = violations(&policy, cluster, instance);
