@@ -139,10 +139,14 @@ impl JobActor {
         };
         let held = state.locks.get(&self.id).map(|held| held.as_ref().clone()).unwrap_or_default();
         let restored = match &self.side {
-            Side::Master { locks, .. } => {
+            Side::Master { cluster, locks } => {
                 let (id, attempt, held) = (self.id, record.attempt, held.clone());
                 self.attempt = attempt;
-                locks.act(move |locks, _| locks.restore_job(id, attempt, held))
+                let cluster = cluster.clone();
+                locks.act(move |locks, _| {
+                    locks.cluster = Some(cluster);
+                    locks.restore_job(id, attempt, held);
+                })
             }
             Side::Host(_) if record.attempt == self.attempt => Ok(()),
             Side::Host(_) => return self.give_back(self.is_over(self.attempt), ctx),

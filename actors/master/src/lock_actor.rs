@@ -13,9 +13,10 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName, LockRow};
 use gantry_model::messages::{AcquireLocks, LocksGranted, QueryLocks, ReleaseLocks};
-use gantry_runtime::{Actor, Clock, Context, Handler, Protocol, Reply};
+use gantry_runtime::{Actor, Clock, Context, Handler, LocalRef, Protocol, Reply};
 use tokio::time::Instant;
 
+use crate::cluster_actor::ClusterActor;
 use crate::context::MasterContext;
 use crate::lock_waits::LockWaits;
 
@@ -23,13 +24,17 @@ use crate::lock_waits::LockWaits;
 /// a full mailbox. Lower costs a look at all that wait, higher makes them wait longer.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-type Answer = Reply<Result<LocksGranted, Fault>>;
+pub(crate) type Answer = Reply<Result<LocksGranted, Fault>>;
 
 pub(crate) struct LockActor {
     context: MasterContext,
     table: LockTable,
     /// Who waits, and since when.
     waiting: BTreeMap<JobId, (Answer, Instant)>,
+    /// Those of them that have given up their running slot.
+    blocked: BTreeSet<JobId>,
+    /// It has the slots. Each job names it, because it is made after this actor.
+    pub(crate) cluster: Option<LocalRef<ClusterActor>>,
     clock: Clock,
     waits: Arc<LockWaits>,
     /// A look is due.
@@ -44,6 +49,8 @@ impl LockActor {
             context: context.clone(),
             table: LockTable::default(),
             waiting: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            cluster: None,
             clock: clock.clone(),
             waits: Arc::clone(waits),
             is_looking: false,
@@ -111,13 +118,23 @@ impl LockActor {
         }
     }
 
+    fn grant(&mut self, job: JobId, answer: Answer, granted: LocksGranted) {
+        let was_blocked = self.blocked.remove(&job);
+        let Some(cluster) = self.cluster.as_ref().filter(|_| was_blocked) else {
+            return answer.send(Ok(granted));
+        };
+        // If the answer is lost, the job is placed anew and asks again.
+        let _lost =
+            cluster.act(move |cluster, ctx| cluster.job_unblocked(job, answer, granted, ctx));
+    }
+
     fn tell(&mut self, effects: Vec<LockEffect>) {
         for effect in effects {
             match effect {
                 LockEffect::Granted { job, held, .. } => {
                     if let Some((answer, since)) = self.waiting.remove(&job) {
                         self.waits.granted_after(self.clock.now() - since);
-                        answer.send(Ok(LocksGranted { held }));
+                        self.grant(job, answer, LocksGranted { held });
                     }
                 }
                 LockEffect::Refused { job, reason, .. } => {
@@ -128,6 +145,11 @@ impl LockActor {
                 }
                 LockEffect::Waiting { job, blockers } => {
                     tracing::debug!(%job, ?blockers, "waiting for locks");
+                    if let Some(cluster) = &self.cluster
+                        && cluster.act(move |cluster, ctx| cluster.job_blocked(job, ctx)).is_ok()
+                    {
+                        self.blocked.insert(job);
+                    }
                 }
             }
         }
@@ -172,6 +194,7 @@ impl Handler<AcquireLocks> for LockActor {
 impl Handler<ReleaseLocks> for LockActor {
     fn handle(&mut self, message: ReleaseLocks, reply: Reply<()>, _ctx: &mut Context<Self>) {
         self.waiting.remove(&message.job);
+        self.blocked.remove(&message.job);
         let effects = self.table.step(LockEvent::Release { job: message.job });
         self.tell(effects);
         reply.send(());

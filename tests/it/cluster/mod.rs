@@ -8,6 +8,7 @@ mod certificates;
 mod clients;
 mod determinism;
 mod disk_trouble;
+mod fair_queue;
 mod fencing;
 mod full_disk;
 mod guards;

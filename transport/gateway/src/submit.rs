@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_client::Client;
 use gantry_model::ids::JobId;
-use gantry_model::messages::{NewJob, USER_SOURCE};
+use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
 use gantry_model::opcodes::{Expected, OpCode, OpRequest, Reason};
 use gantry_model::query::Resource;
 use hyper::StatusCode;
@@ -132,6 +132,9 @@ pub(crate) fn opcode(call: &Call, op_id: &str, mut fields: Fields) -> Outcome<Op
         [("gnt:user", why), (&source, Some("")), (USER_SOURCE, Some(&call.caller.author()))]
             .map(|(source, text)| Some(reason(source, text?)));
     request.common.reason = trail.into_iter().flatten().collect();
+    if !call.caller.rights.has(Level::Write) {
+        request.common.reason.push(reason(TENANT_SOURCE, ""));
+    }
     Ok(request)
 }
 

@@ -30,6 +30,7 @@ mod protocol;
 mod refused;
 mod resume;
 mod scheduler;
+mod slots;
 mod unwind;
 
 pub use machine::JobMachine;

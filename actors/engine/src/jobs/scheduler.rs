@@ -1,9 +1,8 @@
 //! Which job runs next (rows Q28–Q30, Q33).
 //!
-//! Owns the order of the queue: by urgency, then by age, those first whose dependencies have ended
-//! and that no filter holds back.
-//! Deliberately absent: locks. A job that has begun may wait for them; that is the lock table's
-//! affair.
+//! Owns the order of the queue: by urgency, then the submitter with the fewest running jobs, then
+//! by age; among those whose dependencies have ended and that no filter holds back. A job that
+//! waits for a lock gives up its slot, and gets the next free one when it has the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +12,7 @@ use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::opcodes::OpCode;
 
 use super::filters::{Bucket, Verdict, verdict};
+use super::slots::{Lane, Slots};
 use crate::state::ClusterState;
 
 /// Whether a queued job may begin.
@@ -31,9 +31,11 @@ pub enum Readiness {
 pub struct Scheduler {
     /// Submitted since the last look at the state.
     new: BTreeSet<(i8, JobId)>,
-    queued: BTreeSet<(i8, JobId)>,
+    queued: BTreeMap<Lane, BTreeSet<(i8, JobId)>>,
     priorities: BTreeMap<JobId, i8>,
-    running: BTreeSet<JobId>,
+    running: Slots,
+    /// They have got the locks that they waited for, and need a slot again.
+    unblocked: BTreeSet<JobId>,
     /// What the filters say about queued and running jobs, so that each job is matched once.
     verdicts: BTreeMap<JobId, Verdict>,
 }
@@ -41,18 +43,21 @@ pub struct Scheduler {
 impl Scheduler {
     /// Adds a job that has not begun, or that has to be resumed.
     pub fn submitted(&mut self, job: JobId, priority: i8) {
-        if !self.running.contains(&job) && self.priorities.insert(job, priority).is_none() {
+        if !self.running.contains(job) && self.priorities.insert(job, priority).is_none() {
             self.new.insert((priority, job));
         }
     }
 
     /// A job has ended, or was canceled before it began.
     pub fn ended(&mut self, job: JobId) {
-        self.running.remove(&job);
+        self.running.remove(job);
+        self.unblocked.remove(&job);
         self.verdicts.remove(&job);
         if let Some(priority) = self.priorities.remove(&job) {
             self.new.remove(&(priority, job));
-            self.queued.remove(&(priority, job));
+            for queue in self.queued.values_mut() {
+                queue.remove(&(priority, job));
+            }
         }
     }
 
@@ -60,11 +65,35 @@ impl Scheduler {
     pub fn reprioritize(&mut self, job: JobId, priority: i8) {
         let Some(known) = self.priorities.get_mut(&job) else { return };
         let before = std::mem::replace(known, priority);
-        for queue in [&mut self.new, &mut self.queued] {
+        for queue in self.queued.values_mut().chain([&mut self.new]) {
             if queue.remove(&(before, job)) {
                 queue.insert((priority, job));
             }
         }
+    }
+
+    /// A job that has begun waits for a lock.
+    pub fn blocked(&mut self, job: JobId) {
+        self.unblocked.remove(&job);
+        self.running.block(job);
+    }
+
+    /// It has the lock now. It may continue when [`Scheduler::continuing`] names it.
+    pub fn unblocked(&mut self, job: JobId) {
+        self.unblocked.insert(job);
+    }
+
+    /// The jobs that get a slot again. Ask this before [`Scheduler::next`]: they hold locks.
+    pub fn continuing(&mut self, running_max: usize) -> Vec<JobId> {
+        let gets_slot = |job: &JobId| {
+            let Some(lane) = self.running.blocked_lane(*job).cloned() else { return true };
+            let is_free = self.running.is_free_for(&lane, running_max);
+            if is_free {
+                self.running.occupy(*job, lane);
+            }
+            is_free
+        };
+        self.unblocked.extract_if(.., gets_slot).collect()
     }
 
     /// The filters have changed: all jobs are matched again.
@@ -77,7 +106,9 @@ impl Scheduler {
         // Those that are rejected now must not wait for a free place to end.
         let is_rejected =
             |(_, job): &(i8, JobId)| matches!(self.verdicts.get(job), Some(Verdict::Rejected(_)));
-        self.new.extend(self.queued.extract_if(.., is_rejected));
+        for queue in self.queued.values_mut() {
+            self.new.extend(queue.extract_if(.., is_rejected));
+        }
     }
 
     /// Why a filter keeps a job in the queue, for people.
@@ -85,7 +116,7 @@ impl Scheduler {
     pub fn held_back(&self, job: JobId) -> Option<String> {
         match self.verdicts.get(&job).filter(|_| !self.is_running(job))? {
             Verdict::Paused(filter) => Some(format!("the removal of job filter {filter}")),
-            Verdict::Runs(_) if !self.has_room(job, &[]) => Some("a rate limit".to_owned()),
+            Verdict::Runs(_) if !self.has_room(job) => Some("a rate limit".to_owned()),
             Verdict::Runs(_) | Verdict::Rejected(_) => None,
         }
     }
@@ -97,11 +128,10 @@ impl Scheduler {
         }
     }
 
-    /// Whether filters and rate limits let a job run beside those that do and those in `begun`.
-    fn has_room(&self, job: JobId, begun: &[(i8, JobId)]) -> bool {
+    /// Whether filters and rate limits let a job run beside those that do .
+    fn has_room(&self, job: JobId) -> bool {
         let n_running = |bucket: &Bucket| {
-            let running = self.running.iter().chain(begun.iter().map(|(_, job)| job));
-            running.filter(|other| self.buckets(**other).contains(bucket)).count()
+            self.running.all().filter(|other| self.buckets(*other).contains(bucket)).count()
         };
         !matches!(self.verdicts.get(&job), Some(Verdict::Paused(_)))
             && self
@@ -113,7 +143,7 @@ impl Scheduler {
     /// Whether a job has begun and not ended.
     #[must_use]
     pub fn is_running(&self, job: JobId) -> bool {
-        self.running.contains(&job)
+        self.running.contains(job)
     }
 
     /// The jobs to begin now, so that at most `running_max` run. Those that can never begin are
@@ -133,36 +163,48 @@ impl Scheduler {
                     Verdict::Runs(_) => is_unlimited(state, record),
                 }
             });
+            let lane = Lane::of(state.jobs.get(&job).map(AsRef::as_ref));
             if is_due {
-                begun.push((priority, job));
+                self.running.occupy(job, lane);
+                begun.push(job);
             } else {
-                self.queued.insert((priority, job));
+                self.queued.entry(lane).or_default().insert((priority, job));
             }
         }
-        let mut room = running_max.saturating_sub(self.running.len() + begun.len());
-        for (priority, job) in &self.queued {
-            if room == 0 {
-                break;
-            }
-            let waits =
-                |record: &JobRecord| matches!(dependencies(state, record), Readiness::Waits(_));
-            if self.has_room(*job, &begun) && !state.jobs.get(job).is_some_and(|job| waits(job)) {
-                begun.push((*priority, *job));
-                room -= 1;
-            }
+        self.queued.retain(|_, queue| !queue.is_empty());
+        while let Some((lane, priority, job)) = self.choose(state, running_max) {
+            self.queued.entry(lane.clone()).or_default().remove(&(priority, job));
+            self.running.occupy(job, lane);
+            begun.push(job);
         }
-        for (priority, job) in &begun {
+        for job in &begun {
             self.priorities.remove(job);
-            self.queued.remove(&(*priority, *job));
-            self.running.insert(*job);
         }
-        begun.into_iter().map(|(_, job)| job).collect()
+        begun
+    }
+
+    /// The queued job that gets the next slot, with its lane and priority.
+    fn choose(&self, state: &ClusterState, running_max: usize) -> Option<(Lane, i8, JobId)> {
+        let is_ready = |job: JobId| {
+            let waits = state
+                .jobs
+                .get(&job)
+                .is_some_and(|record| matches!(dependencies(state, record), Readiness::Waits(_)));
+            !waits && self.has_room(job)
+        };
+        let open = self.queued.iter().filter(|(lane, _)| self.running.admits(lane, running_max));
+        let heads = open.filter_map(|(lane, queue)| {
+            Some((lane, *queue.iter().find(|(_, job)| is_ready(*job))?))
+        });
+        let (lane, (priority, job)) = heads
+            .min_by_key(|(lane, (priority, job))| (*priority, self.running.share(lane), *job))?;
+        Some((lane.clone(), priority, job))
     }
 
     /// How many have begun and not ended.
     #[must_use]
     pub fn n_running(&self) -> usize {
-        self.running.len()
+        self.running.all().count()
     }
 }
 

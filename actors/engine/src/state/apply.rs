@@ -14,7 +14,7 @@ use gantry_wire::RequestId;
 
 use super::{
     Applied, BATCH_MAX, ClusterState, Command, Emitted, Entry, HistoryEvent, InitCluster, JobEntry,
-    REQUESTS_MAX, UNFINISHED_JOBS_MAX,
+    REQUESTS_MAX,
 };
 
 impl ClusterState {
@@ -210,13 +210,7 @@ impl ClusterState {
         if jobs.iter().any(|job| job.ops.is_empty()) {
             return Err(Fault::new(FaultCode::WrongInput, "a job needs at least one opcode"));
         }
-        if self.unfinished.len() + jobs.len() > UNFINISHED_JOBS_MAX {
-            let text = format!(
-                "the queue is full: {} unfinished jobs, at most {UNFINISHED_JOBS_MAX}",
-                self.unfinished.len()
-            );
-            return Err(Fault::new(FaultCode::QueueFull, text));
-        }
+        self.check_queue_room(jobs)?;
         let numbers = (self.last_job.0 + 1..).map(JobId);
         if let Some((id, _)) = numbers.zip(jobs).find(|(id, job)| !can_resolve(*id, job)) {
             let text = format!("job {id} would depend on a job before the first one");

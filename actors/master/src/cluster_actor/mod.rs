@@ -40,9 +40,9 @@ use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{
     ArchiveJobs, AutoArchiveJobs, CancelJob, CertificateIssue, CertificateRenew, CertificateRevoke,
     ChangeJobPriority, ChangeQueue, ClusterKeyFetch, ConfirmMaster, ExportState, HandOver, Join,
-    MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates, QueryCluster,
-    QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryNews,
-    QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
+    LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates,
+    QueryCluster, QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs,
+    QueryNews, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
     TokenIssue, WaitJob, job_path,
 };
 use gantry_model::opcodes::OpCode;
@@ -54,7 +54,7 @@ use tokio::time::Instant;
 use crate::context::MasterContext;
 use crate::hosting::host_for;
 use crate::job_actor::JobActor;
-use crate::lock_actor::LockActor;
+use crate::lock_actor::{self, LockActor};
 use questions::Questions;
 use waiting::Waiters;
 
@@ -78,6 +78,8 @@ pub(crate) struct ClusterActor {
     reconnecting: Reconnecting,
     health: Arc<health::Health>,
     scheduler: Scheduler,
+    /// The locks of jobs that wait for a running slot again.
+    grants: BTreeMap<JobId, (lock_actor::Answer, LocksGranted)>,
     /// Jobs that the log may have acknowledged although their clients were told of a failure.
     untold: BTreeSet<JobId>,
     /// Jobs of which nobody was told when that was looked at last.
@@ -115,6 +117,7 @@ impl ClusterActor {
             reconnecting: Reconnecting::default(),
             health: Arc::default(),
             scheduler: Scheduler::default(),
+            grants: BTreeMap::new(),
             untold: BTreeSet::new(),
             silent: BTreeSet::new(),
             traces,
@@ -132,6 +135,25 @@ impl ClusterActor {
     pub(crate) fn job_is(&mut self, job: JobId, status: JobStatus) {
         self.live.insert(job, status);
         self.answer_waiters(job);
+    }
+
+    /// A job waits for a lock: another one may have its slot.
+    pub(crate) fn job_blocked(&mut self, job: JobId, ctx: &mut Context<Self>) {
+        self.scheduler.blocked(job);
+        self.begin_jobs(ctx);
+    }
+
+    /// Its locks are granted. It hears that when it has a slot.
+    pub(crate) fn job_unblocked(
+        &mut self,
+        job: JobId,
+        answer: lock_actor::Answer,
+        granted: LocksGranted,
+        ctx: &mut Context<Self>,
+    ) {
+        self.grants.insert(job, (answer, granted));
+        self.scheduler.unblocked(job);
+        self.begin_jobs(ctx);
     }
 
     /// What a job waits for; `None` when it goes on.
@@ -152,6 +174,7 @@ impl ClusterActor {
         self.live.remove(&job);
         self.traces.remove(&job);
         self.waits.remove(&job);
+        self.grants.remove(&job);
         self.scheduler.ended(job);
         let state = self.context.state();
         if let Some(record) = state.jobs.get(&job) {
@@ -178,6 +201,11 @@ impl ClusterActor {
         let state = self.context.state();
         let running_max =
             state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;
+        for job in self.scheduler.continuing(running_max) {
+            if let Some((answer, granted)) = self.grants.remove(&job) {
+                answer.send(Ok(granted));
+            }
+        }
         for job in self.scheduler.next(&state, running_max) {
             self.begin_job(job, ctx);
         }

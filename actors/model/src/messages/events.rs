@@ -15,6 +15,9 @@ pub const EVENTS_MAX: usize = 2_000;
 /// The source of the entry in a reason trail that names the user of a command.
 pub const USER_SOURCE: &str = "gantry:user";
 
+/// The source that marks a job of a user who may only operate instances.
+pub const TENANT_SOURCE: &str = "gantry:tenant";
+
 /// Who caused something, according to the job's reason trail. Clients write that trail, so it
 /// tells colleagues apart but proves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,8 @@ pub use cluster::{
 };
 pub use display::{ConnectDisplay, DisplayLine, ReadDisplay, WriteDisplay};
 pub use events::{
-    Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews, USER_SOURCE,
+    Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
+    TENANT_SOURCE, USER_SOURCE,
 };
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,

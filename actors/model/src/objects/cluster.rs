@@ -40,6 +40,8 @@ pub struct Cluster {
     pub candidate_pool_size: u32,
     /// How many jobs run at the same time.
     pub max_running_jobs: u32,
+    /// Most unfinished jobs of a user who may only operate instances.
+    pub max_jobs_per_user: u32,
     /// How many running jobs are tracked.
     pub max_tracked_jobs: u32,
     /// Defaults of hypervisor parameters.
@@ -91,6 +93,7 @@ impl Cluster {
             mac_prefix: "aa:00:00".to_owned(),
             candidate_pool_size: 10,
             max_running_jobs: 20,
+            max_jobs_per_user: 50,
             max_tracked_jobs: 25,
             hvparams: HypervisorDefaults::default(),
             beparams: BackendParams::default(),

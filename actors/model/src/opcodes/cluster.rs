@@ -49,6 +49,8 @@ opcode! {
         candidate_pool_size: Option<u32>,
         /// How many jobs may run at the same time; from 1 on. Those that run already go on.
         max_running_jobs: Option<u32>,
+        /// Most unfinished jobs of a user without the right `write`. Gantry only.
+        max_jobs_per_user: Option<u32>,
         /// Kept and shown without effect: every job that runs is followed.
         max_tracked_jobs: Option<u32>,
         /// Whether instances leave a machine by themselves that is proven dead. Not in Ganeti.

@@ -201,6 +201,7 @@ fn cluster_parameters(info: &ClusterInfo) -> Info {
     let mut rows = vec![
         ("candidate pool size", Info::text(cluster.candidate_pool_size)),
         ("maximal number of jobs running simultaneously", Info::text(cluster.max_running_jobs)),
+        ("maximal number of unfinished jobs per user", Info::text(cluster.max_jobs_per_user)),
         (
             "maximal number of jobs simultaneously tracked by the scheduler",
             Info::text(cluster.max_tracked_jobs),

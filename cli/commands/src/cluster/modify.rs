@@ -44,6 +44,9 @@ pub(crate) struct Args {
     /// Maximum number of jobs that run at the same time
     #[arg(long, value_name = "N", value_parser = jobs_argument)]
     max_running_jobs: Option<u32>,
+    /// Maximum number of unfinished jobs of an API user without the right write
+    #[arg(long, value_name = "N")]
+    max_jobs_per_user: Option<u32>,
     /// Stored for Ganeti's scripts, and otherwise ignored: Gantry tracks every running job
     #[arg(long, value_name = "N", value_parser = jobs_argument)]
     max_tracked_jobs: Option<u32>,
@@ -112,6 +115,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let op = ClusterSetParams {
         candidate_pool_size: args.candidate_pool_size,
         max_running_jobs: args.max_running_jobs,
+        max_jobs_per_user: args.max_jobs_per_user,
         max_tracked_jobs: args.max_tracked_jobs,
         auto_failover: args.auto_failover.map(|choice| choice == Choice::Yes),
         job_placement: args.job_placement.map(|placement| match placement {

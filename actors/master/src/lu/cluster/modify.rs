@@ -58,6 +58,7 @@ impl LogicalUnit for ClusterSetParams {
         }
         let jobs = [
             ("max_running_jobs", self.max_running_jobs),
+            ("max_jobs_per_user", self.max_jobs_per_user),
             ("max_tracked_jobs", self.max_tracked_jobs),
         ];
         if let Some((field, _)) = jobs.iter().find(|(_, jobs)| *jobs == Some(0)) {

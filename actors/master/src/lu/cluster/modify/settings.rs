@@ -45,6 +45,7 @@ pub(super) fn changed(op: &ClusterSetParams, old: &Cluster) -> Result<Cluster, F
     let mut new = old.clone();
     set(&mut new.candidate_pool_size, &op.candidate_pool_size);
     set(&mut new.max_running_jobs, &op.max_running_jobs);
+    set(&mut new.max_jobs_per_user, &op.max_jobs_per_user);
     set(&mut new.max_tracked_jobs, &op.max_tracked_jobs);
     set(&mut new.enabled_hypervisors, &op.enabled_hypervisors);
     set(&mut new.enabled_disk_templates, &op.enabled_disk_templates);

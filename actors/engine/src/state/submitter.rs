@@ -1,0 +1,86 @@
+//! Whose a job is, and how many unfinished jobs each may have.
+
+use std::collections::BTreeMap;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::OpRequest;
+
+use super::{ClusterState, FENCING, UNFINISHED_JOBS_MAX, WATCHER};
+
+/// The room that a full queue keeps for tenants, again for the watcher, and again for fencing. The
+/// watcher submits this many jobs at once.
+const RESERVE: usize = super::watcher::STARTS_MAX;
+
+/// According to the reason trail, which only administrators and the gateway can write.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Submitter {
+    /// The automatic failover.
+    Fencing,
+    /// What restarts guests and reconnects replicas.
+    Watcher,
+    /// A user who may change the cluster. The name is empty for a program such as a schedule.
+    Administrator(String),
+    /// A user who may only operate instances.
+    Tenant(String),
+}
+
+impl Submitter {
+    /// Of the job with this first opcode.
+    #[must_use]
+    pub fn of(first: Option<&OpRequest>) -> Self {
+        let trail = first.map_or(&[][..], |op| &op.common.reason);
+        let entry = |source| trail.iter().find(|entry| entry.source == source);
+        match entry(USER_SOURCE).map(|user| user.text.clone()) {
+            Some(user) if entry(TENANT_SOURCE).is_some() => Self::Tenant(user),
+            None if entry(FENCING).is_some() => Self::Fencing,
+            None if entry(WATCHER).is_some() => Self::Watcher,
+            user => Self::Administrator(user.unwrap_or_default()),
+        }
+    }
+
+    /// The length of the queue from which on its jobs are refused.
+    fn queue_limit(&self) -> usize {
+        UNFINISHED_JOBS_MAX
+            + match self {
+                Self::Administrator(_) => 0,
+                Self::Tenant(_) => RESERVE,
+                Self::Watcher => 2 * RESERVE,
+                Self::Fencing => 3 * RESERVE,
+            }
+    }
+}
+
+impl ClusterState {
+    pub(super) fn check_queue_room(&self, jobs: &[NewJob]) -> Result<(), Fault> {
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for job in jobs {
+            *counts.entry(Submitter::of(job.ops.first())).or_default() += 1;
+        }
+        for (submitter, n_new) in counts {
+            let n_unfinished = self.unfinished.len();
+            let limit = submitter.queue_limit();
+            if n_unfinished + jobs.len() > limit {
+                let text =
+                    format!("the queue is full: {n_unfinished} unfinished jobs, at most {limit}");
+                return Err(Fault::new(FaultCode::QueueFull, text));
+            }
+            let Submitter::Tenant(user) = &submitter else { continue };
+            let limit =
+                self.cluster.as_ref().map_or(0, |cluster| cluster.max_jobs_per_user as usize);
+            if n_unfinished + n_new > limit && self.n_unfinished_of(&submitter) + n_new > limit {
+                let text = format!(
+                    "user {user} may have at most {limit} unfinished jobs; wait for some, or \
+                     cancel them"
+                );
+                return Err(Fault::new(FaultCode::QueueFull, text));
+            }
+        }
+        Ok(())
+    }
+
+    fn n_unfinished_of(&self, submitter: &Submitter) -> usize {
+        let jobs = self.unfinished.iter().filter_map(|id| self.jobs.get(id));
+        jobs.filter(|job| Submitter::of(job.ops.first().map(|op| &op.input)) == *submitter).count()
+    }
+}

@@ -1,0 +1,98 @@
+//! No user keeps the jobs of others from running.
+
+use gantry_engine::state::{FENCING, WATCHER};
+use gantry_model::errors::FaultCode;
+use gantry_model::jobs::JobStatus;
+use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{OpRequest, Reason};
+use gantry_runtime::simulate;
+use gantry_tests::{MachineNumber, SimCluster, ops};
+
+const FIRST: MachineNumber = MachineNumber(1);
+const HOUR_MS: u64 = 3_600_000;
+
+fn with_reason(op: impl Into<OpRequest>, source: &str, text: &str) -> OpRequest {
+    let mut request = op.into();
+    request.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });
+    request
+}
+
+fn of_tenant(op: impl Into<OpRequest>, name: &str) -> OpRequest {
+    with_reason(with_reason(op, USER_SOURCE, name), TENANT_SOURCE, "")
+}
+
+async fn flooded(seed: u64, op: impl Into<OpRequest>, n_jobs: usize) -> SimCluster {
+    let cluster = SimCluster::new(seed, 1).await;
+    let jobs = vec![NewJob { ops: vec![op.into()] }; n_jobs];
+    cluster.client().submit(jobs).await.expect("accepted");
+    cluster
+}
+
+/// The job ends while all of the flood are unfinished.
+async fn assert_passes(cluster: &SimCluster, op: impl Into<OpRequest>) {
+    let n_unfinished = cluster.state().unfinished.len();
+    cluster.client().done(op).await;
+    assert_eq!(cluster.state().unfinished.len(), n_unfinished);
+}
+
+#[test]
+fn jobs_that_wait_for_a_lock_occupy_no_slot() {
+    simulate(async {
+        let cluster = flooded(1, ops::delay_on(FIRST, HOUR_MS), 60).await;
+        assert_passes(&cluster, ops::delay(1)).await;
+    });
+}
+
+#[test]
+fn a_tenant_whose_jobs_all_could_run_leaves_slots_for_others() {
+    simulate(async {
+        let cluster = flooded(2, of_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
+        assert_passes(&cluster, of_tenant(ops::delay(1), "eve")).await;
+        assert_passes(&cluster, ops::delay(1)).await;
+    });
+}
+
+#[test]
+fn fencing_and_the_watcher_run_while_all_slots_are_taken() {
+    simulate(async {
+        let cluster = flooded(3, ops::delay(HOUR_MS), 30).await;
+        for source in [FENCING, WATCHER] {
+            assert_passes(&cluster, with_reason(ops::delay(1), source, "")).await;
+        }
+    });
+}
+
+#[test]
+fn a_tenant_has_a_limit_of_unfinished_jobs() {
+    simulate(async {
+        let cluster = flooded(4, of_tenant(ops::delay(HOUR_MS), "bob"), 50).await;
+        let more = vec![NewJob { ops: vec![of_tenant(ops::delay(1), "bob")] }];
+        let refused = cluster.client().submit(more).await.expect_err("it has 50");
+        assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::QueueFull));
+    });
+}
+
+#[test]
+fn another_user_gets_the_next_slot_before_the_rest_of_a_batch() {
+    simulate(async {
+        let cluster = flooded(5, with_reason(ops::delay(5_000), USER_SOURCE, "root"), 100).await;
+        cluster.client().done(with_reason(ops::delay(1), USER_SOURCE, "alice")).await;
+        assert!(cluster.state().unfinished.len() >= 80);
+    });
+}
+
+#[test]
+fn a_job_that_gets_its_lock_waits_for_a_slot() {
+    simulate(async {
+        let cluster = SimCluster::new(6, 1).await;
+        let client = cluster.client();
+        let holder = client.submit_one(ops::delay_on(FIRST, 10_000)).await;
+        let waiter = client.submit_one(ops::delay_on(FIRST, 1)).await;
+        let other = client.submit_one(ops::delay(20_000)).await;
+        client.done(ops::running_jobs(1)).await;
+        for job in [holder, waiter] {
+            client.wait(job).await.expect_success();
+        }
+        assert_eq!(cluster.state().jobs[&other].status(), JobStatus::Success);
+    });
+}
