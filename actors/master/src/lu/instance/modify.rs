@@ -189,6 +189,9 @@ impl LogicalUnit for InstanceSetParams {
         let instance = guest::find(state, &self.instance_name)?;
         let mut queries = disks::queries(self, state, instance)?;
         queries.extend(convert::queries(self, state)?);
+        if self.offline == Some(true) {
+            queries.extend(guest::elsewhere_queries(state, instance));
+        }
         queries.extend(new_primary::queries(self, state, instance)?);
         if !guest::primary_even_if_offline(state, instance)?.offline {
             queries.extend(
@@ -330,6 +333,10 @@ fn changed(op: &InstanceSetParams, state: &ClusterState, facts: &Facts) -> Resul
     links::wire(state, facts, &mut plan.new)?;
     devices::change_nics(op, state, facts, &mut plan)?;
     values::change(op, cluster, &mut plan)?;
+    // A guest can be started without marking its instance as up.
+    if op.offline == Some(true) && !node.offline {
+        guest::check_stopped(state, facts, old, "change to offline")?;
+    }
     balloon::change(op, state, facts, &mut plan)?;
     Ok(plan)
 }
