@@ -17,7 +17,7 @@ use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{
-    Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
+    Allocation, Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
 use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::storage_units::{ProviderReport, Spindles};
@@ -100,6 +100,8 @@ pub struct Capabilities<'a> {
     pub marks: Option<&'a dyn crate::Marks>,
     /// A disk has a replica on each of two nodes.
     pub mirror: Option<&'a dyn Mirror>,
+    /// Other nodes can be kept from writing to a disk.
+    pub fence: Option<&'a dyn crate::Fence>,
     /// Disks are in volume groups, which can be managed.
     pub groups: Option<&'a dyn VolumeGroups>,
     /// Disks are managed by providers, which can be listed.

@@ -189,6 +189,13 @@ pub enum StorageError {
          one back first"
     )]
     Outdated { disk: DiskUuid },
+    /// Another node has a lock on a shared file.
+    #[error(
+        "it is still locked after {waited_s} s, so the instance probably still runs on \
+         another node. If that node is certainly off, the server has kept its lock, as NFS 3 \
+         does; `gnt-instance failover --ignore-consistency` does not wait"
+    )]
+    StillLocked { waited_s: u64 },
     /// Its data are a mixture of old and new blocks.
     #[error("the replica of disk {disk} on this node was never copied completely, and is unusable")]
     Inconsistent { disk: DiskUuid },
@@ -366,6 +373,7 @@ impl StorageError {
             | Self::SnapshotMissing { .. }
             | Self::Outdated { .. }
             | Self::Inconsistent { .. }
+            | Self::StillLocked { .. }
             | Self::NotPermitted(_)
             | Self::MetadataTooSmall { .. }
             | Self::ReplicaInTrouble { .. }

@@ -6,6 +6,7 @@
 //! included.
 
 mod directory;
+mod fence;
 mod snapshots;
 
 use std::fs::{File, OpenOptions};
@@ -166,6 +167,7 @@ impl Storage for FileStorage {
             grow: Some(self),
             rename: Some(self),
             kept: Some(self),
+            fence: Some(self),
             ..Capabilities::default()
         }
     }

@@ -3,6 +3,8 @@
 //! The program `rbd` finds the cluster and the keys in `/etc/ceph`. Gantry's own writes, such as an
 //! image, go through the kernel also where the hypervisor connects by itself.
 
+mod fence;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use gantry_host::{Command, CommandError, CommandRunner, Device, RbdImage};
 use gantry_model::ids::SnapshotUuid;
 use gantry_model::node_calls::{DiskCreate, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -182,7 +185,10 @@ impl Image<'_> {
         if let Some(found) = self.mappings().await?.into_iter().find(is_it) {
             return Ok(found.device);
         }
-        let map = self.on_it(&["device", "map"]).args(snapshot.map(|it| format!("--snap={it}")));
+        // With a client of its own, it can be blocklisted without the node's other images.
+        let map = self
+            .on_it(&["device", "map", "--options=noshare"])
+            .args(snapshot.map(|it| format!("--snap={it}")));
         Ok(self.runner.run(map).await.map_err(self.failed("map"))?.text().trim().into())
     }
 
@@ -242,6 +248,7 @@ impl Storage for RbdStorage {
             grow: Some(self),
             kept: Some(self),
             marks: Some(self),
+            fence: Some(self),
             ..Capabilities::default()
         }
     }

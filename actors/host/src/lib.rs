@@ -23,6 +23,7 @@ mod command;
 mod confined;
 mod device;
 pub mod durable;
+pub mod file_locks;
 mod image_paths;
 mod inject;
 mod meter;

@@ -479,6 +479,7 @@ impl Storage for FakeStorage {
             snapshot: None,
             kept: None,
             marks: None,
+            fence: None,
             providers: None,
             grow: Some(self),
             mirror,

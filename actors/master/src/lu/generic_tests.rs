@@ -318,6 +318,7 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 | NodeCall::NodeOob(_)
                 | NodeCall::NodeRunHooks(_)
                 | NodeCall::StorageModify(_)
+                | NodeCall::DiskFence(_)
                 | NodeCall::NodeReportReplicas(_)
                 | NodeCall::StorageRepair(_) => false,
             };

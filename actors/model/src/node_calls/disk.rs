@@ -152,6 +152,14 @@ pub struct DiskActivate {
     pub active: bool,
 }
 
+/// Ends when no other node can write to a disk on shared storage any more, as far as the storage
+/// can ensure that.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DiskFence {
+    pub disk: Volume,
+}
+
 /// Copies a disk of this node to the start of another one and flushes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

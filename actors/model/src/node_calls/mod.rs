@@ -21,8 +21,8 @@ mod storage;
 pub use backups::{BackupAction, BackupSource, LiveRestore, LiveStage, NewBackup, NodeBackup};
 pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
-    Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFetch,
-    DiskGrow, DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage,
+    Allocation, DiskActivate, DiskAwaitSync, DiskChangeReplica, DiskCopy, DiskCreate, DiskFence,
+    DiskFetch, DiskGrow, DiskOffer, DiskRemove, DiskRename, DiskSetRole, DiskWipe, DiskWriteImage,
     ReplicaChange,
 };
 pub use exports::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
@@ -192,6 +192,8 @@ node_calls! {
     DiskChangeReplica = "disk.change-replica", Normal, |call| disk(&call.disk);
     /// Makes a disk usable on its node without a guest, or takes it out of use.
     DiskActivate = "disk.activate", Normal, |call| disk(&call.disk) => Device(String);
+    /// Keeps other nodes from writing to a shared disk.
+    DiskFence = "disk.fence", Normal, |call| disk(&call.disk);
     /// Copies another disk of the node onto a disk.
     DiskCopy = "disk.copy", Long, |call| disk(&call.disk);
     /// Lets another node read a disk.

@@ -1,6 +1,6 @@
 //! Calls to disks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
 use gantry_model::images::{is_download, without_query};
 use gantry_model::node_calls::{
-    Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskRemove, DiskRename, DiskWipe,
-    DiskWriteImage, Recovery,
+    Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove, DiskRename,
+    DiskWipe, DiskWriteImage, Recovery,
 };
 use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
@@ -156,6 +156,47 @@ impl CallHandler for DiskActivate {
     fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
         again()
     }
+}
+
+impl CallHandler for DiskFence {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("keep other nodes from writing to {}", name_of(&self.disk));
+            let storage = storage_of(env, &self.disk, &attempted)?;
+            refuse_in_use(env, &self.disk, &attempted).await?;
+            let Some(fence) = storage.capabilities().fence else {
+                let warnings =
+                    vec![format!("Template {} cannot {attempted}", self.disk.template())];
+                return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+            };
+            fence
+                .fence(&self.disk)
+                .await
+                .map(CallOutcome::with_notes)
+                .map_err(|error| fault(&error, &attempted))
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// For a later [`DiskFence`], once a guest has opened these disks. Returns warnings.
+pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for disk in disks {
+        if let Ok(storage) = env.storage.get(disk.template())
+            && let Some(fence) = storage.capabilities().fence
+            && let Err(error) = fence.note_clients(disk).await
+        {
+            warnings.push(
+                fault(&error, &format!("prepare the fencing of {}", name_of(disk))).one_line(),
+            );
+        }
+    }
+    warnings
 }
 
 impl CallHandler for DiskCopy {

@@ -27,7 +27,10 @@ impl CallHandler for InstanceHotplug {
                     // It stays attached after a failure, until the guest stops or it is removed.
                     let device = attach(env, volume, Some(&guest.name)).await;
                     let device = device.map_err(|error| disk::fault(&error, attempted))?;
-                    hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await
+                    let plugged =
+                        hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await;
+                    notes = disk::note_clients(env, std::slice::from_ref(volume)).await;
+                    plugged
                 }
                 Hotplug::RemoveDisk(volume) => {
                     hotplug()?

@@ -154,7 +154,8 @@ impl CallHandler for InstanceStart {
                             "it gets {memory} instead of {most}: the node has no more free memory"
                         )
                     }));
-                    let warnings = crate::metadata::offer(env, spec).await;
+                    let mut warnings = crate::metadata::offer(env, spec).await;
+                    warnings.extend(disk::note_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::with_notes(started.notes) })
                 }
                 Err(error) => {

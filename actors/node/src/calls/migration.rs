@@ -78,7 +78,8 @@ impl CallHandler for InstanceAccept {
                     let endpoint = Some(endpoint);
                     let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
                     env.arrivals.expect(spec.instance, arrival);
-                    let warnings = crate::metadata::offer(env, spec).await;
+                    let mut warnings = crate::metadata::offer(env, spec).await;
+                    warnings.extend(super::disk::note_clients(env, &spec.disks).await);
                     Ok(CallOutcome { warnings, ..CallOutcome::default() })
                 }
                 Err(error) => {

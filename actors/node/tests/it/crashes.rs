@@ -65,6 +65,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         | NodeCall::DiskWriteImage(_)
         | NodeCall::DiskGrow(_)
         | NodeCall::DiskOffer(_)
+        | NodeCall::DiskFence(_)
         | NodeCall::InstanceSnapshot(_)
         | NodeCall::InstanceDump(_)
         | NodeCall::DiskFetch(_) => {
@@ -190,7 +191,7 @@ async fn assert_effect(bench: &Bench, call: &NodeCall) {
             assert_eq!(*bench.membership.believed.lock().expect("no panic inside"), call.bundle);
         }
         NodeCall::NodeRenewCertificate(_) => assert_eq!(bench.membership.times_renewed(), 1),
-        NodeCall::NodeReportReplicas(_) => {}
+        NodeCall::DiskFence(_) | NodeCall::NodeReportReplicas(_) => {}
         NodeCall::NodeOob(_) => assert_eq!(bench.management.power(), (true, 1)),
         NodeCall::NodeRunHooks(_) => assert_eq!(bench.scripts.runs().len(), 1),
         NodeCall::StorageModify(_) | NodeCall::StorageRepair(_) => {
@@ -349,6 +350,7 @@ crash_tests! {
     disk_await_sync = "disk.await-sync";
     disk_change_replica = "disk.change-replica";
     disk_activate = "disk.activate";
+    disk_fence = "disk.fence";
     disk_copy = "disk.copy";
     disk_offer = "disk.offer";
     disk_fetch = "disk.fetch";
@@ -377,6 +379,7 @@ crash_tests! {
     node_run_hooks = "node.run-hooks";
     node_run_restricted = "node.run-restricted";
     node_power_cycle = "node.power-cycle";
+    node_report_replicas = "node.report-replicas";
     storage_modify = "storage.modify";
     storage_repair = "storage.repair";
 }

@@ -43,15 +43,12 @@ pub(crate) fn snapshot(bench: &Bench, action: SnapshotAction) -> InstanceSnapsho
 
 /// Every call there is, each in its own test; a new one in the table must be added here.
 pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
+    let image = bench.image().display().to_string();
+    let hypervisor = HypervisorKind::Fake;
     let calls: Vec<NodeCall> = vec![
         new_disk(&disk(bench)).into(),
         DiskRemove { disk: disk(bench) }.into(),
-        DiskWriteImage {
-            disk: disk(bench),
-            image: bench.image().display().to_string(),
-            wipes: false,
-        }
-        .into(),
+        DiskWriteImage { disk: disk(bench), image: image.clone(), wipes: false }.into(),
         DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
         DiskGrow { disk: grown(bench) }.into(),
         rename(bench).into(),
@@ -59,6 +56,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         DiskAwaitSync { disk: replica(), report_after: None }.into(),
         DiskChangeReplica { disk: replica(), change: ReplicaChange::Connect }.into(),
         DiskActivate { disk: replica(), active: true }.into(),
+        DiskFence { disk: disk(bench) }.into(),
         DiskCopy { disk: disk(bench), from: original(bench) }.into(),
         DiskOffer { disk: disk(bench), to: Some(NODE) }.into(),
         fetch(bench).into(),
@@ -67,24 +65,14 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         reboot().into(),
         InstanceAccept { spec: spec(2), from: NODE, with_disks: false }.into(),
         migrate().into(),
-        InstanceResizeDisk { hypervisor: HypervisorKind::Fake, disk: grown(bench) }.into(),
-        InstanceHotplug {
-            instance: WEB1,
-            hypervisor: HypervisorKind::Fake,
-            change: Hotplug::AddDisk(disk(bench)),
-        }
-        .into(),
-        InstanceResume {
-            instance: WEB1,
-            hypervisor: HypervisorKind::Fake,
-            epoch: RunEpoch(1),
-            rest_from: None,
-        }
-        .into(),
+        InstanceResizeDisk { hypervisor, disk: grown(bench) }.into(),
+        InstanceHotplug { instance: WEB1, hypervisor, change: Hotplug::AddDisk(disk(bench)) }
+            .into(),
+        InstanceResume { instance: WEB1, hypervisor, epoch: RunEpoch(1), rest_from: None }.into(),
         snapshot(bench, SnapshotAction::Take).into(),
         InstanceCopyDisks {
             instance: WEB1,
-            hypervisor: HypervisorKind::Fake,
+            hypervisor,
             disks: Vec::new(),
             stage: CopyStage::Abandon,
         }
@@ -92,7 +80,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
         missing_script().into(),
         InstanceRunHelper {
             spec: spec(1),
-            image: bench.image().display().to_string(),
+            image: image.clone(),
             timeout: Millis(1_000),
             script: None,
         }
@@ -157,7 +145,7 @@ fn store_image(bench: &Bench) -> gantry_model::node_calls::NodeImage {
 
 pub(crate) fn prepare_repository(bench: &Bench) -> gantry_model::node_calls::NodeBackup {
     let place = bench.dir.path().join("backups").display().to_string();
-    let secrets = [("key".into(), "5e".into())].into_iter().collect();
+    let secrets = [("key".into(), "5e".repeat(32))].into_iter().collect();
     let name = "main".parse().expect("a name");
     gantry_model::node_calls::NodeBackup {
         work: WEB1.0,

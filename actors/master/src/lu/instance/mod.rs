@@ -9,6 +9,7 @@ mod console;
 mod create;
 mod deactivate_disks;
 mod failover;
+mod fence;
 mod grow_disk;
 mod growth;
 mod imaging;

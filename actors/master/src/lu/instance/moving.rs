@@ -16,22 +16,21 @@ use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::node_calls::{DiskSetRole, InstanceStop, ReplicaChange};
-use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, MirrorRole, Node};
+use gantry_model::node_calls::{InstanceStop, ReplicaChange};
+use gantry_model::objects::{AdminState, DiskTemplate, GuestSpec, Instance, Node};
 use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
 
-use super::choosing;
 use super::growth::Unfinished;
 use super::policy::check_new_group;
+use super::{choosing, fence};
 use crate::lu::allocator::{self, locks_of_chosen};
 use crate::lu::mirror::Replicas;
 use crate::lu::replica_checks::{Consent, check_usable_alone};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, mirror,
-    need,
 };
 
 /// What is done, in Ganeti's sentences.
@@ -178,6 +177,8 @@ pub struct Failover {
     asleep: Option<Replicas>,
     /// The same on the new node.
     inactive: Replicas,
+    /// The steps that keep nodes which cannot be asked from writing to shared disks.
+    fences: Vec<Step>,
     /// The disks whose replica on the old node cannot be compared with the other one.
     lost: Vec<u32>,
     growths: Unfinished,
@@ -252,7 +253,8 @@ pub(super) fn check(
     let source_answers = source_answers(facts, instance, source)?;
     let here = Replicas::of(instance, source.uuid);
     let asleep = source_answers.then(|| here.clone().inactive(facts));
-    let forced = ignored.consistency == Consent::Forced;
+    let consent = ignored.consistency;
+    let forced = consent == Consent::Forced;
     let lost = match &asleep {
         None => here.indexes(),
         // The other replica will never catch up with storage that has failed.
@@ -265,17 +267,19 @@ pub(super) fn check(
         }
     };
     for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
-        notes.extend(check_usable_alone(
-            state,
-            facts,
-            instance,
-            disk,
-            target,
-            ignored.consistency,
-        )?);
+        let warning = check_usable_alone(state, facts, instance, disk, target, consent)?;
+        notes.extend(warning);
     }
     let left = left_over(facts, instance, target)?;
     let inactive = Replicas::of(instance, target.uuid).inactive(facts);
+    let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
+    // A lock that never ends can be overridden. Scripts often force, and still get the blocklist.
+    let skips_lease = forced && instance.disk_template == DiskTemplate::SharedFile;
+    let fences = if is_unconfirmed && !skips_lease {
+        fence::steps(instance, target.uuid)
+    } else {
+        Vec::new()
+    };
     let leftovers = guest::stop_leftovers(state, facts, instance);
     let growths = Unfinished::of(state, instance, target.uuid);
     let (source, target) = (source.as_ref().clone(), target.clone());
@@ -291,6 +295,7 @@ pub(super) fn check(
         leftovers,
         asleep,
         inactive,
+        fences,
         lost,
         growths,
         notes,
@@ -359,6 +364,7 @@ impl Script {
 
     pub(super) fn add(&mut self, mut step: Step) {
         if !self.lines.is_empty() {
+            self.lines.extend(step.says.take());
             step.says = Some(self.lines.join("\n"));
             self.lines.clear();
         }
@@ -427,6 +433,7 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.add_all(there.await_sync().into_iter().filter(|_| is_up));
     script.add_all(here.change(&ReplicaChange::Confirm));
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
+    script.add_all(plan.fences.iter().cloned());
     // Before the configuration changes: afterwards no command could repeat it.
     if plan.forced {
         script.add_all(heirs.force());

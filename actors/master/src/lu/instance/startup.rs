@@ -14,6 +14,7 @@ use gantry_model::report::GuestState;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
+use super::fence;
 use super::growth::Unfinished;
 use crate::lu::mirror::Replicas;
 use crate::lu::{Hook, HookEnv, HookStates, LogicalUnit, guest};
@@ -40,6 +41,7 @@ pub struct Plan {
     secondary: Option<Replicas>,
     /// Steps that remove what a migration left on other nodes.
     leftovers: Vec<Step>,
+    fences: Vec<Step>,
     growths: Unfinished,
 }
 
@@ -57,6 +59,7 @@ impl Plan {
             offline: false,
             secondary: None,
             leftovers: Vec::new(),
+            fences: Vec::new(),
             growths: Unfinished::default(),
         }
     }
@@ -133,6 +136,11 @@ impl LogicalUnit for InstanceStartup {
             secondary: guest::online_secondary(state, instance)
                 .map(|node| Replicas::of(instance, node.uuid)),
             leftovers: guest::stop_leftovers(state, facts, instance),
+            fences: if fence::has_lost_target(state, instance) {
+                fence::steps(instance, node.uuid)
+            } else {
+                Vec::new()
+            },
             growths: Unfinished::of(state, instance, node.uuid),
             ..Plan::only_in_the_log(spec, instance, node)
         })
@@ -168,6 +176,7 @@ impl LogicalUnit for InstanceStartup {
         if plan.ended {
             steps.extend(guest::clean_up_steps(&plan.spec, &plan.node));
         }
+        steps.extend(plan.fences.iter().cloned());
         // Before the new epoch, which would say that a guest may have used the new space.
         let growths = plan.growths.steps(done);
         let begin = ConfigDelta::InstanceChange {

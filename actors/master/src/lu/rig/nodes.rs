@@ -169,6 +169,7 @@ impl Nodes {
             }
             NodeCall::InstanceReboot(_) | NodeCall::NodeDelay(_) | NodeCall::NodeRunHooks(_) => {}
             NodeCall::StorageModify(_)
+            | NodeCall::DiskFence(_)
             | NodeCall::NodeReportReplicas(_)
             | NodeCall::InstanceHotplug(_) => {}
             NodeCall::InstanceSnapshot(_) | NodeCall::InstanceCopyDisks(_) => {}

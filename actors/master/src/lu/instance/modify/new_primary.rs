@@ -50,6 +50,9 @@ pub(super) fn change(
         checked => checked.map(drop)?,
     }
     (plan.new.primary, plan.new.run_epoch) = (target.uuid, state.next_epoch(old));
+    if plan.node.offline {
+        plan.before.extend(crate::lu::instance::fence::steps(old, target.uuid));
+    }
     plan.note("pnode", name);
     Ok(())
 }

@@ -13,7 +13,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::InstanceStop;
-use gantry_model::objects::{AdminState, Instance, Node};
+use gantry_model::objects::{AdminState, DiskTemplate, Instance, Node};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
@@ -136,7 +136,25 @@ pub(super) fn old_guests(
         };
         OldGuest { name: report.name.to_string(), stop }
     });
-    Ok(old.collect())
+    let mut old: Vec<_> = old.collect();
+    // Its guest has ended, but a mapping that Ceph has blocklisted must not be used again.
+    for instance in state
+        .instances
+        .values()
+        .filter(|one| one.disk_template == DiskTemplate::Rbd && one.unstopped.contains(&node.uuid))
+    {
+        if old.iter().all(|guest| guest.stop.instance != instance.uuid) {
+            let stop = InstanceStop {
+                instance: instance.uuid,
+                hypervisor: instance.hypervisor(),
+                timeout: Millis(0),
+                epoch: None,
+                disks: instance.volumes(node.uuid),
+            };
+            old.push(OldGuest { name: instance.name.to_string(), stop });
+        }
+    }
+    Ok(old)
 }
 
 /// Ends them; each is named.
@@ -144,6 +162,9 @@ pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> V
     let step = |guest: &OldGuest| {
         let name = &guest.name;
         let act = Act::call(node, guest.stop.clone());
+        if guest.stop.epoch.is_none() {
+            return Step::new(format!("release the disks of instance {name}"), act);
+        }
         Step::new(format!("stop an outdated guest of instance {name}"), act).says(format!(
             " - WARNING: Node {node_name} still runs an outdated guest of instance {name}; \
              killing it"

@@ -1,0 +1,82 @@
+//! Locks on bytes of a file, of the kind that QEMU takes. They end when the file is closed.
+//!
+//! Each function fails with the system's error, and blocks while a file server does not answer.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
+
+/// Most locks that are listed: more than a cluster has nodes.
+const LISTED_MAX: usize = 4_096;
+
+/// All bytes that are of interest here.
+const ALL: Range<i64> = 0..1 << 32;
+
+fn request(kind: libc::c_int, bytes: &Range<i64>) -> libc::flock {
+    libc::flock {
+        l_type: kind as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: bytes.start,
+        l_len: bytes.end - bytes.start,
+        l_pid: 0,
+    }
+}
+
+/// Takes a shared lock on one byte.
+pub fn share_byte(file: &File, offset: u32) -> io::Result<()> {
+    let offset = i64::from(offset);
+    fcntl(file, FcntlArg::F_OFD_SETLK(&request(libc::F_RDLCK, &(offset..offset + 1))))?;
+    Ok(())
+}
+
+/// Where the locks of others begin, found in the way in which QEMU looks for them.
+pub fn locked_bytes(file: &File) -> io::Result<BTreeSet<u32>> {
+    let mut found = BTreeSet::new();
+    let mut unsearched = Vec::from([ALL]);
+    while let Some(bytes) = unsearched.pop().filter(|_| found.len() < LISTED_MAX) {
+        let mut lock = request(libc::F_WRLCK, &bytes);
+        fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock))?;
+        if libc::c_int::from(lock.l_type) != libc::F_UNLCK && bytes.contains(&lock.l_start) {
+            found.extend(u32::try_from(lock.l_start).ok());
+            unsearched.extend(
+                [bytes.start..lock.l_start, lock.l_start + 1..bytes.end]
+                    .into_iter()
+                    .filter(|rest| !rest.is_empty()),
+            );
+        }
+    }
+    Ok(found)
+}
+
+/// Whether nobody else has a lock. It takes an exclusive one to find out, because NFS 3 overlooks
+/// shared locks when it is only asked. `file` must be open for writing.
+pub fn is_unlocked(file: File) -> io::Result<bool> {
+    match fcntl(&file, FcntlArg::F_OFD_SETLK(&request(libc::F_WRLCK, &ALL))) {
+        Ok(_) => Ok(true),
+        Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_locks_are_seen_by_others_only() {
+        let path = tempfile::NamedTempFile::new().expect("made");
+        let open = || path.reopen().expect("opens");
+        let holder = open();
+        for offset in [0, 100, u32::MAX] {
+            share_byte(&holder, offset).expect("locked");
+        }
+        assert_eq!(locked_bytes(&open()).expect("listed"), [0, 100, u32::MAX].into());
+        assert!(!is_unlocked(open()).expect("asked"));
+        assert!(is_unlocked(holder).expect("asked"));
+    }
+}

@@ -1,0 +1,40 @@
+//! Waits until a file server has dropped the locks of a node that is gone.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::file_locks;
+use gantry_model::objects::Volume;
+use tokio::time::Instant;
+
+use super::{FileStorage, io_error};
+use crate::error::StorageError;
+use crate::fence::Fence;
+
+/// An NFS 4 server keeps them for its lease, by default 90 s, and may take as long again to notice.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(200);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+impl Fence for FileStorage {
+    fn fence<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Vec<String>, StorageError>> {
+        Box::pin(async move {
+            let begun = Instant::now();
+            let is_unlocked = || {
+                self.on_file("look for locks", disk, |place| {
+                    file_locks::is_unlocked(place.open_disk(true)?)
+                        .map_err(io_error("lock", &place.path))
+                })
+            };
+            while !is_unlocked().await? {
+                if begun.elapsed() >= LEASE_TIMEOUT {
+                    return Err(StorageError::StillLocked { waited_s: LEASE_TIMEOUT.as_secs() });
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            let waited = Some(begun.elapsed()).filter(|waited| *waited >= RETRY_PAUSE);
+            Ok(Vec::from_iter(waited.map(|waited| {
+                format!("The lock on disk {} ended after {} s", disk.index, waited.as_secs())
+            })))
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Puts the clients of an image on Ceph's blocklist.
+//!
+//! Ceph forgets a watcher that is silent for 30 seconds, and lets it write again when it returns.
+//! So the addresses of a guest's clients are kept in the image's metadata.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gantry_host::Command;
+use gantry_model::objects::Volume;
+use serde::Deserialize;
+
+use super::{Done, Image, NOT_FOUND, RbdStorage, status};
+use crate::error::StorageError;
+use crate::fence::Fence;
+
+const CEPH: &str = "/usr/bin/ceph";
+const CEPH_TIMEOUT: Duration = Duration::from_secs(120);
+const CLIENTS_KEY: &str = "gantry.clients";
+
+/// Ten years instead of Ceph's hour. An entry names one mapping or process by a random number, so
+/// it hinders nothing once the node has restarted or released the image.
+const BLOCKLIST_SECONDS: &str = "315360000";
+
+#[derive(Deserialize)]
+struct Client {
+    /// Such as `192.0.2.1:0/3107460214`.
+    address: String,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    watchers: Vec<Client>,
+}
+
+impl Image<'_> {
+    async fn watchers(&self) -> Result<Vec<String>, StorageError> {
+        let found: Status =
+            self.read(self.on_it(&["status"])).await.map_err(self.failed("list the clients of"))?;
+        Ok(found.watchers.into_iter().map(|client| client.address).collect())
+    }
+
+    async fn all_clients(&self) -> Result<BTreeSet<String>, StorageError> {
+        let failed = self.failed("list the clients of");
+        let noted = match self.runner.run(self.on_it(&["image-meta", "get"]).arg(CLIENTS_KEY)).await
+        {
+            Err(error) if status(&error) == Some(NOT_FOUND) => String::new(),
+            noted => noted.map_err(&failed)?.text(),
+        };
+        let lockers: Vec<Client> = self.read(self.on_it(&["lock", "ls"])).await.map_err(&failed)?;
+        let mut all = BTreeSet::from_iter(self.watchers().await?);
+        all.extend(lockers.into_iter().map(|client| client.address));
+        all.extend(noted.split_whitespace().map(str::to_owned));
+        all.retain(|address| is_one_client(address));
+        Ok(all)
+    }
+
+    async fn blocklist(&self, address: &str) -> Result<(), StorageError> {
+        let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
+        let command = Command::new(CEPH).args(user).args([
+            "osd",
+            "blocklist",
+            "add",
+            address,
+            BLOCKLIST_SECONDS,
+        ]);
+        self.runner
+            .run(command.timeout(CEPH_TIMEOUT))
+            .await
+            .map(drop)
+            .map_err(self.failed("blocklist a client of"))
+    }
+}
+
+/// Without a number, an address would stand for a whole machine.
+fn is_one_client(address: &str) -> bool {
+    let number = address.rsplit_once('/').and_then(|(_, number)| number.parse::<u64>().ok());
+    !address.starts_with('-') && number.is_some_and(|number| number != 0)
+}
+
+impl Fence for RbdStorage {
+    fn note_clients<'a>(&'a self, disk: &'a Volume) -> Done<'a> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            let clients = image.watchers().await?.join(" ");
+            if clients.is_empty() {
+                return Ok(());
+            }
+            image
+                .change(
+                    "record the clients of",
+                    image.on_it(&["image-meta", "set"]).args([CLIENTS_KEY, &clients]),
+                )
+                .await
+        })
+    }
+
+    fn fence<'a>(&'a self, disk: &'a Volume) -> Done<'a, Vec<String>> {
+        Box::pin(async {
+            let image = self.image(disk)?;
+            // A mapping that is left here would be blocklisted too.
+            image.unmap().await?;
+            let mut lines = Vec::new();
+            for address in image.all_clients().await? {
+                image.blocklist(&address).await?;
+                lines.push(format!("Ceph has blocklisted client {address} of disk {}", disk.index));
+            }
+            Ok(lines)
+        })
+    }
+}
