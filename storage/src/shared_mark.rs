@@ -22,6 +22,12 @@ impl SharedMark {
         Self(cluster.to_string())
     }
 
+    /// Its file in a shared directory.
+    #[must_use]
+    pub fn path_in(directory: &Path) -> std::path::PathBuf {
+        directory.join(MARK)
+    }
+
     /// Whether some cluster has marked the directory.
     pub(crate) fn is_in(directory: &Path) -> bool {
         directory.join(MARK).exists()

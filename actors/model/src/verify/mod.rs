@@ -5,6 +5,9 @@
 mod codes;
 mod wording;
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::codes::{Code, Section};
@@ -45,6 +48,8 @@ pub struct Checkup {
 /// What a node has found in a [`Checkup`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Examination {
+    /// `None` without a usable shared directory.
+    pub lock_test: Option<LockTest>,
     /// The node's clock at the end.
     pub time: Timestamp,
     /// The version of Gantry.
@@ -141,4 +146,33 @@ pub struct Verdict {
     pub now: Timestamp,
     /// The cluster first, then the groups by name.
     pub parts: Vec<VerdictPart>,
+}
+
+/// Which other nodes' locks a node has seen in the shared directory, after it took its own.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LockTest {
+    /// By the node's clock.
+    pub time: Timestamp,
+    /// See [`LockTest::byte_of`].
+    pub seen: BTreeSet<u32>,
+}
+
+impl LockTest {
+    /// How long a node keeps its lock. The directory cannot be unmounted meanwhile.
+    pub const HELD_FOR: Duration = Duration::from_secs(10);
+
+    /// What to do if the test fails.
+    pub const FIX: &str = "mount the shared directory with NFS 4, and without nolock or local_lock";
+
+    /// The byte that a node locks.
+    #[must_use]
+    pub fn byte_of(node: NodeUuid) -> u32 {
+        node.0.as_fields().0 >> 1
+    }
+
+    /// Whether the lock of each test was certainly held during the other one, or taken after it.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        Duration::from_micros(self.time.0.abs_diff(other.time.0)) < Self::HELD_FOR / 2
+    }
 }

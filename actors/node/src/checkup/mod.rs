@@ -5,6 +5,7 @@
 mod lvm;
 pub(crate) mod machine;
 pub(crate) mod neighbors;
+mod shared_locks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,7 @@ async fn storage(env: &Arc<NodeEnv>, checkup: &Checkup) -> Examination {
             pools(&own_env, &asked, &mut found).await;
             lvm::examine(&own_env, &asked, &mut found).await;
             other_disks(&own_env, &asked, &mut found).await;
+            shared_locks::examine(&own_env, &asked, &mut found).await;
             found
         })
         .await

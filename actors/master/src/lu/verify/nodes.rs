@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::names::NodeName;
-use gantry_model::objects::Node;
+use gantry_model::objects::{Disk, Node};
 use gantry_model::os::{OsDefinition, usable};
-use gantry_model::verify::{Code, Examination};
+use gantry_model::verify::{Code, Examination, LockTest};
 
 use super::config::expiry;
 use super::{Examined, Findings, Scope, reserved};
@@ -29,6 +29,7 @@ pub(super) fn check(scope: &Scope<'_>, found: &mut Findings) {
         hosts.extend((node.vm_capable && !node.witness).then_some((*node, examination)));
     }
     definitions(&hosts, found);
+    shared_locks(&hosts, found);
     storage(scope, &hosts, found);
 }
 
@@ -179,6 +180,31 @@ fn needed_copy(scope: &Scope<'_>, node: &Node, volume: &str) -> Option<String> {
         "volume {volume} is an old copy of disk/{} of {}, and {why}",
         disk.index, instance.name
     ))
+}
+
+/// QEMU's lock is the last thing that keeps two guests off one file.
+fn shared_locks(hosts: &[(&Node, &Examination)], found: &mut Findings) {
+    let tests: Vec<_> = hosts
+        .iter()
+        .filter_map(|(node, examined)| Some((*node, examined.lock_test.as_ref()?)))
+        .collect();
+    let sees = |test: &LockTest, node: &Node| test.seen.contains(&LockTest::byte_of(node.uuid));
+    for pair in tests.windows(2) {
+        let [(one, of_one), (other, of_other)] = *pair else { continue };
+        if of_one.overlaps(of_other) && !sees(of_one, other) && !sees(of_other, one) {
+            let text = format!(
+                "it and node {} do not see each other's locks on shared files, so both could \
+                 run one instance",
+                other.name
+            );
+            found.error(
+                Code::NodeSharedFileStoragePathUnusable,
+                one.name.as_str(),
+                text,
+                LockTest::FIX.to_owned(),
+            );
+        }
+    }
 }
 
 /// An instance can only be installed, renamed or exported on a node that has its definition.

@@ -1,0 +1,50 @@
+//! A node's part of the test whether locks in the shared directory are seen by other nodes.
+//!
+//! Each node locks a byte of its own for a while, and then looks for the locks of others. Of two
+//! nodes that do this at about the same time, the later one must see the earlier one.
+
+use std::fs::File;
+use std::path::Path;
+
+use gantry_host::file_locks;
+use gantry_model::objects::DiskTemplate;
+use gantry_model::verify::{Checkup, Code, Examination, LockTest, Problem};
+use gantry_storage::SharedMark;
+
+use crate::env::NodeEnv;
+
+pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examination) {
+    let code = Code::NodeSharedFileStoragePathUnusable;
+    let shared = checkup.pools.iter().find(|(template, _)| *template == DiskTemplate::SharedFile);
+    let Some((_, directory)) =
+        shared.filter(|_| found.problems.iter().all(|problem| problem.code != code))
+    else {
+        return;
+    };
+    let own = LockTest::byte_of(env.node);
+    let test = move |path: &Path| {
+        let file = File::open(path)?;
+        file_locks::share_byte(&file, own)?;
+        Ok((file_locks::locked_bytes(&file)?, file))
+    };
+    match env
+        .on_path(
+            "lock a file in the shared directory",
+            &SharedMark::path_in(Path::new(directory)),
+            test,
+        )
+        .await
+    {
+        Ok((seen, file)) => {
+            found.lock_test = Some(LockTest { time: env.now(), seen });
+            tokio::spawn(async move {
+                tokio::time::sleep(LockTest::HELD_FOR).await;
+                // Closing it asks the file server.
+                tokio::task::spawn_blocking(move || drop(file));
+            });
+        }
+        Err(fault) => {
+            found.problems.push(Problem::new(code, fault.one_line(), LockTest::FIX.to_owned()));
+        }
+    }
+}
