@@ -41,6 +41,12 @@ pub(crate) fn arguments(route: &Route, query: &str) -> Outcome<serde_json::Map<S
     let mut all = serde_json::Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
         let Some(argument) = route.arguments.iter().find(|it| it.name == name) else {
+            // Ganeti ignores it here, and makes the change.
+            if ["dry-run", "dry_run"].contains(&&*name) && text != "0" && route.method != "GET" {
+                return Err(Refusal::bad(format!(
+                    "this request has no argument {name:?}; nothing was changed"
+                )));
+            }
             // Providers add arguments of their own.
             if route.is_version_3() && route.path != "/3/oidc/callback" {
                 return Err(Refusal::bad(format!("this request has no argument {name:?}")));
@@ -155,6 +161,17 @@ impl Call {
         what: Value,
         change: impl Future<Output = Outcome<Value>>,
     ) -> Outcome<Value> {
+        // Some routes ignore their body, and some changes are no jobs.
+        let is_set = |value: &Value| !value.is_null() && *value != false && *value != 0;
+        let wants_dry_run =
+            self.flag("dry-run") || is_set(&self.body["dry_run"]) || is_set(&self.body["dry-run"]);
+        let is_dry_run =
+            what.as_array().is_some_and(|ops| ops.iter().all(|op| op["dry_run"] == true));
+        if wants_dry_run && !is_dry_run {
+            return Err(Refusal::bad(
+                "dry_run: this request has no such field; nothing was changed",
+            ));
+        }
         self.gateway.access.count_change(&self.caller)?;
         self.gateway.audit.around(self.audit_entry(), what, change).await
     }
