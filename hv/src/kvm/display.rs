@@ -84,6 +84,21 @@ pub(super) fn wanted<'a>(
     })
 }
 
+/// For the job's log, if a display on a port asks for neither a password nor a certificate.
+pub(super) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<String> {
+    let Display::Tcp(address, port) = display else { return None };
+    let has_password = params.one_time_password
+        || !params.vnc_password_file.is_empty()
+        || !params.spice_password_file.is_empty();
+    (!has_password && !params.vnc_x509_verify).then(|| {
+        format!(
+            "anyone who reaches port {port} of {address}, including every user of the node, gets \
+         the guest's screen and keyboard; set one_time_password=true, or empty {}",
+            server(params).1
+        )
+    })
+}
+
 /// Adds the display.
 pub(super) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
     let params = plan.params;
@@ -105,6 +120,10 @@ fn with_vnc(mut command: Command, params: &KvmParams, display: &Display) -> Comm
         }
         Display::Socket(path) => format!("unix:{}", escaped(&path.to_string_lossy())),
     };
+    // Only the daemon reaches the private socket.
+    if params.vnc_bind_address.is_empty() {
+        return command.args(["-vnc", &vnc]);
+    }
     // QEMU then refuses everybody until a password is set.
     if params.one_time_password || !params.vnc_password_file.is_empty() {
         vnc.push_str(",password=on");
@@ -173,14 +192,19 @@ pub(super) async fn use_up_ticket(monitor: QmpClient, protocol: &'static str) {
     }
 }
 
-async fn open(guest: &Attached) -> Result<OpenedDisplay, HvError> {
+async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
     let spec = &guest.record().spec;
     let params = kvm_params(spec)?;
     let ticket = match params.one_time_password && params.has_display() {
         true => Some(ticket(guest, server(params).0).await?),
         false => None,
     };
-    Ok(OpenedDisplay { hvparams: spec.hvparams.clone(), port: spec.network_port, ticket })
+    Ok(OpenedDisplay {
+        hvparams: spec.hvparams.clone(),
+        port: spec.network_port,
+        ticket,
+        private_socket: (!params.has_display()).then_some(private_socket),
+    })
 }
 
 async fn ticket(guest: &Attached, protocol: &str) -> Result<DisplayTicket, HvError> {
@@ -207,6 +231,7 @@ impl KvmHypervisor {
         params: &KvmParams,
     ) -> Result<Display, HvError> {
         match wanted(params, spec.name.as_str(), spec.network_port)? {
+            Wanted::Known(Display::None) => Ok(Display::Socket(self.dir(spec.instance).display())),
             Wanted::Known(display) => Ok(display),
             Wanted::Interface(interface, port) => {
                 let (field, version) = (server(params).1, params.spice_ip_version);
@@ -232,6 +257,7 @@ impl KvmHypervisor {
 
 impl GraphicalConsole for KvmHypervisor {
     fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
-        Box::pin(self.on_guest(instance, open))
+        let socket = self.dir(instance).display();
+        Box::pin(self.on_guest(instance, async move |guest: &Attached| open(guest, socket).await))
     }
 }

@@ -189,6 +189,12 @@ impl RunDir {
         self.path.join("qga")
     }
 
+    /// The socket of its VNC server, unless its parameters name another place.
+    #[must_use]
+    pub fn display(&self) -> PathBuf {
+        self.path().join("vnc")
+    }
+
     /// Socket that takes the memory of a guest on another node.
     #[must_use]
     pub fn incoming(&self) -> PathBuf {
@@ -431,7 +437,8 @@ impl RunDir {
 
     /// Not flushed: the end on record outranks these files, and the next start removes them again.
     fn remove_volatile(&self) -> Result<(), HvError> {
-        let sockets = [self.qmp(), self.serial(), self.guest_agent(), self.incoming()];
+        let sockets =
+            [self.qmp(), self.serial(), self.guest_agent(), self.incoming(), self.display()];
         let files = [self.process(), self.reset_path(), self.pid(), self.log(), self.exports()];
         for path in files.into_iter().chain(sockets).chain([self.seed()]) {
             remove_file(&path)?;

@@ -11,6 +11,7 @@ use gantry_model::params::KvmParams;
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
+use super::display::warn_if_open;
 use crate::contract::{Device, Started};
 use crate::error::HvError;
 use crate::kvm::command_line::{DiskPath, LaunchPlan, check, command, invalid, kvm_params};
@@ -109,7 +110,7 @@ impl KvmHypervisor {
 
     /// Finds out everything that a start depends on. Changes nothing.
     async fn ready(&self, spec: &GuestSpec) -> Result<Ready, HvError> {
-        let warnings = check(spec)?;
+        let mut warnings = check(spec)?;
         let params = kvm_params(spec)?;
         let program = self.program(params)?;
         self.dir(spec.instance).check_socket_paths()?;
@@ -118,6 +119,7 @@ impl KvmHypervisor {
         self.try_machine(program.path(), probed.accelerator, spec, params).await?;
         let planned = self.taps().plan(spec, params).await?;
         let display = self.place_of_display(spec, params).await?;
+        warnings.extend(warn_if_open(params, &display));
         Ok(Ready { probed, planned, display, warnings })
     }
 

@@ -287,7 +287,7 @@ impl GraphicalConsole for Managed {
             let (_locked, found) = self.core.lock(instance).await?;
             let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
             let (hvparams, port) = (guest.spec.hvparams.clone(), guest.spec.network_port);
-            Ok(OpenedDisplay { hvparams, port, ticket: None })
+            Ok(OpenedDisplay { hvparams, port, ticket: None, private_socket: None })
         })
     }
 }

@@ -192,6 +192,8 @@ pub struct OpenedDisplay {
     pub hvparams: HvParams,
     /// The TCP port that is reserved for it.
     pub port: Option<u16>,
+    /// The socket of a VNC server that only the daemon reaches, if the parameters name no display.
+    pub private_socket: Option<std::path::PathBuf>,
     /// Only with `one_time_password`.
     pub ticket: Option<DisplayTicket>,
 }

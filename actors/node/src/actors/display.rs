@@ -57,6 +57,9 @@ async fn connect(opened: &OpenedDisplay, name: &InstanceName) -> Result<Socket, 
         let (reader, writer) = tokio::io::split(stream);
         Socket { reader: Mutex::new(Box::new(reader)), writer: Mutex::new(Box::new(writer)) }
     }
+    if let Some(path) = &opened.private_socket {
+        return UnixStream::connect(path).await.map(socket).map_err(broken);
+    }
     let bind = match opened.hvparams.get("vnc_bind_address") {
         Some(ParamRef::Text(bind)) if !bind.is_empty() => bind,
         _ => return Err(refused("the guest has no VNC display; set vnc_bind_address, and reboot")),
