@@ -12,7 +12,7 @@ use gantry_placement::text;
 use serde_json::{Value, json};
 
 use super::arguments::VerbosityArgs;
-use super::http::without_user;
+use super::http::{TrustArgs, without_user};
 use super::outcome::{error, file_error, say, show};
 use super::source::{KVM_NODE_MEMORY_MIB, remote};
 use super::tables::node_table;
@@ -47,6 +47,8 @@ pub(crate) struct Args {
     luxi: Option<String>,
     #[command(flatten)]
     verbosity: VerbosityArgs,
+    #[command(flatten)]
+    trust: TrustArgs,
     /// Do not print the header line
     #[arg(long)]
     no_headers: bool,
@@ -90,7 +92,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     for address in &args.clusters {
         let name = without_user(address);
-        match remote(address).await {
+        match remote(address, &args.trust).await {
             Ok(description) => {
                 let own_memory = KVM_NODE_MEMORY_MIB;
                 written.push(write(ctx, &args, (&name, width), description, own_memory)?);

@@ -1,9 +1,11 @@
 //! Documents from the remote API of a cluster.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ureq::tls::TlsConfig;
+use ureq::tls::{PemItem, RootCerts, TlsConfig};
 
 /// Port of the remote API where the address names none.
 const PORT: u16 = 5080;
@@ -19,15 +21,66 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest document. One with 200,000 instances has about 400 MiB.
 const DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 
-/// Gets a document.
+/// Where Debian and Red Hat keep the authorities that they trust.
+const SYSTEM_AUTHORITIES: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// Which servers are trusted.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct TrustArgs {
+    /// With -m: file with the authority of the server's certificate (default: the system's)
+    #[arg(help_heading = super::source::HEADING, long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// With -m: accept any certificate; anyone in between can then read the password
+    #[arg(help_heading = super::source::HEADING, long, conflicts_with = "cacert")]
+    insecure: bool,
+}
+
+impl TrustArgs {
+    fn authorities(&self) -> io::Result<RootCerts> {
+        let pem = match self
+            .cacert
+            .clone()
+            .or_else(|| std::env::var_os("SSL_CERT_FILE").map(PathBuf::from))
+        {
+            Some(path) => std::fs::read(&path).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+            })?,
+            None => SYSTEM_AUTHORITIES
+                .iter()
+                .find_map(|path| std::fs::read(path).ok())
+                .unwrap_or_default(),
+        };
+        let certificates = ureq::tls::parse_pem(&pem).filter_map(|item| match item {
+            Ok(PemItem::Certificate(certificate)) => Some(certificate),
+            _ => None,
+        });
+        Ok(certificates.into())
+    }
+}
+
+/// Gets a document from a server that the system trusts.
 pub(crate) async fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
+    get_trusting(address, path, TrustArgs::default()).await
+}
+
+pub(super) async fn get_trusting(
+    address: &str,
+    path: &str,
+    trust: TrustArgs,
+) -> Result<Vec<u8>, String> {
     let url = match address.contains(':') {
         true => format!("{address}{path}"),
         false => format!("https://{address}:{PORT}{path}"),
     };
     let got = tokio::task::spawn_blocking(move || {
-        fetch(&url).map_err(|why| {
-            let hint = match why {
+        fetch(&url, &trust).map_err(|why| {
+            let hint = match &why {
+                ureq::Error::Io(error)
+                    if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) =>
+                {
+                    "; name its authority with --cacert FILE, or use --insecure"
+                }
                 ureq::Error::StatusCode(401) => {
                     "; name a user in the address: https://USER:PASSWORD@HOST:5080"
                 }
@@ -48,10 +101,10 @@ pub(super) fn without_user(address: &str) -> String {
     format!("{scheme}{separator}{}", &rest[begin..])
 }
 
-fn fetch(url: &str) -> Result<Vec<u8>, ureq::Error> {
-    // Clusters sign their certificates themselves, and what is asked for is no secret.
+fn fetch(url: &str, trust: &TrustArgs) -> Result<Vec<u8>, ureq::Error> {
     let tls = TlsConfig::builder()
-        .disable_verification(true)
+        .root_certs(trust.authorities()?)
+        .disable_verification(trust.insecure)
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .build();
     let config = ureq::Agent::config_builder()

@@ -9,6 +9,7 @@ use gantry_placement::text::SameNames;
 use gantry_placement::{rapi, request, simulated, text};
 
 use super::arguments::RulesArg;
+use super::http::TrustArgs;
 use super::outcome::{error, file_error};
 use crate::context::Context;
 use crate::error::CommandError;
@@ -20,7 +21,7 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 const FILE_ADDRESS: &str = "file://";
 
 /// Under which its options stand in the help.
-const HEADING: &str = "Where the cluster comes from";
+pub(super) const HEADING: &str = "Where the cluster comes from";
 
 /// Where an option stands that hardly anybody needs.
 const LAST: usize = 1000;
@@ -37,6 +38,8 @@ pub(super) struct SourceArgs {
     /// Read the cluster from the remote API of Ganeti (name or URL)
     #[arg(help_heading = HEADING, short = 'm', long, value_name = "ADDRESS")]
     master: Option<String>,
+    #[command(flatten)]
+    trust: TrustArgs,
     /// Read the cluster of this node; a value is ignored
     #[arg(
         help_heading = HEADING,
@@ -120,7 +123,7 @@ impl SourceArgs {
             error(format_args!("failed to load data, aborting: {why}"))
         };
         if let Some(address) = &self.master {
-            return remote(address).await.map_err(|why| failed(&why));
+            return remote(address, &self.trust).await.map_err(|why| failed(&why));
         }
         if self.is_own() {
             return super::own::describe(ctx).await;
@@ -166,7 +169,7 @@ pub(super) fn prepare(
 }
 
 /// What the remote API of a cluster says, or a directory with what it said.
-pub(super) async fn remote(address: &str) -> Result<Description, String> {
+pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, String> {
     let mut documents = Vec::new();
     for (path, file) in [
         ("/2/groups?bulk=1", "groups.json"),
@@ -179,7 +182,7 @@ pub(super) async fn remote(address: &str) -> Result<Description, String> {
                 let path = Path::new(dir).join(file);
                 std::fs::read(&path).map_err(|why| format!("{}: {why}", path.display()))?
             }
-            None => super::http::get(address, path).await?,
+            None => super::http::get_trusting(address, path, trust.clone()).await?,
         };
         documents.push(document);
     }
