@@ -10,7 +10,7 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::OpenedDisplay;
 use gantry_model::node_calls::{CallOutcome, InstanceStart, Recovery};
 use gantry_model::objects::{GuestSpec, Volume};
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::report::GuestReport;
 use gantry_model::units::MiB;
 use gantry_wire::ErrorChain;
@@ -287,7 +287,10 @@ impl GraphicalConsole for Managed {
             let (_locked, found) = self.core.lock(instance).await?;
             let (guest, _) = found.ok_or(HvError::NotRunning { instance })?;
             let (hvparams, port) = (guest.spec.hvparams.clone(), guest.spec.network_port);
-            Ok(OpenedDisplay { hvparams, port, ticket: None, private_socket: None })
+            let is_private =
+                matches!(&hvparams, HvParams::XenHvm(params) if params.vnc_bind_address.is_empty());
+            let private_socket = is_private.then(|| guest.display_socket());
+            Ok(OpenedDisplay { hvparams, port, ticket: None, private_socket })
         })
     }
 }

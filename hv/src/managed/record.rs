@@ -71,6 +71,11 @@ pub(super) struct Ended {
 }
 
 impl Guest {
+    /// Only root can enter its directory.
+    pub(crate) fn display_socket(&self) -> PathBuf {
+        self.dir.join("display")
+    }
+
     pub(crate) fn instance(&self) -> InstanceUuid {
         self.spec.instance
     }

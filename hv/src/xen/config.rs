@@ -20,6 +20,8 @@ pub(super) struct Plan<'a> {
     pub(super) block_script: &'a Path,
     pub(super) vif_script: Option<&'a str>,
     pub(super) vnc_password: Option<&'a str>,
+    /// Where the display is unless it has an address.
+    pub(super) display_socket: &'a Path,
 }
 
 /// A parameter that holds text; empty if this kind of guest lacks it.
@@ -123,17 +125,19 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
     file.flag("viridian", params.viridian);
     file.flag("localtime", params.use_localtime);
     file.flag("xen_platform_pci", params.disk_type == "paravirtual");
-    // Also without a display, so that switching one on does not change the machine.
+
     file.flag("usb", true);
     file.list("usbdevice", &["tablet".to_owned()]);
     let display = plan.spec.network_port.and_then(|port| port.checked_sub(VNC_PORT_FIRST));
     let display = display.filter(|_| !params.vnc_bind_address.is_empty());
-    file.flag("vnc", display.is_some());
+    file.flag("vnc", true);
+    file.flag("vncunused", false);
     if let Some(display) = display {
         file.text("vnclisten", &params.vnc_bind_address);
         file.raw("vncdisplay", &display);
-        file.flag("vncunused", false);
         file.text("vncpasswd", plan.vnc_password.unwrap_or_default());
+    } else {
+        file.text("vnclisten", &format!("unix:{}", plan.display_socket.display()));
     }
 }
 

@@ -143,7 +143,7 @@ impl Xen {
             match (vif_script(spec), nic.nicparams.mode) {
                 (None, Some(mode)) => self.wiring().check_link(index, nic, mode).await?,
                 (Some(script), _) if Path::new(&script).ends_with("vif-bridge") => {
-                    refuse_vlans(nic, "Xen's script vif-bridge ignores it")?
+                    refuse_vlans(nic, "Xen's script vif-bridge ignores it")?;
                 }
                 _ => {}
             }
@@ -177,6 +177,7 @@ impl Xen {
                 block_script: &block_script,
                 vif_script: vif_script(&guest.spec),
                 vnc_password: password.as_deref(),
+                display_socket: &guest.display_socket(),
             });
             std::fs::set_permissions(&guest.dir, PermissionsExt::from_mode(0o700))?;
             std::fs::write(path, file)

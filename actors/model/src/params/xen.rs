@@ -114,8 +114,8 @@ parameter_set! {
         vif_type: String = Text("ioemu"), Word(&["ioemu", "vif"]);
         /// The guest sees Hyper-V's interfaces, which speed up Windows.
         viridian: bool = Flag(false), Flag;
-        /// IPv4 address of the display; empty is none.
-        vnc_bind_address: String = Text("127.0.0.1"), ParamKind::Listen;
+        /// IPv4 address of the display. If it is empty, only the web interface shows the display.
+        vnc_bind_address: String = Text(""), ParamKind::Listen;
         /// A file on the node with the password of the display.
         vnc_password_file: String = Text(""), Path;
     }
