@@ -24,7 +24,7 @@ use crate::child::{children_cpu_us, command, resident_kib};
 use crate::harness::read;
 use crate::timed_jobs::{many_jobs_ms, one_job_ms};
 
-const NODE: &str = "node1.bench";
+pub(crate) const NODE: &str = "node1.bench";
 /// Names the directory below which the state is kept, and so the disk that is measured.
 const DIR_VARIABLE: &str = "GANTRY_BENCH_DIR";
 /// A daemon on a slow disk starts within this; else something is wrong.

@@ -12,6 +12,7 @@ mod config_write;
 mod daemon_rig;
 mod disk_copy;
 mod earlier;
+mod fair_queue;
 mod fsync_floor;
 mod ganeti;
 mod guests;
@@ -48,6 +49,7 @@ pub const QUESTIONS: &[Question] = &[
     Question { name: "remote_ask", run: remote_ask::run },
     Question { name: "locks_1000", run: locks_1000::run },
     Question { name: "jobs", run: jobs::run },
+    Question { name: "fair_queue", run: fair_queue::run },
     Question { name: "lists", run: lists::run },
     Question { name: "config_write", run: config_write::run },
     Question { name: "takeover", run: takeover::run },

@@ -1,0 +1,60 @@
+//! Does a user's job take longer while 1,000 jobs of another user wait for one lock?
+
+use anyhow::ensure;
+use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
+use gantry_model::opcodes::{OpRequest, Reason, TestDelay};
+use gantry_model::units::Millis;
+
+use crate::daemon_rig::{NODE, Rig, block_on, no_op};
+use crate::harness::{Budget, Figure, Options, median};
+
+const N_WAITING: usize = 1_000;
+
+/// Jobs in each pass.
+const N_TIMED: usize = 20;
+
+pub(crate) fn run(options: &Options) -> anyhow::Result<Vec<Figure>> {
+    block_on(async {
+        let idle = Rig::start().await?;
+        let flooded = Rig::start().await?;
+        flood(&flooded).await?;
+        let mut idle_ms = Vec::new();
+        let mut flooded_ms = Vec::new();
+        for _ in 0..options.passes(15) {
+            idle_ms.push(job_ms(&idle).await?);
+            flooded_ms.push(job_ms(&flooded).await?);
+        }
+        let what = format!("no-op job while {N_WAITING} jobs of another user wait");
+        let figure = Figure::of_passes(what, "ms", &flooded_ms, ("on an idle cluster", &idle_ms));
+        Ok(vec![figure.budget(Budget::RatioMax(1.5))])
+    })
+}
+
+async fn flood(rig: &Rig) -> anyhow::Result<()> {
+    rig.cost_of(&["cluster", "modify", "--max-jobs-per-user", "2000"])?;
+    let hold = TestDelay {
+        duration: Millis(600_000).into(),
+        on_master: false,
+        on_nodes: vec![NODE.parse()?],
+        ..TestDelay::default()
+    };
+    let jobs = vec![NewJob { ops: vec![of_tenant(hold.into(), "bob")] }; N_WAITING];
+    ensure!(rig.client.submit(jobs).await?.iter().all(Result::is_ok), "a job was refused");
+    Ok(())
+}
+
+async fn job_ms(rig: &Rig) -> anyhow::Result<f64> {
+    let mut times = Vec::new();
+    for _ in 0..N_TIMED {
+        times.push(rig.one_job_ms(of_tenant(no_op(), "alice")).await?);
+    }
+    Ok(median(&times))
+}
+
+/// As the gateway marks it.
+fn of_tenant(mut op: OpRequest, name: &str) -> OpRequest {
+    for (source, text) in [(USER_SOURCE, name), (TENANT_SOURCE, "")] {
+        op.common.reason.push(Reason { source: source.into(), text: text.into(), at_ns: 0 });
+    }
+    op
+}
