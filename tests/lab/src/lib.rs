@@ -11,11 +11,18 @@
 
 mod cluster;
 mod container;
+mod disk_model;
 mod machine;
 mod servers;
 mod shell;
 
 pub use cluster::form_cluster;
 pub use container::{Container, Network};
+pub use disk_model::DiskModel;
 pub use machine::{Hardware, Machine, boot};
 pub use shell::{Output, Shell, repository};
+
+/// A number from the environment, such as `SEED`.
+pub fn setting(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}

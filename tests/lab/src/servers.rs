@@ -44,6 +44,24 @@ impl Machine {
         self.run(START_CEPH);
     }
 
+    /// Exports `/srv/nfs`. The lease is the usual one; the grace time after the start is short.
+    pub fn start_nfs(&self) {
+        self.run(
+            "mkdir -p /srv/nfs /run/rpcbind; modprobe nfsd; mount -t nfsd nfsd /proc/fs/nfsd; \
+             rpcbind",
+        );
+        self.run("exportfs -o rw,no_root_squash,no_subtree_check,fsid=0 192.0.2.0/24:/srv/nfs");
+        self.run("rpc.mountd; rpc.nfsd --grace-time 10 4");
+    }
+
+    /// Mounts that export. The options name the version.
+    pub fn mount_nfs(&self, directory: &str, options: &str) {
+        let export = if options.contains("vers=3") { "/srv/nfs" } else { "/" };
+        self.run(&format!(
+            "mkdir -p {directory}; mount -t nfs -o {options} lab1:{export} {directory}"
+        ));
+    }
+
     /// Starts Gluster with the volume `gv0`, whose brick is `/srv/brick`.
     pub fn start_gluster(&self) {
         self.run("glusterd");

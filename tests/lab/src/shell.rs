@@ -177,7 +177,8 @@ impl Output {
         assert!(!self.matches(pattern), "did not expect /{pattern}/, but {self}");
     }
 
-    fn matches(&self, pattern: &str) -> bool {
+    /// Whether a regular expression matches in the output or in the errors.
+    pub fn matches(&self, pattern: &str) -> bool {
         let regex = RegexBuilder::new(pattern).unicode(false).multi_line(true).build();
         let regex = regex.expect("the pattern is valid");
         regex.is_match(self.stdout.as_bytes()) || regex.is_match(self.stderr.as_bytes())
