@@ -7,7 +7,7 @@ use crate::rig::{Cluster, Launch, Program, eventually, is_root, path};
 
 /// How a daemon is started so that a limit on the size of its files is an error to it, as a full
 /// disk is, and not its death: the signal that comes with the error is ignored.
-fn limited(more: &[&str]) -> Launch {
+pub(crate) fn limited(more: &[&str]) -> Launch {
     let mut through = vec!["/bin/sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
     through.extend(more);
     Launch { through: through.into_iter().map(str::to_owned).collect(), ..Launch::default() }
@@ -202,4 +202,25 @@ fn a_log_that_cannot_grow_for_a_while_refuses_jobs_and_then_takes_them_again() {
     });
     assert_eq!(cluster.jobs()[..before.len()], before[..]);
     cluster.wait_no_locks();
+}
+
+#[test]
+#[ignore = "needs root or user namespaces"]
+fn a_full_repository_can_be_pruned() {
+    let mut cluster = Cluster::made();
+    let place = cluster.place.join("main");
+    std::fs::create_dir(&place).expect("a place to mount on");
+    let launch = mounted(&cluster, &format!("mount -t tmpfs -o size=8m tmpfs {}", path(&place)));
+    cluster.start_as(1, &launch);
+    cluster
+        .line(&format!("repository add --keep-last 1 --key-file {0}.key main {0}/r", path(&place)));
+    cluster.add("web1.t", &["--no-start", "-H", "fake"]).success();
+    for text in ["first", "second"] {
+        crate::repository::back_up(&cluster, text);
+    }
+    let filler = format!("/proc/{}/root{}/filler", cluster.daemon_pid(1), path(&place));
+    std::fs::write(filler, vec![1; 8 << 20]).expect_err("it is full");
+
+    cluster.line("backup prune -f");
+    assert_eq!(cluster.line("backup catalog --no-headers -o id web1.t").lines().count(), 1);
 }

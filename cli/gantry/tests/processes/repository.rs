@@ -7,7 +7,7 @@ use crate::backup::{content, disk_of, run};
 use crate::console;
 use crate::rig::{Cluster, Launch, eventually, path, require_qemu};
 
-fn add_repository(cluster: &Cluster, name: &str, place: &std::path::Path) {
+pub(crate) fn add_repository(cluster: &Cluster, name: &str, place: &std::path::Path) {
     let key = place.with_extension("key");
     run(cluster, &format!("repository add --key-file {} {name} {}", path(&key), path(place)))
         .success();
@@ -20,7 +20,7 @@ fn write(cluster: &Cluster, text: &str) -> Vec<u8> {
 }
 
 /// With the repository `main`, and the stopped instance `web1.t`.
-fn with_instance(n_nodes: usize) -> Cluster {
+pub(crate) fn with_instance(n_nodes: usize) -> Cluster {
     let cluster = Cluster::of(n_nodes);
     add_repository(&cluster, "main", &cluster.place.join("main"));
     let add = "instance add -t file -s 4M --no-install --no-nics -H fake -n node1.t -B vcpus=3";
@@ -33,7 +33,7 @@ fn listed(cluster: &Cluster, fields: &str) -> Vec<String> {
     run(cluster, &line).success().lines().map(str::to_owned).collect()
 }
 
-fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
+pub(crate) fn back_up(cluster: &Cluster, text: &str) -> Vec<u8> {
     let data = write(cluster, text);
     run(cluster, "backup create web1.t").success();
     data

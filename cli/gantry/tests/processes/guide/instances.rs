@@ -116,3 +116,10 @@ fn an_instance_follows_the_clusters_hypervisor_parameters_unless_it_has_its_own(
     let known = shell.ok("gnt-cluster command 'qemu-system-x86_64 -cpu help'");
     assert!(known.contains("Cooperlake"), "{known}");
 }
+
+#[test]
+fn an_instance_whose_guest_runs_cannot_be_marked_offline() {
+    let shell = Shell::with_instance(Cluster::of_one());
+    shell.ok("gnt-instance shutdown instance1 && gnt-instance startup --no-remember instance1");
+    assert!(shell.refused("gnt-instance modify --offline instance1").contains("run"));
+}

@@ -65,3 +65,17 @@ fn an_address_inside_a_network_that_it_does_not_belong_to_is_a_conflict() {
         shell.ok(&format!("{line} --no-conflicts-check"));
     }
 }
+
+#[test]
+fn the_pool_skips_the_address_of_a_node_that_is_not_reserved() {
+    let shell = Shell::with_instance(Cluster::of_one());
+    let own = shell.list("node", "pip");
+    let (prefix, last) = own.rsplit_once('.').expect("IPv4");
+    let next = format!("{prefix}.{}", last.parse::<u8>().expect("a number") + 1);
+    // As if the node had joined later.
+    shell.ok(&format!("gnt-network add --no-conflicts-check --network {prefix}.0/24 lan"));
+    shell.ok(&format!("gnt-network modify --add-pools {own}-{next} lan"));
+    shell.ok("gnt-network connect lan default");
+    shell.ok("gnt-instance modify --no-hotplug --net 0:modify,network=lan,ip=pool instance1");
+    assert_eq!(shell.list("instance", "nic.ip/0"), next);
+}

@@ -1,0 +1,114 @@
+//! What a restore or an import may change, and whom it believes.
+
+use crate::backup::{content, disk_of, run};
+use crate::repository::{add_repository, back_up, with_instance};
+use crate::rig::{Cluster, path, require_qemu};
+
+fn fields(cluster: &Cluster, fields: &str, instance: &str) -> String {
+    let line = format!("instance list --no-headers --separator=| -o {fields} {instance}");
+    cluster.line(&line).trim().to_owned()
+}
+
+#[test]
+fn a_disk_whose_restore_has_failed_is_neither_started_nor_backed_up() {
+    let mut cluster = with_instance(1);
+    let old = back_up(&cluster, "eleven byte");
+    cluster.stop(1);
+    std::fs::write(disk_of(&cluster, "web1.t"), vec![1; 4 << 20]).expect("written");
+    cluster.start_as(1, &crate::disk_full::limited(&["/usr/bin/prlimit", "--fsize=3000000"]));
+    run(&cluster, "backup restore-disks -f web1.t").failure(1);
+    cluster.stop(1);
+    cluster.start(1);
+    cluster.wait_for_reports();
+
+    assert_eq!(fields(&cluster, "disk_health", "web1.t"), "partly-restored");
+    for command in [
+        "instance startup web1.t",
+        "instance snapshot web1.t",
+        "backup create web1.t",
+        "backup export --raw -n node1.t web1.t",
+        "image capture web1.t base",
+    ] {
+        let refused = run(&cluster, command);
+        assert!(
+            !refused.is_success() && refused.to_string().contains("restore-disks"),
+            "{refused}"
+        );
+    }
+    cluster.line("backup restore-disks -f web1.t");
+    cluster.line("instance startup web1.t");
+    assert!(content(&cluster, "web1.t") == old);
+}
+
+#[test]
+fn a_disk_does_not_get_the_data_of_another_one_after_a_conversion() {
+    let cluster = with_instance(1);
+    for name in ["logs", "db"] {
+        cluster
+            .line(&format!("instance modify --no-hotplug --disk add:size=1M,name={name} web1.t"));
+    }
+    cluster.line("backup create web1.t");
+    cluster.line("instance modify -f --no-hotplug --disk logs:remove web1.t");
+    cluster.line("instance modify -t sharedfile web1.t");
+    run(&cluster, "backup restore-disks -f --disks 1 --from web1.t web1.t").failure(1);
+    cluster.line("backup restore-disks -f --disks 0 web1.t");
+}
+
+#[test]
+fn a_copy_keeps_its_networks_and_stays_stopped() {
+    let cluster = with_instance(1);
+    for nic in ["link=dmz,vlan=7", "link=inner"] {
+        cluster.line(&format!("instance modify --no-hotplug --net add:{nic} web1.t"));
+    }
+    cluster.line("backup create web1.t");
+    cluster.line("backup restore -t file --from web1.t --net 0:mac=generate web2.t");
+    let wanted = "status,nic.links,nic.vlans";
+    assert_eq!(fields(&cluster, wanted, "web2.t"), fields(&cluster, wanted, "web1.t"));
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_parameter_that_reaches_the_node_needs_a_signature_or_a_repetition() {
+    require_qemu();
+    let cluster = Cluster::of_one();
+    add_repository(&cluster, "main", &cluster.place.join("main"));
+    cluster.add("web1.t", &["--no-start", "-H", "kvm:kvm_extra=-no-fd-bootchk"]).success();
+    cluster.line("backup create web1.t");
+    cluster.line("backup export --raw --remove-instance -f -n node1.t web1.t");
+
+    let import = "backup import -t file --no-start web1.t";
+    assert!(run(&cluster, import).failure(1).contains("kvm_extra"));
+    cluster.line(&format!("{import} -H kvm:kvm_extra=-no-fd-bootchk"));
+    cluster.line("backup restore -t file --from web1.t web2.t");
+    assert_eq!(fields(&cluster, "hv/kvm_extra", "web2.t"), "-no-fd-bootchk");
+}
+
+#[test]
+fn no_log_journal_or_state_export_has_the_key() {
+    let cluster = with_instance(2);
+    cluster.line("instance move -f -n node2.t web1.t");
+    cluster.line("backup create web1.t");
+    let [key, cluster_key, export] =
+        ["main.key", "cluster.key", "state"].map(|name| cluster.place.join(name));
+    cluster.line(&format!("state export --cluster-key {} {}", path(&cluster_key), path(&export)));
+
+    let search = format!("grep -rlFf {} {}", path(&key), path(cluster.place.path()));
+    gantry_lab::Shell::host().run(&search).assert_is(path(&key));
+}
+
+#[test]
+fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
+    let cluster = with_instance(1);
+    let old = back_up(&cluster, "first");
+    let [place, old_key, new_key] =
+        ["main", "main.key", "new.key"].map(|name| cluster.place.join(name));
+    cluster.line(&format!("repository modify --new-key-file {} main", path(&new_key)));
+    cluster.line("backup verify");
+
+    let other = Cluster::of_one();
+    let add = |key| format!("repository add --key-file {} main {}", path(key), path(&place));
+    run(&other, &add(&old_key)).failure(1);
+    other.line(&add(&new_key));
+    other.line("backup restore -t file --no-start --os-parameters-private word=sesame web1.t");
+    assert!(content(&other, "web1.t") == old);
+}
