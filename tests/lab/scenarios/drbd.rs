@@ -4,9 +4,9 @@
 
 use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
-const STATE: &str = r"drbdsetup events2 --now all | tr '\n' ' '";
-const IN_SYNC: &str = "role:Primary .*connection:Connected role:Secondary .* disk:UpToDate \
-                       .*Established peer-disk:UpToDate";
+pub(crate) const STATE: &str = r"drbdsetup events2 --now all | tr '\n' ' '";
+pub(crate) const IN_SYNC: &str = "role:Primary .*connection:Connected role:Secondary \
+    .* disk:UpToDate .*Established peer-disk:UpToDate";
 
 const HEALTH: &str = "gantry instance list --no-headers -o disk_health web1";
 const NODES: &str = "gantry instance list --no-headers --separator=: -o pnode,snodes,status web1";
@@ -187,7 +187,7 @@ fn a_failover_to_an_outdated_replica_needs_force_and_ends_in_a_split_brain() {
     lab2.start_daemon();
     lab1.run("gantry node modify -f --offline no lab2");
     lab1.wait_for(HEALTH, "standalone");
-    lab1.run("gantry instance replace-disks --on-secondary web1");
+    lab1.run("gantry instance resolve-split-brain -f --keep lab3 web1");
     assert_in_sync(&lab3);
     remove_and_check(&[&lab1, &lab2, &lab3]);
 }

@@ -1,10 +1,14 @@
 //! Scenarios on real hypervisors and storage. `cargo xtask lab NAME` runs them; see `gantry_lab`.
 
 mod conformance;
+mod disks;
 mod drbd;
 mod lvm;
+mod network;
+mod one_writer;
 mod readme;
 mod recordings;
+mod replicas;
 mod shared;
 mod smoke;
 mod thin;

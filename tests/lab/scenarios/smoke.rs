@@ -1,6 +1,6 @@
 //! One short scenario for each backend. `cargo xtask check` runs these.
 
-use gantry_lab::{Hardware, boot, form_cluster};
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
 
 use crate::drbd::assert_in_sync;
 
@@ -93,17 +93,21 @@ fn kvm() {
     lab.run("gantry instance shutdown web1").assert_lacks("killed");
 }
 
-#[test]
-#[ignore = "needs the lab"]
-fn xen() {
-    let machines = boot(Hardware::Xen);
-    let [lab] = &machines;
+pub(crate) fn xen_cluster() -> Machine {
+    let [lab] = boot(Hardware::Xen);
     // Emulated processors cannot emulate the time stamp counter.
     let options = "--enabled-hypervisors xen-pvm --enabled-disk-templates file \
         --file-storage-dir /srv/disks \
         -H 'xen-pvm:tsc_mode=native,kernel_path=/srv/vmlinux,initrd_path=/srv/initrd,\
         kernel_args=quiet console=hvc0 cryptomgr.notests mitigations=off norandmaps'";
-    form_cluster(&machines, options);
+    form_cluster(std::slice::from_ref(&lab), options);
+    lab
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn xen() {
+    let lab = xen_cluster();
     lab.run("gantry instance add -n lab1 -s 4M --no-install -B memory=128 web1");
     lab.run("gantry instance startup web1");
     lab.wait_for("busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");

@@ -1,0 +1,197 @@
+//! Network settings, checked with packets.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
+
+const FILTER_VLANS: &str = "ip link set xen-br0 type bridge vlan_filtering 1";
+
+/// A Linux guest with a shell on its console.
+struct Guest<'a> {
+    master: &'a Machine,
+    name: &'a str,
+}
+
+impl<'a> Guest<'a> {
+    fn start(master: &'a Machine, name: &'a str, options: &str, address: &str) -> Self {
+        master
+            .run(&format!("gantry instance add -s 4M --no-install -B memory=128 {options} {name}"));
+        master.run(&format!("gantry instance startup {name}"));
+        master.wait_for(&format!("timeout 5 gantry instance console {name} || true"), "READY");
+        let guest = Self { master, name };
+        guest.configure("eth0", address);
+        guest
+    }
+
+    fn succeeds(&self, command: &str) -> bool {
+        // A console repeats earlier output.
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let mark = format!("exit{}=", NEXT.fetch_add(1, Ordering::Relaxed));
+        let output = self.master.run(&format!(
+            "timeout 120 gantry instance console {} <<<'{command}; echo {mark}$?' >/tmp/console &
+             until grep -ao '{mark}[0-9]' /tmp/console; do kill -0 $!; sleep 0.3; done; kill $!",
+            self.name
+        ));
+        output.text().ends_with("=0")
+    }
+
+    #[track_caller]
+    fn configure(&self, interface: &str, address: &str) {
+        let up = format!("until ip link set {interface} up; do sleep 1; done");
+        assert!(self.succeeds(&format!("{up}; ip address add {address}/24 dev {interface}")));
+    }
+
+    fn reaches(&self, address: &str) -> bool {
+        self.succeeds(&format!("ping -c 3 -W 3 {address}"))
+    }
+
+    fn plug(&self, options: &str) {
+        self.master.run(&format!("gantry instance modify --net add:{options} {}", self.name));
+    }
+}
+
+fn kvm_cluster<const N: usize>() -> [Machine; N] {
+    let machines = boot(Hardware::Plain);
+    for machine in &machines {
+        machine.create_volume_group();
+        machine.run("modprobe kvm_amd; cp /opt/srv/vmlinux /srv");
+    }
+    let options = "--enabled-disk-templates file,drbd -H 'kvm:kvm_flag=enabled,\
+        kernel_path=/srv/vmlinux,initrd_path=/srv/shell,\
+        kernel_args=quiet cryptomgr.notests mitigations=off norandmaps no_timer_check'";
+    form_cluster(&machines, options);
+    machines
+}
+
+/// Gives the node an address in VLAN 100, in a namespace behind an uplink of the bridge.
+fn add_neighbour(lab: &Machine) {
+    lab.run(
+        "ip netns add far; ip link add uplink up master xen-br0 type veth peer eth0 netns far
+         ip -n far link set eth0 up; ip -n far link add v100 up link eth0 type vlan id 100
+         ip -n far address add 192.0.2.100/24 dev v100",
+    );
+}
+
+#[track_caller]
+fn assert_only_in_vlan_100(lab: &Machine) {
+    lab.wait_for("ip netns exec far busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
+    lab.refuses("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn vlans_keep_guests_apart_also_after_hotplug_and_migration() {
+    let [lab1, lab2] = kvm_cluster();
+    let add = "gantry instance add -n lab1 -s 4M --image /srv/tiny.img --net 0:vlan=100 web1";
+    lab1.refuses(add, "vlan_filtering");
+    lab1.run(FILTER_VLANS);
+    lab2.run(FILTER_VLANS);
+    let one = Guest::start(&lab1, "one", "-n lab1 --net 0:vlan=100", "192.0.2.71");
+    let two = Guest::start(&lab1, "two", "-t drbd -n lab1:lab2 --net 0:vlan=200", "192.0.2.72");
+
+    one.plug("vlan=300");
+    one.configure("eth1", "10.3.0.1");
+    two.plug("vlan=:300:400");
+    two.configure("eth1", "10.9.0.2");
+    for (vlan, address) in [(300, "10.3.0.2"), (100, "10.1.0.2")] {
+        assert!(two.succeeds(&format!("ip link add link eth1 name v{vlan} type vlan id {vlan}")));
+        two.configure(&format!("v{vlan}"), address);
+    }
+    one.configure("eth0", "10.1.0.1");
+
+    let check = || {
+        assert!(two.reaches("10.3.0.1"), "a VLAN of the trunk");
+        assert!(!two.reaches("10.1.0.1"), "a tag that the trunk lacks");
+        assert!(!two.reaches("192.0.2.71"), "another access VLAN");
+        assert!(!two.reaches("192.0.2.1"), "the network of the nodes");
+    };
+    check();
+    lab1.run("gantry instance migrate -f two");
+    check();
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_guest_gets_jumbo_frames_and_leaves_its_bridge_as_it_was() {
+    let [lab] = kvm_cluster();
+    lab.run(
+        "ip link add jumbo up type bridge; ip address add 10.9.0.1/24 dev jumbo
+         ip link add uplink up mtu 9000 address fc:00:00:00:00:01 master jumbo type veth",
+    );
+    let guest = Guest::start(&lab, "one", "--net 0:link=jumbo", "10.9.0.2");
+    assert!(guest.succeeds("ip link set eth0 mtu 9000 && ping -c 3 -s 8900 10.9.0.1"));
+    guest.plug("link=jumbo");
+    lab.run("cat /sys/class/net/jumbo/{mtu,address}").assert_is("9000\nfc:00:00:00:00:01");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn open_vswitch_puts_a_guest_into_its_vlan() {
+    let [lab] = kvm_cluster();
+    lab.run("/usr/share/openvswitch/scripts/ovs-ctl start --system-id=lab; ovs-vsctl add-br ovs");
+    for vlan in [100, 200] {
+        lab.run(&format!(
+            "ip netns add v{vlan}; ip link add v{vlan} up type veth peer eth0 netns v{vlan}
+             ip -n v{vlan} link set eth0 up; ip -n v{vlan} address add 10.9.0.{vlan}/24 dev eth0
+             ovs-vsctl add-port ovs v{vlan} tag={vlan}"
+        ));
+    }
+    let guest = Guest::start(&lab, "one", "--net 0:mode=openvswitch,link=ovs,vlan=100", "10.9.0.2");
+    assert!(guest.reaches("10.9.0.100"));
+    assert!(!guest.reaches("10.9.0.200"));
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_routed_guest_uses_its_table_and_keeps_its_gateway_after_a_migration() {
+    let [lab1, lab2] = kvm_cluster();
+    // Only table 100 leads to the router.
+    for lab in [&lab1, &lab2] {
+        lab.run(
+            "ip netns add far; ip link add uplink up type veth peer eth0 netns far
+             ip -n far link set eth0 up; ip -n far address add 10.8.0.1/24 dev eth0
+             ip -n far address add 203.0.113.1 dev eth0; ip -n far route add default via 10.8.0.2
+             ip address add 10.8.0.2/24 dev uplink; sysctl net.ipv4.conf.uplink.forwarding=1
+             ip route add default via 10.8.0.1 table 100; ip rule add iif uplink table 100",
+        );
+    }
+    let options = "-t drbd -n lab1:lab2 --net 0:mode=routed,link=100,ip=10.7.0.5";
+    let guest = Guest::start(&lab1, "one", options, "10.7.0.5");
+    assert!(guest.succeeds("ip route add default via 10.7.0.1"));
+    assert!(guest.reaches("203.0.113.1"));
+
+    lab1.run("gantry instance migrate -f one");
+    assert!(guest.reaches("203.0.113.1"));
+    lab1.wait_for("ip rule show table 100 | wc -l", "^1$");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_container_is_only_in_its_vlan() {
+    let machines = boot(Hardware::Plain);
+    let [lab] = &machines;
+    lab.run(&format!("modprobe loop; {FILTER_VLANS}"));
+    add_neighbour(lab);
+    form_cluster(&machines, "--enabled-hypervisors lxc --enabled-disk-templates file");
+    lab.run("gantry instance add -s 8M --image /srv/root.img --net 0:vlan=100 web1");
+    lab.run(
+        "nsenter -n -t $(pgrep -nf '^/bin/sh /sbin/init') ip address add 192.0.2.77/24 dev eth0",
+    );
+    assert_only_in_vlan_100(lab);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_xen_guest_is_only_in_its_vlan() {
+    let lab = crate::smoke::xen_cluster();
+    lab.run(FILTER_VLANS);
+
+    lab.run("gantry instance add -n lab1 -s 4M --no-install -B memory=128 --net 0:vlan=100 web1");
+    lab.run("gantry instance startup web1");
+
+    // This kernel has no veth, so the node itself changes its VLAN.
+    lab.run("bridge vlan add dev xen-br0 vid 100 pvid untagged self");
+    lab.wait_for("busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
+    lab.run("bridge vlan add dev xen-br0 vid 1 pvid untagged self");
+    lab.refuses("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
+}

@@ -1,0 +1,62 @@
+//! After a failover on shared storage, the old node cannot write.
+
+use gantry_lab::{Hardware, Machine, boot, form_cluster};
+
+const FAILOVER: &str =
+    "gantry node modify -f --offline yes lab2; gantry instance failover -f -n lab1 web1";
+
+fn cluster_on_nfs(options: &str) -> [Machine; 2] {
+    let machines = boot(Hardware::Plain);
+    machines[0].start_nfs();
+    for machine in &machines {
+        machine.mount_nfs("/srv/shared", options);
+    }
+    form_cluster(
+        &machines,
+        "--enabled-disk-templates sharedfile --shared-file-storage-dir /srv/shared",
+    );
+    machines
+}
+
+/// A script that writes to the disk of an instance, on the node that has it now.
+fn write_to(master: &Machine, instance: &str) -> String {
+    let device = master.run(&format!("gantry instance activate-disks {instance} | cut -d: -f3"));
+    format!("dd if=/dev/urandom of={} count=1 oflag=direct conv=nocreat", device.text())
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn ceph_rejects_the_old_node_but_not_its_other_guests() {
+    let [lab1, lab2] = crate::shared::cluster_with_ceph();
+    lab1.run("gantry cluster modify --enabled-hypervisors fake");
+    lab1.add_guest("-t rbd -n lab2 -s 4M");
+    lab1.run("gantry instance add --no-nics --image /srv/tiny.img -t rbd -n lab2 -s 4M web2");
+    let [moved, other] = ["web1", "web2"].map(|name| write_to(&lab1, name));
+    lab2.run(&moved);
+    lab2.run("pkill -STOP -fx 'gantry daemon'");
+
+    lab1.run(FAILOVER).assert_matches("blocklisted");
+    lab1.run(&write_to(&lab1, "web1"));
+    lab2.refuses(&moved, "error");
+    lab2.run(&other);
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn verify_reports_a_mount_without_shared_locks() {
+    let [lab1, _lab2] = cluster_on_nfs("vers=3,nolock");
+    lab1.refuses("gantry cluster verify --live", "do not see each other's locks");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_failover_on_nfs_waits_for_the_lease_of_the_dead_node() {
+    let [lab1, mut lab2] = cluster_on_nfs("vers=4.2");
+    lab1.run("gantry cluster verify --live");
+    lab1.add_guest("-t sharedfile -n lab2 -s 4M -H kvm:disk_cache=writethrough");
+    lab1.wait_for_guest_boot(1);
+    lab2.power_off();
+
+    lab1.run(FAILOVER).assert_matches("lease");
+    lab1.wait_for_guest_boot(2);
+}

@@ -1,0 +1,110 @@
+//! No command uses an outdated replica unasked, or deletes the only current one.
+
+#![expect(clippy::print_stdout, reason = "the output of a scenario is its transcript")]
+
+mod pair;
+mod random;
+
+use pair::{HEALTH, Pair};
+
+const FAILOVER: &str = "gantry instance failover -f web1";
+const FORCED_FAILOVER: &str = "gantry instance failover -f --ignore-consistency web1";
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
+    let mut pair = Pair::new();
+    pair.isolate(3);
+    let alone = pair.write(2).expect("it continues");
+    pair.master().wait_for(HEALTH, "disconnected");
+    pair.power_off(2);
+    pair.reconnect(3);
+    pair.wait_for_node(3);
+    pair.set_offline(2, true);
+    pair.master().refuses(FAILOVER, "degraded on target node.* since ");
+    pair.master().run(FORCED_FAILOVER).assert_matches("loses data.* since ");
+    pair.write(3).expect("it has taken over");
+
+    pair.power_on(2);
+    pair.set_offline(2, false);
+    let master = pair.master();
+    master.wait_for(HEALTH, "standalone");
+    master.refuses("gantry instance replace-disks -s web1", "resolve-split-brain");
+    master.run("gantry instance shutdown web1");
+    master.run("gantry instance resolve-split-brain -f --keep lab2 web1");
+    master.run("gantry instance startup web1");
+    assert_eq!(pair.blocks(3), [alone].into());
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
+    let mut pair = Pair::new();
+    pair.kill_device(2);
+    let remote = pair.write(2).expect("the peer takes it");
+    pair.master().wait_for(HEALTH, "^failed");
+    pair.power_off(2);
+    pair.power_off(3);
+    pair.power_on(2);
+    pair.set_offline(3, true);
+    let master = pair.master();
+    master.wait_for(HEALTH, "outdated");
+    master.refuses("gantry instance replace-disks -n lab1 web1", "since");
+    master.refuses("gantry instance startup web1", "since");
+
+    pair.power_on(3);
+    pair.set_offline(3, false);
+    pair.master().run("gantry instance activate-disks --wait-for-sync web1");
+    assert_eq!(pair.blocks(2), [remote].into());
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_replica_that_was_never_filled_cannot_be_forced() {
+    let mut pair = Pair::new();
+    pair.master().run("gantry cluster modify -D drbd:resync-rate=40");
+    pair.master().run("gantry instance replace-disks --submit -s web1");
+    pair.node(3).wait_for("drbdsetup events2 --now all", "SyncTarget");
+    pair.power_off(2);
+    pair.set_offline(2, true);
+
+    pair.master().refuses(FORCED_FAILOVER, "never copied completely");
+    let report = pair.master().try_run("gantry cluster verify --live");
+    report.assert_matches("_data_replaced is an old copy");
+    report.assert_lacks("lvremove");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn with_fencing_a_primary_writes_alone_only_after_the_log_knows() {
+    let mut pair = Pair::new();
+    pair.set_fencing(true);
+    pair.cut_replication(3);
+    let recorded = pair.write(2).expect("the master is reachable");
+    pair.reconnect(3);
+    pair.master().wait_for(HEALTH, "^ok");
+
+    pair.isolate(2);
+    assert_eq!(pair.write(2), None);
+    pair.power_off(2);
+    pair.set_offline(2, true);
+    pair.master().run(FAILOVER).assert_lacks("cannot tell|loses");
+    assert_eq!(pair.blocks(3), [recorded].into());
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
+    let mut pair = Pair::new();
+    let written = pair.write(2).expect("all is well");
+    let master = pair.master();
+    master.run("gantry instance shutdown web1");
+    master.run("gantry instance add -t plain -n lab3 -s 4M --no-install --no-nics web2");
+    pair.node(3).run("vgextend -q xenvg /dev/vdc; echo 1 >/sys/block/vdb/device/../remove");
+
+    master.run("gantry node repair-storage -f --ignore-consistency lab3 lvm-vg xenvg");
+    master.run("gantry instance list --no-headers -o disk_health web2").assert_is("lost");
+    master.run(HEALTH).assert_lacks("^ok");
+    master.run("gantry instance replace-disks --auto web1");
+    assert_eq!(pair.blocks(3), [written].into());
+}
