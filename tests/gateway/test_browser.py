@@ -27,7 +27,7 @@ class Browser(Rig):
         self.node("oidc.mjs")
 
     def test_pages(self):
-        self.boot_guest("guest", "-H", "kvm:vnc_bind_address=127.0.0.1")
+        self.boot_guest("guest")
         for number in range(1, 61):
             self.api.create(f"web{number}", tags=["owner:ann"] * (number == 7), disk_template="sharedfile",
                             disks=[{"size": 1}], node="node3.demo" if number == 60 else "node1.demo")

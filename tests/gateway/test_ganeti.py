@@ -9,7 +9,7 @@ import sys
 import urllib.error
 import urllib.request
 
-from rig import CLIENTS, PROGRAM, Rig, run, until
+from rig import CLIENTS, PASSWORD, PROGRAM, Rig, run, until
 
 GANETI = CLIENTS / "debian/usr/share/ganeti/3.0"
 
@@ -135,6 +135,15 @@ class Services(Rig):
         file.write_text(run(*"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=own -days 1 -keyout -".split(),
                             env={**os.environ, **clock}))
         return file
+
+    def test_a_placement_tool_verifies_the_certificate(self):
+        hbal = ["placement", "hbal", "-m", f"https://reader:{PASSWORD}@127.0.0.1:{self.api.port}"]
+        served = self.work / "served.pem"
+        served.write_text(ssl.get_server_certificate(("127.0.0.1", self.api.port)))
+        self.gantry(*hbal, codes=(1,))
+        self.gantry(*hbal, "--cacert", self.certificate("other.pem"), codes=(1,))
+        self.gantry(*hbal, "--cacert", served)
+        self.gantry(*hbal, "--insecure")
 
     def test_the_certificate_is_replaced_at_once_but_only_by_a_usable_one(self):
         served = lambda: ssl.get_server_certificate(("127.0.0.1", self.api.port))

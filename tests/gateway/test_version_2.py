@@ -23,6 +23,24 @@ class Version2(Rig):
         bodies = (it["patch"]["requestBody"]["content"]["application/json"]["schema"] for it in paths if "patch" in it)
         return next(it["properties"] for it in bodies if it["title"] == op_id)
 
+    def test_a_dry_run_changes_nothing(self):
+        state = lambda: self.api.get("/2/instances/web")["serial_no"]
+        before = state()
+        for request, body in [
+            ("POST /2/instances/web/reinstall", {}),
+            ("PUT /2/instances/web/modify", {"beparams": {"vcpus": 2}}),
+            ("POST /2/instances/web/disk/0/grow", {"amount": 1}),
+            ("PUT /2/instances/web/migrate", {}),
+            ("PUT /2/instances/web/startup", {}),
+            ("DELETE /2/instances/web", {}),
+        ]:
+            for answer in [self.api.call(f"{request}?dry-run=1", body), self.api.call(request, body | {"dry_run": True})]:
+                with self.subTest(request):
+                    if answer.status != 400:
+                        self.api.ended(answer.json)
+                        self.assertTrue(all(op["dry_run"] for op in self.api.get(f"/2/jobs/{answer.json}")["ops"]))
+                    self.assertEqual(state(), before)
+
     # covers: X25 X26
     def test_what_was_read_can_be_written_back(self):
         # Ganeti has no words for the fake templates.
