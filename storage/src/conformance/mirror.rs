@@ -14,7 +14,7 @@ use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::{new_disk, owner, writer};
+use super::{new_disk, writer};
 use crate::contract::Storage;
 use crate::error::StorageError;
 
@@ -30,7 +30,7 @@ macro_rules! mirror_tests {
             a_replica_is_primary_while_it_is_attached
             two_replicas_are_in_use_only_while_both_are_shared
             an_outdated_replica_is_not_used_until_it_has_caught_up
-            a_split_brain_stays_until_one_replica_is_renewed
+            a_split_brain_stays_until_one_side_is_discarded
         }
     };
 }
@@ -170,7 +170,7 @@ pub async fn an_outdated_replica_is_not_used_until_it_has_caught_up(pair: &mut d
 }
 
 /// Neither replica overwrites the other one, until somebody chooses.
-pub async fn a_split_brain_stays_until_one_replica_is_renewed(pair: &mut dyn Pair) {
+pub async fn a_split_brain_stays_until_one_side_is_discarded(pair: &mut dyn Pair) {
     create(pair).await;
     cut(pair).await;
     for replica in [One, Other] {
@@ -179,8 +179,7 @@ pub async fn a_split_brain_stays_until_one_replica_is_renewed(pair: &mut dyn Pai
     pair.set_link(true).await;
     until(pair, |all| all.iter().any(|it| it.trouble == Some(ReplicaTrouble::StandAlone))).await;
     assert!(states(pair).await.iter().all(|state| state.in_sync && state.trouble.is_some()));
-    let renew = ReplicaChange::Renew { mark: uuid::Uuid::max(), owner: owner(), keeps_old: false };
-    does(pair, Other, &[Request::Change(renew)]).await;
+    does(pair, Other, &[Request::Change(ReplicaChange::Discard)]).await;
     does(pair, One, &[Request::Change(ReplicaChange::Connect)]).await;
     until(pair, are_equal).await;
     remove(pair).await;

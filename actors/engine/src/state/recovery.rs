@@ -158,8 +158,11 @@ mod tests {
     #[test]
     fn an_unfinished_growth_no_longer_belongs_to_the_last_run() {
         let (mut log, mut growing) = (Log::new(), instance(1));
-        let growth =
-            gantry_model::objects::Growth { from: Default::default(), epoch: growing.run_epoch };
+        let growth = gantry_model::objects::Growth {
+            from: Default::default(),
+            unused_from: Default::default(),
+            epoch: growing.run_epoch,
+        };
         growing.disks[0].growth = Some(growth);
         log.config(vec![ConfigDelta::InstanceAdd(Box::new(growing.clone()))]);
         let after = anew(log.state).instances[&growing.uuid].disks[0].growth.expect("unfinished");

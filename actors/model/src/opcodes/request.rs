@@ -203,6 +203,7 @@ fn twin_of(named: &str) -> Option<&'static str> {
     Some(match named {
         "instance_name" => "instance_uuid",
         "node_name" => "node_uuid",
+        "keep_node" => "keep_node_uuid",
         "node_names" | "nodes" => "node_uuids",
         "on_nodes" => "on_node_uuids",
         "pnode" => "pnode_uuid",

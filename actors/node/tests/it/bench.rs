@@ -17,8 +17,8 @@ use gantry_model::ids::{
     DiskUuid, InstanceUuid, JobAttempt, JobId, NodeUuid, ReignId, Revision, RunEpoch,
 };
 use gantry_model::messages::{
-    CallNode, ConfirmMaster, FollowMaster, LocalAct, LocalReported, LogHeld, Report, ReportAck,
-    ReportLocal, cluster_path,
+    CallNode, ConfirmMaster, FollowMaster, LocalAct, LocalReported, LogHeld, ReplicaVerdict,
+    ReplicasReported, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
 };
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::node_calls::{
@@ -339,7 +339,11 @@ impl Actor for Leader {
     const KIND: &'static str = "cluster";
 
     fn protocol() -> Protocol<Self> {
-        Protocol::new().on::<Report>().on::<ConfirmMaster>().on::<ReportLocal>()
+        Protocol::new()
+            .on::<Report>()
+            .on::<ConfirmMaster>()
+            .on::<ReportLocal>()
+            .on::<ReportReplicas>()
     }
 }
 
@@ -353,6 +357,22 @@ impl Handler<Report> for Leader {
         assert_eq!(report.node, NODE);
         let ack = self.see(|picture| picture.take(report));
         reply.send(Ok(ack));
+    }
+}
+
+impl Handler<ReportReplicas> for Leader {
+    fn handle(
+        &mut self,
+        report: ReportReplicas,
+        reply: Reply<Result<ReplicasReported, Fault>>,
+        _: &mut Context<Self>,
+    ) {
+        let verdicts = vec![ReplicaVerdict::Recorded; report.replicas.len()];
+        reply.send(Ok(ReplicasReported {
+            revision: report.seen_after,
+            wants_fencing: false,
+            verdicts,
+        }));
     }
 }
 

@@ -30,9 +30,13 @@ fn record(number: usize, cross_certificate: String) -> AuthorityRecord {
     AuthorityRecord { fingerprint, certificate, cross_certificate }
 }
 
-fn seal(generation: KeyGeneration, name: &SecretName) -> SealedSecret {
-    let sealed = digest(&[&generation.0.to_be_bytes(), name.0.as_bytes()]);
-    SealedSecret { generation, nonce: vec![0; 12], sealed }
+/// Its own inverse. It only keeps tests from finding a secret in the log.
+fn mask(bytes: &[u8]) -> Vec<u8> {
+    bytes.iter().map(|byte| !byte).collect()
+}
+
+fn seal(generation: KeyGeneration, secret: &[u8]) -> SealedSecret {
+    SealedSecret { generation, nonce: vec![0; 12], sealed: mask(secret) }
 }
 
 impl CertificateSigner for SimAuthority {
@@ -43,7 +47,7 @@ impl CertificateSigner for SimAuthority {
         let authority = record(1, String::new());
         let name = SecretName::authority(&authority.fingerprint);
         let expected = state.trust.key_generation;
-        let secrets = BTreeMap::from([(name.clone(), seal(expected.next(), &name))]);
+        let secrets = BTreeMap::from([(name.clone(), seal(expected.next(), name.0.as_bytes()))]);
         let sealing = TrustChange::KeyRotate { expected, secrets };
         Ok(vec![sealing, TrustChange::AuthorityFound(authority)])
     }
@@ -78,7 +82,7 @@ impl CertificateSigner for SimAuthority {
         let number = 1 + state.revision.0 as usize;
         let authority = record(number, cross);
         let name = SecretName::authority(&authority.fingerprint);
-        Ok((authority, seal(state.trust.key_generation, &name)))
+        Ok((authority, seal(state.trust.key_generation, name.0.as_bytes())))
     }
 
     fn cluster_key(&self, state: &ClusterState) -> Result<ClusterKeyHanded, SignError> {
@@ -87,22 +91,26 @@ impl CertificateSigner for SimAuthority {
         Ok(ClusterKeyHanded { generation, key })
     }
 
-    fn unseal(&self, _state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {
-        Err(SignError { reason: format!("the simulation has only a digest of secret {name}") })
+    fn unseal(&self, state: &ClusterState, name: &SecretName) -> Result<Vec<u8>, SignError> {
+        let missing = || SignError { reason: format!("there is no secret {name}") };
+        Ok(mask(&state.secrets.get(name).ok_or_else(missing)?.sealed))
     }
 
     fn seal(
         &self,
         state: &ClusterState,
-        name: &SecretName,
-        _secret: &[u8],
+        _name: &SecretName,
+        secret: &[u8],
     ) -> Result<SealedSecret, SignError> {
-        Ok(seal(state.trust.key_generation, name))
+        Ok(seal(state.trust.key_generation, secret))
     }
 
     fn next_cluster_key(&self, state: &ClusterState) -> Result<TrustChange, SignError> {
         let expected = state.trust.key_generation;
-        let seal = |name: &SecretName| (name.clone(), seal(expected.next(), name));
-        Ok(TrustChange::KeyRotate { expected, secrets: state.secrets.keys().map(seal).collect() })
+        let again = state
+            .secrets
+            .iter()
+            .map(|(name, old)| (name.clone(), seal(expected.next(), &mask(&old.sealed))));
+        Ok(TrustChange::KeyRotate { expected, secrets: again.collect() })
     }
 }

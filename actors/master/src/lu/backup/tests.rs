@@ -63,9 +63,10 @@ fn an_import_gives_back_the_same_instance() {
         let disks: Vec<_> = it.disks.iter().map(|it| (it.size, it.mode, it.name.clone())).collect();
         let nics: Vec<_> = it.nics.iter().map(|nic| (nic.mac.clone(), nic.ip)).collect();
         let params = (it.hvparams.over(&cluster.hvparams), it.beparams.over(&cluster.beparams));
-        (disks, nics, params, it.os.clone(), it.osparams.clone(), it.tags.clone())
+        (disks, nics, params, it.os.clone(), it.tags.clone())
     };
     assert_eq!(shape(&rig), shape(&before));
+    assert!(rig.state.instances.values().all(|new| new.osparams.is_empty()), "os-image is dropped");
     assert!(rig.state.addresses.is_empty(), "no reservation is left");
 }
 

@@ -236,9 +236,12 @@ fn what_is_added_is_wiped_before_the_guest_sees_it() {
     let mut rig = Rig::with_running();
     rig.change_cluster(|cluster| cluster.settings.prealloc_wipe_disks = true);
     let names: Vec<String> = steps(&rig, to(1029)).into_iter().map(|step| step.name).collect();
-    let wipes = (1024..1029).map(|offset| format!("wipe disk 1 from offset {offset} MiB"));
-    let last = ["record that disk 1 has grown", "notify the guest of the new size of disk 1"];
-    assert_eq!(names[2..], wipes.chain(last.map(String::from)).collect::<Vec<_>>());
+    let expected = [
+        "wipe disk 1 from offset 1024 MiB",
+        "record that disk 1 has grown",
+        "notify the guest of the new size of disk 1",
+    ];
+    assert_eq!(names[2..], expected);
 }
 
 /// A growth of disk 1 from 1024 to 1026 MiB that was interrupted after `n_done` steps.
@@ -258,17 +261,14 @@ fn wiped(rig: &Rig, op: impl Into<OpCode>) -> Vec<String> {
 #[test]
 fn the_same_command_wipes_what_an_interrupted_growth_has_added() {
     let rig = interrupted(Rig::with_instance(), 2);
-    assert_eq!(
-        wiped(&rig, InstanceGrowDisk { amount: MiB(2), ..grow() }),
-        ["1024 MiB", "1025 MiB"]
-    );
+    assert_eq!(wiped(&rig, InstanceGrowDisk { amount: MiB(2), ..grow() }), ["1024 MiB"]);
 }
 
 #[test]
 fn the_next_start_finishes_an_interrupted_growth() {
     for n_done in 1..=3 {
         let mut rig = interrupted(Rig::with_instance(), n_done);
-        assert_eq!(wiped(&rig, startup()), ["1024 MiB", "1025 MiB"]);
+        assert_eq!(wiped(&rig, startup()), ["1024 MiB"]);
         rig.run(startup());
         assert_eq!(disk(&rig).growth, None);
         assert_eq!(rig.nodes.sizes[&(node_id(2), disk(&rig).uuid)], MiB(1026));

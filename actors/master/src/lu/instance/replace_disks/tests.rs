@@ -30,6 +30,7 @@ fn the_primary_replica_is_discarded_only_after_the_connected_secondary_has_every
         "give new storage to the primary replica of disk 0",
         "connect the secondary replica of disk 0",
         "wait until disk 0 is in sync",
+        "record the state of the replicas",
         "remove the old storage of the primary replica of disk 0",
         "end",
     ];
@@ -76,7 +77,7 @@ fn the_old_replica_stays_until_the_copy_is_complete_unless_it_is_released_early(
         [(false, "remove the old replica of disk 0"), (true, "wait until disk 0 is in sync")]
     {
         let names = with_drbd().step_names(to_node1(json!({ "early_release": early_release })));
-        assert!(names[names.len() - 2].starts_with(last), "{names:?}");
+        assert!(names[names.len() - 3].starts_with(last), "{names:?}");
     }
 }
 
