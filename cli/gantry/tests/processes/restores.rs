@@ -112,3 +112,12 @@ fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
     other.line("backup restore -t file --no-start --os-parameters-private word=sesame web1.t");
     assert!(content(&other, "web1.t") == old);
 }
+
+#[test]
+fn a_copy_can_get_another_address() {
+    let cluster = with_instance(1);
+    cluster.line("instance modify --no-hotplug --net add:ip=203.0.113.5 web1.t");
+    cluster.line("backup create web1.t");
+    cluster.line("backup restore -t file --from web1.t --net 0:ip=203.0.113.6 web2.t");
+    assert_eq!(fields(&cluster, "nic.ip/0", "web2.t"), "203.0.113.6");
+}

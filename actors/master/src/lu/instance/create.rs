@@ -11,7 +11,7 @@ mod sizes;
 mod wipe;
 mod words;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
@@ -105,8 +105,11 @@ impl LogicalUnit for InstanceCreate {
     }
 
     fn locks(&self, stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
-        let networks = network_locks(state, self.nics.iter()).chain(import::locks(self, state));
-        let networks = networks.chain(communication::lock(state, self.instance_communication));
+        // Where both name a lock, the import's mode is the stronger one.
+        let networks: BTreeMap<_, _> =
+            network_locks(state, self.nics.iter()).chain(import::locks(self, state)).collect();
+        let networks =
+            networks.into_iter().chain(communication::lock(state, self.instance_communication));
         if self.pnode.is_none() {
             let mut locks = placing::locks(self, stage, state);
             let networks = networks.filter(|_| stage > 0);
