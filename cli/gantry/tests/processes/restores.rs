@@ -121,3 +121,14 @@ fn a_copy_can_get_another_address() {
     cluster.line("backup restore -t file --from web1.t --net 0:ip=203.0.113.6 web2.t");
     assert_eq!(fields(&cluster, "nic.ip/0", "web2.t"), "203.0.113.6");
 }
+
+#[test]
+fn an_export_cannot_choose_a_route_of_the_node() {
+    let cluster = with_instance(1);
+    cluster
+        .line("instance modify --no-hotplug --net add:mode=routed,link=main,ip=203.0.113.5 web1.t");
+    cluster.line("backup export --raw --remove-instance -f -n node1.t web1.t");
+    let import = "backup import -t file --no-start web1.t";
+    assert!(run(&cluster, import).failure(1).contains("--net 0:ip=203.0.113.5"));
+    cluster.line(&format!("{import} --net 0:ip=203.0.113.5"));
+}

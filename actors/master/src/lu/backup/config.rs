@@ -187,6 +187,9 @@ pub(in crate::lu) fn fill(
     fill_backend(&mut op, config, cluster)?;
     fill_os(&mut op, config, &cluster.settings.os.filled(&os, &Default::default()));
     fill_nics(&mut op, config, cluster, old_name == given.instance_name)?;
+    if !found.is_signed {
+        super::untrusted::check_routes(given, &op.nics, cluster)?;
+    }
     // That interface gets the cluster's private defaults, so a stranger's export cannot ask for it.
     let is_trusted = op.instance_communication || found.is_signed;
     let is_trusted = is_trusted || given.nics.iter().any(NicRequest::is_for_communication);

@@ -7,8 +7,8 @@ use gantry_model::errors::Fault;
 use gantry_model::exports::ExportConfig;
 use gantry_model::exports::section::{HYPERVISOR, OS, UNCHANGED};
 use gantry_model::images::image_of;
-use gantry_model::objects::Cluster;
-use gantry_model::opcodes::InstanceCreate;
+use gantry_model::objects::{Cluster, NicMode, OrDefault};
+use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
 
 use super::config::read;
@@ -89,10 +89,33 @@ pub(super) fn confine(
         return Ok(config);
     }
     Err(wrong_input(format!(
-        "the source is not signed by this cluster's key, and has settings that reach the \
-         node. Check them, and give each again with this value or another one: {}",
+        "the source has settings that reach the node, and only a signed backup may bring \
+         those. Check them, and give each again with this value or another one: {}",
         options.join(" ")
     )))
+}
+
+/// The node sends its own packets for a routed address to the guest.
+pub(super) fn check_routes(
+    given: &InstanceCreate,
+    nics: &[NicRequest],
+    cluster: &Cluster,
+) -> Result<(), Fault> {
+    for (index, nic) in nics.iter().enumerate() {
+        let mode = nic.mode.and_then(OrDefault::own).unwrap_or(cluster.nicparams.mode);
+        let is_routed = mode == NicMode::Routed && nic.own_network().is_none();
+        let is_given = given.nics.get(index).is_some_and(|given| given.ip.is_some());
+        if let Some(IpChoice::Address(ip)) = nic.ip
+            && is_routed
+            && !is_given
+        {
+            return Err(wrong_input(format!(
+                "the source would make the node route {ip} to the guest; if that is right, \
+                 add --net {index}:ip={ip}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the values that need the operator, as `name=value`.
