@@ -88,7 +88,14 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     let key = open_for_node(context, &mut call.repository).await?;
     match &mut call.action {
         BackupAction::Create(new) => key.sign(&mut new.config, &new.name, new.id),
-        BackupAction::ChangeKey(new) => *new = node_key(&open_key(context, new).await?),
+        BackupAction::ChangeKey(new) => {
+            let new_key = open_key(context, new).await?;
+            if new_key.node_key() == key.node_key() {
+                let text = "the new key is the present one; name a file that does not exist yet";
+                return Err(Fault::new(FaultCode::WrongInput, text));
+            }
+            *new = node_key(&new_key);
+        }
         _ => {}
     }
     Ok(())

@@ -102,7 +102,9 @@ fn after_a_change_of_the_key_only_the_new_one_opens_the_repository() {
     let old = back_up(&cluster, "first");
     let [place, old_key, new_key] =
         ["main", "main.key", "new.key"].map(|name| cluster.place.join(name));
-    cluster.line(&format!("repository modify --new-key-file {} main", path(&new_key)));
+    let change = |key| format!("repository modify --new-key-file {} main", path(key));
+    assert!(run(&cluster, &change(&old_key)).failure(1).contains("the present one"));
+    cluster.line(&change(&new_key));
     cluster.line("backup verify");
 
     let other = Cluster::of_one();
