@@ -92,10 +92,11 @@ impl DiskTrouble {
                 let done = disk.size.0.saturating_sub(missing.0) * 100 / disk.size.0.max(1);
                 format!("its replicas are being synchronized: {done}% done, {missing} to go")
             }
-            Self::Damaged(DiskDamage::PartlyRestored) => format!(
-                "a restore has overwritten only a part of it; run `gantry backup \
-                 restore-disks {instance}` again"
-            ),
+            Self::Damaged(DiskDamage::PartlyRestored) => {
+                "a restore has overwritten only a part of it; repeat that `gantry backup \
+                 restore-disks` with the same options"
+                    .to_owned()
+            }
             Self::Damaged(DiskDamage::Lost) => format!(
                 "it was lost with its device; run `gnt-instance recreate-disks --disk {} \
                  {instance}`, and restore a backup",

@@ -35,6 +35,13 @@ fn a_disk_whose_restore_has_failed_is_neither_started_nor_backed_up() {
             "{refused}"
         );
     }
+    cluster.line("instance add -t diskless --no-nics -H fake -o noop web2.t");
+    let attach =
+        format!("instance modify --disk attach:uuid={}", fields(&cluster, "disk.uuid/0", "web1.t"));
+    cluster.line("instance modify --disk 0:detach web1.t");
+    assert!(run(&cluster, &format!("{attach} web2.t")).failure(1).contains("partly restored"));
+    cluster.line(&format!("{attach} web1.t"));
+
     cluster.line("backup restore-disks -f web1.t");
     cluster.line("instance startup web1.t");
     assert!(content(&cluster, "web1.t") == old);

@@ -13,7 +13,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
 use gantry_model::objects::{
-    Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
+    AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
 };
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,
@@ -182,6 +182,13 @@ fn attach(
 ) -> Result<Disk, Fault> {
     let DetachedDisk { disk, owner, nodes } = find_detached(values, state)?;
     let old = &plan.old;
+    if disk.damage.is_some() && old.admin_state == AdminState::Up {
+        let text = format!(
+            "disk {} is lost or only partly restored, so only a stopped instance can attach it",
+            disk.uuid
+        );
+        return Err(wrong_state(text));
+    }
     if plan.attached.contains(&disk.uuid) {
         return Err(wrong_input(format!("disk {} is attached twice", disk.uuid)));
     }
