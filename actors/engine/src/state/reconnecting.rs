@@ -13,7 +13,7 @@ use gantry_model::opcodes::{InstanceActivateDisks, OpCommon, OpRequest, Reason};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::ClusterState;
-use super::watcher::{STARTS_MAX, WATCHER, busy};
+use super::watcher::{PRIORITY, STARTS_MAX, WATCHER, busy};
 
 /// The pause after the first job, which doubles up to the longest. Lower fills the list of jobs
 /// during a long outage; DRBD itself reconnects as soon as the network is back.
@@ -48,7 +48,7 @@ impl Reconnecting {
             self.0.insert(instance.uuid, (now, pause));
             let (source, text) = (WATCHER.into(), "its replicas are not connected".into());
             let reason = vec![Reason { source, text, at_ns: now.0.saturating_mul(1000) }];
-            let common = OpCommon { reason, ..OpCommon::default() };
+            let common = OpCommon { priority: PRIORITY, reason, ..OpCommon::default() };
             let op = InstanceActivateDisks {
                 instance_name: instance.name.clone(),
                 wait_for_sync: false,

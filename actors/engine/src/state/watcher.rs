@@ -23,6 +23,9 @@ use super::ClusterState;
 /// Source in the reason trail of these jobs (row V68).
 pub const WATCHER: &str = "gnt:watcher";
 
+/// Otherwise these jobs would queue behind one that waits for the locks of a whole group.
+pub(super) const PRIORITY: i8 = -10;
+
 /// How long an instance is down before it is started. A guest that moves or is reinstalled is gone
 /// for a moment before its job is known; lower makes jobs that find nothing to do, higher keeps
 /// instances down for longer.
@@ -192,6 +195,6 @@ fn start(state: &ClusterState, instance: &Instance, now: Timestamp) -> NewJob {
         at_ns: now.0.saturating_mul(1000),
     };
     let op = InstanceStartup { if_wanted: true, ..InstanceStartup::new(instance.name.clone()) };
-    let common = OpCommon { reason: vec![reason], ..OpCommon::default() };
+    let common = OpCommon { priority: PRIORITY, reason: vec![reason], ..OpCommon::default() };
     NewJob { ops: vec![OpRequest { op: op.into(), common }] }
 }
