@@ -110,16 +110,16 @@ impl KvmHypervisor {
 
     /// Finds out everything that a start depends on. Changes nothing.
     async fn ready(&self, spec: &GuestSpec) -> Result<Ready, HvError> {
-        let mut warnings = check(spec)?;
+        let warnings = check(spec)?;
         let params = kvm_params(spec)?;
         let program = self.program(params)?;
         self.dir(spec.instance).check_socket_paths()?;
         check_places(params, &self.config.images)?;
         let probed = accelerated(params, self.probed(&program).await?)?;
         self.try_machine(program.path(), probed.accelerator, spec, params).await?;
-        let planned = self.taps().plan(spec, params).await?;
+        let mut planned = self.taps().plan(spec, params).await?;
         let display = self.place_of_display(spec, params).await?;
-        warnings.extend(warn_if_open(params, &display));
+        planned.notes.extend(warn_if_open(params, &display));
         Ok(Ready { probed, planned, display, warnings })
     }
 
