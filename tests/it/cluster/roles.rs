@@ -21,9 +21,9 @@ use gantry_model::messages::{
     QueryHealth, QueryHistory, QueryHoldings, QueryJobs, QueryLinks, QueryLocalGuests, QueryLocks,
     QueryNews, QueryStamp, QueryTable, QueryThisNode, QueryTrust, QueryUsage, QueryUsageHistory,
     QueryVolumeDetails, ReadConsole, ReadDisplay, ReadLocalConsole, ReleaseLocks, ReleaseMasterIp,
-    Report, ReportLocal, RunOnce, RunShell, SearchTags, StandDown, StartLocally, StopLocally,
-    SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole, cluster_path,
-    job_path, local_path, locks_path, master_ip_path,
+    Report, ReportLocal, ReportReplicas, RunOnce, RunShell, SearchTags, StandDown, StartLocally,
+    StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole,
+    cluster_path, job_path, local_path, locks_path, master_ip_path,
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::objects::NodeTerms;
@@ -85,8 +85,6 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<TokenIssue>(&to),
         entry::<ExportState>(&to),
         entry::<Join>(&to),
-        entry::<Report>(&to),
-        entry::<ReportLocal>(&to),
         entry::<ConfirmMaster>(&to),
         entry::<CertificateRenew>(&to),
         entry::<CertificateIssue>(&to),
@@ -124,7 +122,12 @@ fn every_message(cluster: &SimCluster, instance: InstanceUuid, job: JobId) -> Ve
         entry::<WriteLocalConsole>(&local_path()),
     ];
     let more = messages_to_a_machine(cluster).into_iter().chain(messages_of_a_merge(cluster));
-    all.into_iter().chain(more).chain(messages_of_the_gateway(&node, &guest)).collect()
+    let more = more.chain(messages_of_the_gateway(&node, &guest));
+    all.into_iter().chain(reports(&to)).chain(more).collect()
+}
+
+fn reports(to: &ActorPath) -> [Entry; 3] {
+    [entry::<Report>(to), entry::<ReportLocal>(to), entry::<ReportReplicas>(to)]
 }
 
 fn messages_of_the_gateway(node: &ActorPath, guest: &ActorPath) -> [Entry; 8] {
