@@ -133,7 +133,13 @@ impl OpRequest {
         op.redact();
         let mut fields = encoded(&op);
         if let Some(secret) = op.secret_params() {
-            fields.insert(SECRET_FIELD.to_owned(), json!(secret.redacted()));
+            // No opcode has two such fields.
+            let field = if matches!(self.op, OpCode::RepositorySet(_)) {
+                "secrets"
+            } else {
+                "osparams_secret"
+            };
+            fields.insert(field.to_owned(), json!(secret.redacted()));
         }
         let lacking = op.lacking().into_iter().filter(|lacking| !lacking.value.is_null());
         fields.extend(lacking.map(|lacking| (lacking.name.to_owned(), lacking.value)));
@@ -185,9 +191,6 @@ impl OpRequest {
         Value::Object(fields)
     }
 }
-
-/// Ganeti's field for parameters that are kept nowhere; no opcode has two.
-const SECRET_FIELD: &str = "osparams_secret";
 
 fn field_of<N: PartialEq>(named: &[(&'static str, &mut N)], name: &N) -> Option<&'static str> {
     named.iter().find(|(_, other)| **other == *name).map(|(field, _)| *field)
