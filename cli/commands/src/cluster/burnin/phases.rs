@@ -244,7 +244,6 @@ impl Setup {
         import["disks"] =
             sizes.map(|(at, size)| disk(size, self.args.disk_growth.get(at))).collect();
         import["os_type"] = Value::Null;
-        import["osparams"] = json!({});
         Ok(vec![
             op("BACKUP_EXPORT", &it.name, export),
             op("INSTANCE_REMOVE", &it.name, json!({ "shutdown_timeout": timeout })),
