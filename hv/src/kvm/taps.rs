@@ -61,6 +61,14 @@ impl Wiring<'_> {
                     planned.notes.push(note);
                     Cable::Nowhere
                 }
+                // User mode networking would put the guest into the node's own network.
+                (Some(mode), Some(why)) if nix::unistd::geteuid().is_root() => {
+                    return Err(invalid(
+                        "mode",
+                        mode.as_str(),
+                        &format!("one that this node can set up, but {why}; see `gantry doctor`"),
+                    ));
+                }
                 (Some(mode), Some(why)) => {
                     refuse_vlans(nic, why)?;
                     planned.notes.push(format!(

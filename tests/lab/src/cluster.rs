@@ -33,6 +33,10 @@ impl Machine {
             Hardware::Plain => "",
             Hardware::Xen => "GANTRY_TEST_SLOW_MACHINE=1 ",
         };
+        // The machines have no systemd, which would offer the device.
+        if self.hardware() == Hardware::Plain {
+            self.run("modprobe tun");
+        }
         self.run(&format!("{variables}setsid -f gantry daemon >>/var/log/gantry 2>&1"));
         self.wait_for("gantry cluster getmaster", "^lab1");
     }

@@ -58,7 +58,7 @@ pub(super) async fn kvm(subject: &Subject) -> Finding {
 
 /// Whether guests can be on a bridge.
 pub(super) fn tun(subject: &Subject) -> Finding {
-    device(subject, ("tun", "/dev/net/tun"), "guests only have user mode networking", "tun")
+    device(subject, ("tun", "/dev/net/tun"), "guests cannot be connected to a bridge", "tun")
 }
 
 /// Whether the network of guests is fast.
