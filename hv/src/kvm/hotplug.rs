@@ -141,7 +141,7 @@ fn arguments(first: &str, option: &str) -> Value {
     let pair = |part: &str| {
         let (key, text) = part.split_once('=').unwrap_or((first, part));
         let value = match key {
-            "vhost" | "vnet_hdr" | "mq" => json!(text == "on"),
+            "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => json!(text == "on"),
             "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
                 json!(text.parse::<u32>().ok())
             }

@@ -141,6 +141,10 @@ pub(super) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: u
         // Two for each queue, one for the configuration, one for control.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
+    if params.nic_type == "paravirtual" {
+        // See findings/qemu-migration-empties-vlan-filter.sh. The bridge filters anyway.
+        card.push_str(",ctrl_vlan=off");
+    }
     let boot = boot_index(params, "network", nic_idx == 0);
     // An isolated QEMU could not read the boot ROM of a card that is added later.
     if boot.is_empty() && params.nic_type != "ne2k_isa" {
