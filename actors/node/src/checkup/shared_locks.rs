@@ -23,7 +23,9 @@ pub(super) async fn examine(env: &NodeEnv, checkup: &Checkup, found: &mut Examin
     };
     let own = LockTest::byte_of(env.node);
     let test = move |path: &Path| {
-        let file = File::open(path)?;
+        // For writing, as QEMU does. NFS 4 delegates a file to readers, whose locks then stay
+        // local.
+        let file = File::options().read(true).write(true).open(path)?;
         file_locks::share_byte(&file, own)?;
         Ok((file_locks::locked_bytes(&file)?, file))
     };
