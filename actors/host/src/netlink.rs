@@ -209,7 +209,7 @@ impl Netlink {
         ask(self.handle.link().del_with_message(message).execute()).await
     }
 
-    /// Routes one address to an interface that is up, in place of an earlier route to it.
+    /// Routes one address to an interface that is up. This replaces any earlier route to it.
     pub async fn route_host(&self, address: IpAddr, link: &Link, table: u32) -> io::Result<()> {
         let prefix_length = if address.is_ipv4() { 32 } else { 128 };
         let route = RouteMessageBuilder::<IpAddr>::new()

@@ -123,7 +123,7 @@ impl LockActor {
         let Some(cluster) = self.cluster.as_ref().filter(|_| was_blocked) else {
             return answer.send(Ok(granted));
         };
-        // If the answer is lost, the job is placed anew and asks again.
+        // If the answer is lost, the job is restarted and asks again.
         let _lost =
             cluster.act(move |cluster, ctx| cluster.job_unblocked(job, answer, granted, ctx));
     }

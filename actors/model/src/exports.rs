@@ -72,7 +72,7 @@ pub struct FoundExport {
     pub stamp: u64,
     /// The length of each dump that can be read, by its name.
     pub dump_bytes: BTreeMap<String, u64>,
-    /// Whether a master has written `config`. Only the master can tell, so no node is believed.
+    /// Whether a master has written `config`. The master sets this, whatever a node says.
     #[serde(skip)]
     pub is_signed: bool,
     pub config: ExportConfig,

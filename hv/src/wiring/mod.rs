@@ -70,7 +70,7 @@ pub(crate) fn refuse_vlans(nic: &Nic, why: &str) -> Result<(), HvError> {
 }
 
 /// A bridge takes the lowest address of its ports, so this one is high. It is the same on every
-/// node, because a routed guest remembers it as that of its gateway.
+/// node, because a routed guest caches it as its gateway's address.
 fn tap_address(nic: &Nic) -> [u8; 6] {
     let [a, b, c, d, e, ..] = *nic.uuid.0.as_bytes();
     [0xfe, a, b, c, d, e]

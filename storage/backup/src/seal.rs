@@ -49,7 +49,7 @@ impl Keys {
         Self { blobs: [0; 32], instances: [0; 32], objects: vec![key] }
     }
 
-    /// Whoever has only the present keys cannot read what is written from now on.
+    /// Adds a key, so that the earlier ones cannot decrypt new objects.
     pub(crate) fn rotate(&mut self) -> io::Result<()> {
         if self.objects.len() > u8::MAX.into() {
             return Err(io::Error::other("it has been changed 255 times; use a new repository"));

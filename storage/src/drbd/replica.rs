@@ -119,7 +119,7 @@ impl DrbdStorage {
         }
         let ends = resource.ends().await?;
         let disconnected = resource.disconnect(&ends).await;
-        // It may just have given up by itself.
+        // DRBD may have disconnected already.
         if running(resource).await?.connection != Connection::StandAlone {
             disconnected?;
         }

@@ -128,7 +128,7 @@ impl Scheduler {
         }
     }
 
-    /// Whether filters and rate limits let a job run beside those that do .
+    /// Whether filters and rate limits let a job run beside the running ones.
     fn has_room(&self, job: JobId) -> bool {
         let n_running = |bucket: &Bucket| {
             self.running.all().filter(|other| self.buckets(*other).contains(bucket)).count()
