@@ -3,6 +3,7 @@
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_hv::conformance::Bench;
@@ -14,17 +15,23 @@ use gantry_model::units::MiB;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::kvm_bench::KvmBench;
 use crate::kvm_guest::{PATIENCE, with};
 
-/// A network that breaks when it has carried `budget` more bytes to the new node.
+/// The time for one piece of memory until the guest has begun on its new node.
+const THROTTLE: Duration = Duration::from_millis(50);
+
+/// A network that breaks when it has carried `budget` more bytes to the new node. QEMU exits if
+/// that happens while it loads the devices, so until `may_break` the network only becomes slow.
 struct Network {
     endpoint: Endpoint,
     target: Arc<dyn Hypervisor>,
     coming: GuestSpec,
     budget: Arc<AtomicUsize>,
     n_opened: AtomicUsize,
+    may_break: watch::Receiver<bool>,
     is_broken: watch::Sender<bool>,
 }
 
@@ -38,16 +45,23 @@ impl Passage for Network {
                 _ => post_copy.reconnect(self.coming.instance, self.coming.epoch).await?,
             };
             let (mut near, theirs) = UnixStream::pair().expect("sockets");
-            let (budget, is_broken) = (Arc::clone(&self.budget), self.is_broken.clone());
+            let budget = Arc::clone(&self.budget);
+            let is_broken = self.is_broken.clone();
+            let mut may_break = self.may_break.clone();
             budget.store(usize::MAX, Ordering::Relaxed);
             tokio::spawn(async move {
                 let ((mut from, mut back), (mut requests, mut to)) = (near.split(), far.split());
                 let forward = async {
                     let mut piece = vec![0; 65_536];
-                    while let Ok(n @ 1..) = from.read(&mut piece).await
-                        && budget.fetch_sub(n, Ordering::Relaxed) > n
-                        && to.write_all(&piece[..n]).await.is_ok()
-                    {}
+                    let mut is_spent = false;
+                    while let Ok(n @ 1..) = from.read(&mut piece).await {
+                        is_spent |= budget.fetch_sub(n, Ordering::Relaxed) <= n;
+                        let breaks = is_spent
+                            && timeout(THROTTLE, may_break.wait_for(|yes| *yes)).await.is_ok();
+                        if breaks || to.write_all(&piece[..n]).await.is_err() {
+                            break;
+                        }
+                    }
                 };
                 tokio::select! {
                     biased;
@@ -77,7 +91,7 @@ fn departure(coming: &GuestSpec) -> Departure {
 async fn assert_busy(hv: &dyn Hypervisor, spec: &GuestSpec) {
     let mut lines = BufReader::new(hv.console(spec.instance).await.expect("a console")).lines();
     for _ in 0..3 {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("it goes on");
+        let line = timeout(PATIENCE, lines.next_line()).await.expect("it goes on");
         let line = line.expect("reads").expect("it runs");
         assert!("BUSY".ends_with(&line), "{line}");
     }
@@ -96,6 +110,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
     let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
         (it.migration_caps, it.security_model) = ("postcopy-ram".into(), "none".into());
+        it.migration_bandwidth = 32;
     });
     let [old, new] = [first.hypervisor(), second.hypervisor()];
     old.start(&spec, &disks).await.expect("starts");
@@ -104,9 +119,17 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     let [sends, fetches] = [leaves, arrives].map(|it| it.post_copy().expect("kvm has it"));
     let coming = GuestSpec { epoch: spec.epoch.next(), ..spec.clone() };
     let endpoint = arrives.accept(&coming, &disks).await.expect("root may use userfaultfd");
-    let (budget, n_opened, is_broken) = Default::default();
-    let (target, instance) = (Arc::clone(&new), spec.instance);
-    let network = Network { endpoint, target, coming: coming.clone(), budget, n_opened, is_broken };
+    let instance = spec.instance;
+    let (has_begun, may_break) = watch::channel(false);
+    let network = Network {
+        endpoint,
+        target: Arc::clone(&new),
+        coming: coming.clone(),
+        budget: Arc::default(),
+        n_opened: AtomicUsize::new(0),
+        may_break,
+        is_broken: watch::Sender::new(false),
+    };
 
     let leaving = departure(&coming);
     let mut progress = leaving.progress.subscribe();
@@ -118,6 +141,7 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     sends.switch(instance).await.expect("switches");
     network.budget.store(8 << 20, Ordering::Relaxed);
     arrives.resume(instance, coming.epoch).await.expect("begins");
+    has_begun.send_replace(true);
     network.is_broken.subscribe().wait_for(|it| *it).await.expect("breaks");
     let state = async || old.query(instance).await.expect("asks").expect("exists").state;
     assert_eq!(state().await, GuestState::Leaving);
