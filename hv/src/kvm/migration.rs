@@ -376,7 +376,9 @@ impl KvmHypervisor {
         let Err(error) = until_loaded(attached).await else {
             return self.begin(&dir, attached, false).await.map(|_| ());
         };
-        let is_alive = attached.is_alive()?;
+        // A QEMU that exits closes its monitor before its process is gone.
+        let is_exiting = matches!(error, HvError::Qmp { source: QmpError::Closed { .. }, .. });
+        let is_alive = !is_exiting && attached.is_alive()?;
         self.clear_away(&dir, &record.spec, &mut slot).await?;
         if is_alive {
             return Err(error);
