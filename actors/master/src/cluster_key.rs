@@ -7,9 +7,10 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::KeyGeneration;
 
 use crate::context::MasterContext;
+use crate::data_key::DataKey;
 
 /// Brings into the log what is only in files of this node, then removes the files. A reign goes on
-/// without: it can do all but certify.
+/// without: it can do all but certify and use secrets.
 pub(crate) async fn found(context: &MasterContext) {
     if let Err(fault) = try_found(context).await {
         tracing::error!(
@@ -25,6 +26,7 @@ async fn try_found(context: &MasterContext) -> Result<(), Fault> {
         context.change_trust(changes).await?;
         tracing::info!("the authority's key was sealed into the log");
     }
+    DataKey::create_if_missing(context).await?;
     context.keys("remove keys that are in the log", |keys, state| keys.settled(state)).await
 }
 

@@ -8,6 +8,7 @@ mod absences;
 mod cluster_actor;
 mod cluster_key;
 mod context;
+mod data_key;
 mod duties;
 mod expected;
 pub mod hosting;

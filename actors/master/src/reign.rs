@@ -67,6 +67,7 @@ impl Master {
             config,
             requests: Requests::default(),
             keyless: Arc::default(),
+            data_key: Arc::default(),
             address: Address::default(),
             absences: Absences::begin(),
         };

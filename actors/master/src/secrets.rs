@@ -10,6 +10,8 @@ use gantry_model::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::trust::{SecretName, TrustChange};
 
 use crate::context::{MasterContext, SignError};
+use crate::data_key::{DataKey, open_private, seal_private};
+use crate::lu;
 
 async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
     let name = match params {
@@ -84,6 +86,7 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     if let Some(params) = call.secret_mut() {
         *params = open(context, params).await?.into();
     }
+    open_private_of_call(context, call).await?;
     let NodeCall::NodeBackup(call) = call else { return Ok(()) };
     let key = open_for_node(context, &mut call.repository).await?;
     match &mut call.action {
@@ -101,6 +104,18 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
     Ok(())
 }
 
+async fn open_private_of_call(context: &MasterContext, call: &mut NodeCall) -> Result<(), Fault> {
+    let mut needs_key = false;
+    call.visit_private(|private| needs_key |= private.is_sealed());
+    if !needs_key {
+        return Ok(());
+    }
+    let key = DataKey::of(context).await?;
+    let mut outcomes = Vec::new();
+    call.visit_private(|private| outcomes.push(key.open(private)));
+    outcomes.into_iter().collect()
+}
+
 /// The questions as their node gets them.
 pub(crate) async fn open_queries(
     context: &MasterContext,
@@ -108,23 +123,34 @@ pub(crate) async fn open_queries(
 ) -> Result<Vec<FactQuery>, Fault> {
     let mut opened = queries.to_vec();
     for query in &mut opened {
-        if let FactQuery::Catalog { repository, .. }
-        | FactQuery::Victims { repository, .. }
-        | FactQuery::Backup { repository, .. } = query
-        {
-            open_for_node(context, repository).await?;
+        match query {
+            FactQuery::Catalog { repository, .. }
+            | FactQuery::Victims { repository, .. }
+            | FactQuery::Backup { repository, .. } => {
+                open_for_node(context, repository).await?;
+            }
+            FactQuery::Offered { handshake } => open_private(context, handshake).await?,
+            _ => {}
         }
     }
     Ok(opened)
 }
 
-/// Notes whether a backup that a node has found is one that a master has described.
-pub(crate) async fn check_signature(context: &MasterContext, query: &FactQuery, fact: &mut Fact) {
-    if let (FactQuery::Backup { repository, instance, .. }, Fact::Export(Some(found))) =
-        (query, fact)
-    {
+/// Checks the signature of an export or backup that a node has found, and seals its parameters.
+pub(crate) async fn receive_fact(context: &MasterContext, query: &FactQuery, fact: &mut Fact) {
+    let Fact::Export(Some(found)) = fact else { return };
+    if found.config.private.is_sealed() {
+        // It could be another instance's, copied from the log.
+        *fact = Fact::No { reason: "one of its private parameters is not a string".to_owned() };
+        return;
+    }
+    if let FactQuery::Backup { repository, instance, .. } = query {
         let key = open_key(context, &repository.key).await;
         found.is_signed =
             key.is_ok_and(|key| key.has_signed(&found.config, instance, BackupId(found.stamp)));
+    }
+    found.harmless_private = lu::harmless_private(&found.config);
+    if let Err(fault) = seal_private(context, &mut found.config.private).await {
+        *fact = Fact::No { reason: fault.one_line() };
     }
 }

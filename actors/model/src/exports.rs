@@ -75,6 +75,10 @@ pub struct FoundExport {
     /// Whether a master has written `config`. The master sets this, whatever a node says.
     #[serde(skip)]
     pub is_signed: bool,
+    /// The private parameters whose values cannot reach the node. The master sets this before it
+    /// seals them.
+    #[serde(skip)]
+    pub harmless_private: Vec<String>,
     pub config: ExportConfig,
 }
 

@@ -34,6 +34,12 @@ impl SecretName {
         Self(format!("authority/{fingerprint}"))
     }
 
+    /// Of the key for values that are sealed where they stand, such as private parameters.
+    #[must_use]
+    pub fn data_key() -> Self {
+        Self("data-key".to_owned())
+    }
+
     /// Of the secret parameters of an opcode. The submission gets its jobs' numbers too late.
     #[must_use]
     pub fn parameters(submission: RequestId, job: usize, op: usize) -> Self {

@@ -103,6 +103,7 @@ impl Exports {
             dump_bytes,
             config,
             is_signed: false,
+            harmless_private: Vec::new(),
         }))
     }
 

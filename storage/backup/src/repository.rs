@@ -368,7 +368,14 @@ impl Archive {
             config.set("instance", key, size.0);
             dump_bytes.insert(disk.uuid.to_string(), size.bytes());
         }
-        Ok(FoundExport { path: id.to_string(), stamp: id.0, dump_bytes, config, is_signed: false })
+        Ok(FoundExport {
+            path: id.to_string(),
+            stamp: id.0,
+            dump_bytes,
+            config,
+            is_signed: false,
+            harmless_private: Vec::new(),
+        })
     }
 
     /// All backups of an instance, or the latest of each instance.

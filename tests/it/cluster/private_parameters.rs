@@ -2,6 +2,7 @@
 //! until their job has ended, and then nowhere.
 
 use gantry_client::ClientError;
+use gantry_model::errors::FaultCode;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::{PrivateParams, SecretParams};
@@ -61,7 +62,8 @@ fn a_private_parameter_stays_with_the_instance_and_not_with_the_job() {
         client.wait(job).await.expect_success();
         let state = cluster.state();
         let instance = state.find_instance("web1").expect("it is there");
-        assert_eq!(instance.osparams_private.reveal("key"), Some(VALUE));
+        assert!(instance.osparams_private.contains("key"));
+        is_hidden("the instance", &serde_json::to_string(&**instance).expect("encodes"));
         let record = state.jobs.get(&job).expect("submitted");
         is_hidden("the record", &serde_json::to_string(&**record).expect("encodes"));
         assert_eq!(PrivateParams::default().reveal("key"), None);
@@ -83,7 +85,7 @@ fn a_secret_parameter_is_sealed_as_long_as_its_job_goes_on() {
         let name = op.secret().expect("it is sealed");
         assert!(waiting.secrets.contains_key(name));
         let OpCode::InstanceCreate(op) = op else { panic!("another opcode") };
-        is_hidden("the queue", &serde_json::to_string(&op.osparams_secret).expect("encodes"));
+        is_hidden("the queue", &serde_json::to_string(op).expect("encodes"));
         client.wait(job).await.expect_success();
         let state = cluster.state();
         assert!(!state.secrets.contains_key(name));
@@ -108,5 +110,19 @@ fn a_job_that_names_a_secret_of_the_cluster_is_refused() {
         let ClientError::Fault(fault) = refused else { panic!("not by the leader: {refused}") };
         assert!(fault.message.contains("refers to the secret"), "{fault:?}");
         cluster.assert_all_well().await;
+    });
+}
+
+#[test]
+fn a_job_with_the_sealed_parameter_of_another_instance_is_refused() {
+    simulate(async {
+        let cluster = SimCluster::new(1, 2).await;
+        cluster.client().done(create("web1")).await;
+        let state = cluster.state();
+        let osparams_private =
+            state.find_instance("web1").expect("exists").osparams_private.clone();
+        let theft = InstanceCreate { osparams_private, ..create("web2") };
+        let refused = cluster.client().submit_ops([theft]).await.expect_err("refused");
+        assert_eq!(refused.fault().map(|fault| fault.code), Some(FaultCode::WrongInput));
     });
 }

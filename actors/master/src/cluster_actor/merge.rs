@@ -1,5 +1,7 @@
 //! Both sides of a merge of clusters (row C258). `crate::merging` decides what is added.
 
+use std::sync::Arc;
+
 use gantry_engine::state::{ClusterState, Command};
 use gantry_model::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
@@ -9,6 +11,7 @@ use gantry_runtime::{Context, Handler, Reply};
 
 use super::ClusterActor;
 use crate::context::MasterContext;
+use crate::data_key::{open_private, seal_private};
 use crate::{merging, secrets};
 
 impl Handler<QueryHoldings> for ClusterActor {
@@ -19,9 +22,8 @@ impl Handler<QueryHoldings> for ClusterActor {
         ctx: &mut Context<Self>,
     ) {
         let context = self.context.clone();
-        let holdings = async move {
-            merging::holdings(&with_open_repositories(&context).await?).map(Box::new)
-        };
+        let holdings =
+            async move { merging::holdings(&with_open_secrets(&context).await?).map(Box::new) };
         ctx.spawn_then(holdings, |_, holdings, _| reply.send(holdings));
     }
 }
@@ -56,7 +58,7 @@ impl Handler<Merge> for ClusterActor {
         let (context, until) = (self.context.clone(), ctx.delivery().deadline);
         let merging = async move {
             let turn = place.plan().await;
-            let state = with_open_repositories(&context).await?;
+            let state = with_open_secrets(&context).await?;
             let now = context.now();
             let is_dry = message.dry_run;
             let plan = move || merging::plan(&state, &message, now);
@@ -65,9 +67,7 @@ impl Handler<Merge> for ClusterActor {
             if !is_dry && report.conflicts.is_empty() {
                 let mut sealed = Vec::new();
                 for delta in &mut deltas {
-                    if let ConfigDelta::Repository(RepositoryChange::Set(repository)) = delta {
-                        sealed.extend(secrets::seal_repository(&context, repository).await?);
-                    }
+                    sealed.extend(seal_secrets(&context, delta).await?);
                 }
                 commit(context, [sealed, deltas].concat()).await?;
             }
@@ -82,12 +82,40 @@ async fn commit(context: MasterContext, deltas: Vec<ConfigDelta>) -> Result<(), 
 }
 
 /// The two clusters seal with different keys, so they compare and exchange the values.
-async fn with_open_repositories(context: &MasterContext) -> Result<ClusterState, Fault> {
+async fn with_open_secrets(context: &MasterContext) -> Result<ClusterState, Fault> {
     let mut state = ClusterState::clone(&context.state());
     for (name, repository) in state.repositories.clone() {
         state
             .repositories
             .insert(name, secrets::open_repository(context, &repository).await?.into());
     }
+    for (os, mut private) in state.os_private.clone() {
+        open_private(context, &mut private).await?;
+        state.os_private.insert(os, private);
+    }
+    for (uuid, mut instance) in state.instances.clone() {
+        if instance.osparams_private.is_sealed() {
+            open_private(context, &mut Arc::make_mut(&mut instance).osparams_private).await?;
+            state.instances.insert(uuid, instance);
+        }
+    }
     Ok(state)
+}
+
+/// Seals what a change brings from the other cluster. Returns the changes that must precede it.
+async fn seal_secrets(
+    context: &MasterContext,
+    delta: &mut ConfigDelta,
+) -> Result<Vec<ConfigDelta>, Fault> {
+    match delta {
+        ConfigDelta::Repository(RepositoryChange::Set(repository)) => {
+            return secrets::seal_repository(context, repository).await;
+        }
+        ConfigDelta::InstanceAdd(instance) => {
+            seal_private(context, &mut instance.osparams_private).await?;
+        }
+        ConfigDelta::OsPrivate { parameters, .. } => seal_private(context, parameters).await?,
+        _ => {}
+    }
+    Ok(Vec::new())
 }

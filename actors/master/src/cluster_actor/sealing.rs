@@ -10,6 +10,7 @@ use gantry_model::trust::{SealedSecret, SecretName};
 use gantry_wire::RequestId;
 
 use crate::context::MasterContext;
+use crate::data_key::seal_private;
 
 /// Who submits gives values, not names of what the log has sealed: these could be another's.
 pub(super) fn check_given(job: &NewJob) -> Result<(), Fault> {
@@ -31,6 +32,13 @@ pub(super) async fn seal(
     let mut taken: Vec<(SecretName, Vec<u8>)> = Vec::new();
     for (job_idx, job) in jobs.iter_mut().enumerate() {
         for (op_idx, op) in job.ops.iter_mut().enumerate() {
+            for private in op.op.private_mut() {
+                if private.is_sealed() {
+                    let text = "the value of a private parameter must be a string";
+                    return Err(Fault::new(FaultCode::WrongInput, text));
+                }
+                seal_private(context, private).await?;
+            }
             let name = SecretName::parameters(request, job_idx, op_idx);
             if let Some(params) = op.op.secret_mut().and_then(|params| params.take(name.clone())) {
                 taken.push((name, encoded(&params)?));

@@ -152,7 +152,7 @@ pub(crate) async fn gather_facts(
         answers.extend(queries.into_iter().zip(facts).map(|(query, fact)| (node, query, fact)));
     }
     for (_, query, fact) in &mut answers {
-        secrets::check_signature(&context, query, fact).await;
+        secrets::receive_fact(&context, query, fact).await;
     }
     let seed = std::array::from_fn(|_| context.system.platform().random_u64());
     Facts { now: context.now(), seed, answers }

@@ -62,6 +62,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub(crate) use self::backup::untrusted::harmless_private;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::{check_addresses, check_readd, check_terms};
 

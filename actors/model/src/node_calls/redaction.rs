@@ -10,17 +10,17 @@ impl NodeCall {
     pub fn redacted(&self) -> Self {
         let mut shown = self.clone();
         shown.locations().into_iter().for_each(DiskLocation::redact);
-        shown.private().into_iter().for_each(|private| *private = private.redacted());
-        if let Some(call) = shown.script() {
-            call.private = call.private.redacted();
+        if let Some(private) = shown.metadata_private() {
+            *private = private.redacted();
         }
         shown.forget_secrets();
         shown
     }
 
     /// Takes out the values that must not be written anywhere. The master sends them with each
-    /// repetition of the call.
+    /// repetition of the call. What a guest needs to start without a master stays.
     pub fn forget_secrets(&mut self) {
+        self.visit_transient_private(|private| *private = private.redacted());
         if let Some(secret) = self.secret_mut() {
             *secret = secret.redacted().into();
         }
@@ -37,26 +37,46 @@ impl NodeCall {
         self.script().map(|call| &mut call.secret)
     }
 
-    /// Except for those of a script.
-    fn private(&mut self) -> Vec<&mut PrivateParams> {
+    /// Visits all private parameters, and the secrets of a move between clusters.
+    pub fn visit_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
+        self.metadata_private().into_iter().for_each(&mut visit);
+        self.visit_transient_private(visit);
+    }
+
+    /// Those that the node needs only during the call.
+    fn visit_transient_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
+        if let Some(script) = self.script() {
+            visit(&mut script.private);
+        }
         match self {
-            Self::NodeExport(NodeExport::Finish { config, .. }) => vec![&mut config.private],
+            Self::NodeExport(NodeExport::Finish { config, .. }) => visit(&mut config.private),
             Self::NodeExport(NodeExport::OfferAbroad { secret, config, .. }) => {
-                vec![secret, &mut config.private]
+                visit(secret);
+                visit(&mut config.private);
             }
-            Self::InstanceDump(call) => call.foreign.iter_mut().collect(),
-            Self::NodeBackup(call) => match &mut call.action {
-                BackupAction::Create(new) => {
-                    vec![&mut new.config.private]
+            Self::InstanceDump(call) => call.foreign.iter_mut().for_each(visit),
+            Self::NodeBackup(call) => {
+                if let BackupAction::Create(new) = &mut call.action {
+                    visit(&mut new.config.private);
                 }
-                _ => Vec::new(),
-            },
-            Self::InstanceStart(super::InstanceStart { spec, .. })
-            | Self::InstanceAccept(super::InstanceAccept { spec, .. })
-            | Self::InstanceRunHelper(super::InstanceRunHelper { spec, .. }) => {
-                spec.metadata.iter_mut().map(|it| &mut it.private).collect()
             }
-            _ => Vec::new(),
+            Self::InstanceRunHelper(call) => {
+                if let Some(metadata) = &mut call.spec.metadata {
+                    visit(&mut metadata.private);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Those that the metadata service tells a guest for as long as it runs.
+    fn metadata_private(&mut self) -> Option<&mut PrivateParams> {
+        match self {
+            Self::InstanceStart(super::InstanceStart { spec, .. })
+            | Self::InstanceAccept(super::InstanceAccept { spec, .. }) => {
+                Some(&mut spec.metadata.as_mut()?.private)
+            }
+            _ => None,
         }
     }
 

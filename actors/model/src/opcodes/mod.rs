@@ -478,6 +478,11 @@ impl OpCode {
         self.secret_params().and_then(SecretParams::secret)
     }
 
+    /// Its private parameters, and the secrets of a move between clusters.
+    pub fn private_mut(&mut self) -> Vec<&mut crate::params::PrivateParams> {
+        self.found().private
+    }
+
     /// Its secret parameters, if it is one that has such.
     pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
         self.found().secret

@@ -30,7 +30,7 @@ pub use hypervisor::{
     KvmOverrides,
 };
 pub use kvm::{CLUSTER_ONLY, KvmParams};
-pub use private::{PrivateParams, REDACTED};
+pub use private::{PrivateParams, PrivateValue, REDACTED};
 pub use secret::SecretParams;
 pub use set::{Overrides, ParamSpec, ParameterSet};
 pub use value::{

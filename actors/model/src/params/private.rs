@@ -1,9 +1,8 @@
 //! Parameters of an OS that nobody is shown (rows P14, X74, Q13).
 //!
-//! They are kept with the instance, for the scripts of its OS, and stand in the log as they are:
-//! the files of the log are the daemon's own. Whoever asks gets the names with [`REDACTED`] in
-//! place of the values; nothing prints these. Deliberately absent: secret parameters, which nothing
-//! keeps ([`SecretParams`](super::SecretParams)).
+//! They are kept with the instance, for the scripts of its OS. The master encrypts their values
+//! before they reach the log, and decrypts them for each call of a node. Views show [`REDACTED`].
+//! [`SecretParams`](super::SecretParams) differ in that they end with their job.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,30 @@ pub const REDACTED: &str = "<redacted>";
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
-pub struct PrivateParams(BTreeMap<String, String>);
+pub struct PrivateParams(BTreeMap<String, PrivateValue>);
+
+/// The value of one of the [`PrivateParams`].
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(untagged, expecting = "the value of a hidden parameter must be a string")]
+pub enum PrivateValue {
+    /// On its way to the master, or to a node.
+    Plain(String),
+    /// In the log.
+    Sealed {
+        /// The nonce and the ciphertext, in Base64.
+        sealed: String,
+    },
+}
+
+impl PrivateValue {
+    fn plain(&self) -> Option<&str> {
+        match self {
+            Self::Plain(text) => Some(text),
+            Self::Sealed { .. } => None,
+        }
+    }
+}
 
 impl PrivateParams {
     pub(super) fn is_empty(&self) -> bool {
@@ -28,10 +50,34 @@ impl PrivateParams {
         self.0.keys().map(String::as_str)
     }
 
-    /// The value of one, for the script that it is meant for and for nobody else.
+    /// Whether there is one of this name.
+    #[must_use]
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// The value of one; `None` if it is missing or sealed.
     #[must_use]
     pub fn reveal(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.0.get(name)?.plain()
+    }
+
+    /// The values, to seal or to open them.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut PrivateValue> {
+        self.0.values_mut()
+    }
+
+    /// Whether a value is sealed.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.0.values().any(|value| value.plain().is_none())
+    }
+
+    /// Only those whose names are wanted.
+    #[must_use]
+    pub fn filter(mut self, is_wanted: impl Fn(&str) -> bool) -> Self {
+        self.0.retain(|name, _| is_wanted(name));
+        self
     }
 
     /// These with others in addition, or in place of those of the same name.
@@ -44,15 +90,14 @@ impl PrivateParams {
 
     /// Only those with these names.
     #[must_use]
-    pub fn only(mut self, names: &[&str]) -> Self {
-        self.0.retain(|name, _| names.contains(&name.as_str()));
-        self
+    pub fn only(self, names: &[&str]) -> Self {
+        self.filter(|name| names.contains(&name))
     }
 
     /// These without the ones that have this value.
     #[must_use]
     pub fn without_value(mut self, value: &str) -> Self {
-        self.0.retain(|_, own| own != value);
+        self.0.retain(|_, own| own.plain() != Some(value));
         self
     }
 
@@ -65,13 +110,13 @@ impl PrivateParams {
     /// Whether a value was taken out, so that these are not the parameters.
     #[must_use]
     pub fn is_redacted(&self) -> bool {
-        self.0.values().any(|value| value == REDACTED)
+        self.0.values().any(|value| value.plain() == Some(REDACTED))
     }
 }
 
 impl FromIterator<(String, String)> for PrivateParams {
     fn from_iter<I: IntoIterator<Item = (String, String)>>(parameters: I) -> Self {
-        Self(parameters.into_iter().collect())
+        Self(parameters.into_iter().map(|(name, text)| (name, PrivateValue::Plain(text))).collect())
     }
 }
 

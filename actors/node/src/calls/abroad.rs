@@ -168,7 +168,14 @@ async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
     };
     let dump_bytes = config.dumps().filter_map(with_bytes).collect();
     let path = handshake.reveal("address").unwrap_or_default().to_owned();
-    Ok(FoundExport { path, stamp: 0, dump_bytes, config, is_signed: false })
+    Ok(FoundExport {
+        path,
+        stamp: 0,
+        dump_bytes,
+        config,
+        is_signed: false,
+        harmless_private: Vec::new(),
+    })
 }
 
 /// Asks the old cluster for the instance.

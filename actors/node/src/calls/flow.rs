@@ -51,11 +51,8 @@ pub(super) async fn perform(env: &NodeEnv, message: &CallNode) -> Ended {
     let result = match begin {
         Begin::Finished(result) => return Ended::Answer(answer(result)),
         Begin::New => act(env, &message.call).await,
-        // The journal lacks the key of a repository.
-        Begin::Open(_) if matches!(message.call, NodeCall::NodeBackup(_)) => {
-            resume(env, &message.call).await
-        }
-        Begin::Open(intent) => resume(env, &intent.call).await,
+        // The journal has checked that it is the same call, but its copy lacks the secrets.
+        Begin::Open(_) => resume(env, &message.call).await,
     };
     let result = match result {
         Ok(result) => result,

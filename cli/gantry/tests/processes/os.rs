@@ -139,7 +139,8 @@ fn a_secret_reaches_the_script_and_no_file_of_the_cluster() {
     assert!(!add(&cluster, hidden).success().contains("the key is"));
     assert_told(&cluster, &["OSP_KEY=sesame", "OSP_WORD=hunter2"]);
     assert!(!cluster.job(cluster.jobs().last().expect("one").0).to_string().contains("sesame"));
-    assert!(is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
+    assert!(is_in_any_file(&cluster.node(1).state_dir, b"tiny+big"), "the search finds text");
+    assert!(!is_in_any_file(&cluster.node(1).state_dir, b"sesame"));
     assert!(!is_in_any_file(&cluster.node(1).state_dir, b"hunter2"));
 }
 

@@ -73,7 +73,7 @@ pub(super) fn of_instance(
     }
     for (name, value) in cluster.settings.os.filled(&instance.os, &instance.osparams) {
         // The cluster may have a public default for a private parameter.
-        if instance.osparams_private.reveal(&name).is_none() {
+        if !instance.osparams_private.contains(&name) {
             config.set(OS, name, value);
         }
     }
@@ -166,7 +166,7 @@ pub(in crate::lu) fn fill(
     let config = &if found.is_signed {
         config.clone()
     } else {
-        super::untrusted::confine(config, given, cluster, &os)?
+        super::untrusted::confine(found, given, cluster, &os)?
     };
     if op.mode == CreateMode::Restore && !found.is_signed {
         warnings.push(
@@ -271,13 +271,12 @@ fn fill_os(
     let given: Vec<String> = hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();
     for (name, value) in config.section(OS).filter(|(name, _)| !given.contains(name)) {
         let is_default = op.identify_defaults && defaults.get(name) == Some(value);
-        if !is_default && config.private.reveal(name).is_none() {
+        if !is_default && !config.private.contains(name) {
             op.osparams.insert(name.clone(), value.clone());
         }
     }
-    let names = config.private.names().filter(|name| !given.iter().any(|it| it == name));
-    let revealed = |name: &str| Some((name.to_owned(), config.private.reveal(name)?.to_owned()));
-    let private = op.osparams_private.with(&names.filter_map(revealed).collect());
+    let inherited = config.private.clone().filter(|name| !given.iter().any(|own| own == name));
+    let private = op.osparams_private.with(&inherited);
     op.osparams_private = private.without_value(PARAMETER_DEFAULT);
     op.osparams.retain(|_, value| value != PARAMETER_DEFAULT);
 }

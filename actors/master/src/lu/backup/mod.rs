@@ -11,7 +11,7 @@ mod remove;
 mod restore_disks;
 #[cfg(test)]
 mod tests;
-mod untrusted;
+pub(super) mod untrusted;
 mod verify;
 
 use gantry_engine::state::ClusterState;

@@ -37,8 +37,10 @@ impl LogicalUnit for BackupPrepare {
     type Plan = Plan;
 
     fn arguments(&self) -> Result<(), Fault> {
-        let secret = self.offer.reveal(SECRET).unwrap_or_default();
-        if self.offer.names().next().is_some() && secret.len() < SECRET_CHARS_MIN {
+        // A sealed one was checked at its submission.
+        let is_weak = !self.offer.contains(SECRET)
+            || self.offer.reveal(SECRET).is_some_and(|secret| secret.len() < SECRET_CHARS_MIN);
+        if self.offer.names().next().is_some() && is_weak {
             return Err(wrong_input(format!(
                 "offer needs a random {SECRET} of at least {SECRET_CHARS_MIN} characters"
             )));
@@ -61,7 +63,7 @@ impl LogicalUnit for BackupPrepare {
         let name = &instance.name;
         check_serial(instance, self.serial)?;
         if !self.preview {
-            let marks = self.mark && self.offer.reveal(SECRET).is_some();
+            let marks = self.mark && self.offer.contains(SECRET);
             let needed = if marks { AdminState::Down } else { AdminState::Offline };
             if instance.admin_state != needed {
                 let (needed, present) = (needed.as_str(), instance.admin_state.as_str());
@@ -71,7 +73,7 @@ impl LogicalUnit for BackupPrepare {
             }
             guest::check_stopped(state, facts, instance, "move it to another cluster")?;
         }
-        let describe = |_| {
+        let describe = || {
             check_readable(instance)?;
             let contents = Contents { raw: true, include_private: true };
             let mut config = of_instance(contents, state, instance, facts.now)?;
@@ -83,7 +85,7 @@ impl LogicalUnit for BackupPrepare {
         };
         let signing = state.trust.signing.as_ref();
         Ok(Plan {
-            config: self.offer.reveal(SECRET).map(describe).transpose()?,
+            config: self.offer.contains(SECRET).then(describe).transpose()?,
             address: guest::primary(state, instance)?.address.clone(),
             authority: signing.map(|it| it.fingerprint.clone()).unwrap_or_default(),
             instance: instance.clone(),

@@ -4,8 +4,8 @@
 //! path, a program or an argument of QEMU, must be the cluster's default or come from the operator.
 
 use gantry_model::errors::Fault;
-use gantry_model::exports::ExportConfig;
 use gantry_model::exports::section::{HYPERVISOR, OS, UNCHANGED};
+use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::images::image_of;
 use gantry_model::objects::{Cluster, NicMode, OrDefault};
 use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
@@ -54,6 +54,16 @@ fn is_word(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._+-".contains(letter))
 }
 
+fn is_word_list(text: &str) -> bool {
+    text.split(',').all(is_word)
+}
+
+/// The value of [`FoundExport::harmless_private`].
+pub(crate) fn harmless_private(config: &ExportConfig) -> Vec<String> {
+    let is_harmless = |name: &&str| config.private.reveal(name).is_some_and(is_word_list);
+    config.private.names().filter(is_harmless).map(str::to_owned).collect()
+}
+
 fn stays_in_guest(name: &str, value: &str) -> bool {
     // With these, the guest sends commands to a device of the node.
     let is_passthrough = ["scsi-block", "scsi-generic"].contains(&value);
@@ -67,12 +77,12 @@ fn stays_in_guest(name: &str, value: &str) -> bool {
 /// # Errors
 /// If somebody has chosen values that reach the node, and `op` does not replace or repeat them.
 pub(super) fn confine(
-    config: &ExportConfig,
+    found: &FoundExport,
     op: &InstanceCreate,
     cluster: &Cluster,
     os: &str,
 ) -> Result<ExportConfig, Fault> {
-    let mut config = config.clone();
+    let mut config = found.config.clone();
     let mut options = Vec::new();
     let kind: Option<HypervisorKind> = read(&config, HYPERVISOR)?;
     if let Some(kind) = kind.filter(|kind| op.hypervisor.is_none_or(|given| given == *kind)) {
@@ -84,7 +94,7 @@ pub(super) fn confine(
             options.push(format!("-H {kind}"));
         }
     }
-    options.extend(confine_os(&mut config, op, cluster, os));
+    options.extend(confine_os(&mut config, &found.harmless_private, op, cluster, os));
     if options.is_empty() {
         return Ok(config);
     }
@@ -157,6 +167,7 @@ fn confine_hypervisor(
 /// Scripts run as root, and take paths and mirrors from their parameters. Returns options.
 fn confine_os(
     config: &mut ExportConfig,
+    harmless_private: &[String],
     op: &InstanceCreate,
     cluster: &Cluster,
     os: &str,
@@ -169,11 +180,13 @@ fn confine_os(
         return Vec::new();
     }
     let inherited = cluster.settings.os.filled(os, &Default::default());
-    let needs_operator = |name: &str, value: &str| {
+    let is_given = |name: &str| {
         let mut hidden = op.osparams_private.names().chain(op.osparams_secret.names());
-        let is_given = op.osparams.contains_key(name) || hidden.any(|given| given == name);
-        !is_given
-            && !value.split(',').all(is_word)
+        op.osparams.contains_key(name) || hidden.any(|given| given == name)
+    };
+    let needs_operator = |name: &str, value: &str| {
+        !is_given(name)
+            && !is_word_list(value)
             && inherited.get(name).is_none_or(|own| own != value)
     };
     let public = config.section(OS).filter(|(name, value)| needs_operator(name, value));
@@ -182,7 +195,7 @@ fn confine_os(
     let private = config
         .private
         .names()
-        .filter(|name| needs_operator(name, config.private.reveal(name).unwrap_or_default()));
+        .filter(|name| !is_given(name) && !harmless_private.iter().any(|known| known == name));
     let private: Vec<_> = private.map(|name| format!("{}=...", quoted(name))).collect();
     let options = [("-O", public), ("--os-parameters-private", private)].into_iter();
     options

@@ -80,9 +80,7 @@ pub(super) fn check_defaults(op: &ClusterSetParams, all: &[OsDefinition]) -> Res
 fn private(state: &ClusterState, instance: &Instance) -> PrivateParams {
     let levels = [whole(&instance.os), &instance.os].map(|os| state.os_private.get(os));
     let defaults = levels.into_iter().flatten().fold(PrivateParams::default(), |a, b| a.with(b));
-    let names = defaults.names().filter(|name| !instance.osparams.contains_key(*name));
-    let pair = |name: &str| Some((name.to_owned(), defaults.reveal(name)?.to_owned()));
-    names.filter_map(pair).collect::<PrivateParams>().with(&instance.osparams_private)
+    defaults.filter(|name| !instance.osparams.contains_key(name)).with(&instance.osparams_private)
 }
 
 /// What the metadata service tells its guest, if that can reach it.

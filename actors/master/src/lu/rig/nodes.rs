@@ -80,6 +80,7 @@ impl Nodes {
             path: path.to_owned(),
             stamp: 1,
             dump_bytes,
+            harmless_private: crate::lu::harmless_private(&config),
             config,
             is_signed: false,
         }))

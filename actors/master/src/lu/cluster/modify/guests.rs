@@ -36,9 +36,7 @@ pub(super) fn private_defaults(
     }
     for (os, private) in &all {
         let public = new.settings.os.parameters.iter().filter(|it| whole(it.0) == whole(os));
-        if let Some(name) =
-            public.flat_map(|it| it.1.keys()).find(|it| private.reveal(it).is_some())
-        {
+        if let Some(name) = public.flat_map(|it| it.1.keys()).find(|name| private.contains(name)) {
             return Err(wrong_input(format!(
                 "parameter {name} of OS {os} cannot have both a public and a private default; \
                  remove one with {name}=default"

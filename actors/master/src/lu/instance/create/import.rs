@@ -89,7 +89,7 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     let is_restore = op.mode == CreateMode::Restore;
     backup_id(op.backup.as_ref())?;
     let is_remote = op.mode == CreateMode::RemoteImport;
-    let has_handshake = HANDSHAKE.map(|key| op.source_handshake.reveal(key).is_some());
+    let has_handshake = HANDSHAKE.map(|key| op.source_handshake.contains(key));
     Err(wrong_input(match is_import(op) {
         _ if has_handshake != [is_remote; 4] => {
             "mode remote-import and source_handshake, with node, address, authority and secret, \
