@@ -6,6 +6,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use gantry_link::identity::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES};
+use gantry_model::disks::SharedSecret;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, PrivateValue};
@@ -40,6 +41,12 @@ impl DataKey {
             })
         };
         context.data_key.get_or_try_init(open).await
+    }
+
+    /// The secret of a DRBD link: 128 bits in hexadecimal. DRBD takes 63 characters at most.
+    pub(crate) fn link_secret(&self, salt: &SharedSecret) -> SharedSecret {
+        let key = blake3::derive_key("gantry drbd link", &self.0);
+        SharedSecret(blake3::keyed_hash(&key, salt.0.as_bytes()).to_hex()[..32].to_owned())
     }
 
     fn cipher(&self) -> ClusterKey {

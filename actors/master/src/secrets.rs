@@ -87,6 +87,7 @@ pub(crate) async fn open_call(context: &MasterContext, call: &mut NodeCall) -> R
         *params = open(context, params).await?.into();
     }
     open_private_of_call(context, call).await?;
+    add_link_secrets(context, call).await;
     let NodeCall::NodeBackup(call) = call else { return Ok(()) };
     let key = open_for_node(context, &mut call.repository).await?;
     match &mut call.action {
@@ -114,6 +115,20 @@ async fn open_private_of_call(context: &MasterContext, call: &mut NodeCall) -> R
     let mut outcomes = Vec::new();
     call.visit_private(|private| outcomes.push(key.open(private)));
     outcomes.into_iter().collect()
+}
+
+/// This cannot fail, because a failover must not depend on the cluster key.
+async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
+    for location in call.locations() {
+        let Some(link) = location.link_mut() else { continue };
+        match DataKey::of(context).await {
+            Ok(key) => link.secret = Some(key.link_secret(&link.salt)),
+            Err(fault) => tracing::warn!(
+                fault = fault.one_line(),
+                "a DRBD link gets a secret that can be read from the log"
+            ),
+        }
+    }
 }
 
 /// The questions as their node gets them.

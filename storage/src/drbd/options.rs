@@ -47,7 +47,7 @@ pub(super) fn of_network(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
         format!("--protocol={protocol}"),
         format!("--allow-two-primaries={}", if two_primaries { "yes" } else { "no" }),
         "--cram-hmac-alg=sha256".to_owned(),
-        format!("--shared-secret={}", link.secret.0),
+        format!("--shared-secret={}", link.shared_secret()),
     ]);
     options
 }

@@ -226,7 +226,7 @@ impl<'a> Resource<'a> {
             Err(other) => (None, other.to_string()),
         };
         let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-        let secret = Some(self.link.secret.0.as_str()).filter(|secret| !secret.is_empty());
+        let secret = Some(self.link.shared_secret()).filter(|secret| !secret.is_empty());
         let said = secret.map_or(said.clone(), |secret| said.replace(secret, "SECRET"));
         Err(StorageError::Drbd { attempt, disk: self.disk.uuid, status, said })
     }

@@ -41,10 +41,10 @@ fn has_tag(volume: &LogicalVolume, tag: &str) -> bool {
     volume.lv_tags.iter().any(|own| own == tag)
 }
 
-/// Marks metadata that were made for the present secret. Others are left from an earlier life of
+/// Marks metadata that were made for the present link. Others are left from an earlier life of
 /// the disk, and would call data equal that have been written without DRBD since.
 fn link_tag(resource: &Resource<'_>) -> String {
-    format!("gantry+link+{:08x}", crc32fast::hash(resource.link.secret.0.as_bytes()))
+    format!("gantry+link+{:08x}", crc32fast::hash(resource.link.salt.0.as_bytes()))
 }
 
 /// The name under which a renewal keeps a volume.

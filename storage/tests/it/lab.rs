@@ -74,7 +74,7 @@ impl LabBench {
                 let link = Box::new(DrbdLink {
                     minor,
                     port: PORT_FIRST + minor,
-                    secret: SharedSecret("secret".into()),
+                    salt: SharedSecret("secret".into()),
                     addresses: ["127.0.0.1".into(), "127.0.0.2".into()],
                     ..DrbdLink::default()
                 });

@@ -144,7 +144,7 @@ fn redact(change: &mut PlannedChange) {
 
 /// The secrets in the links of replicated disks.
 fn redact_links(value: &mut Value) {
-    if let Some(secret) = value.pointer_mut("/link/secret") {
+    if let Some(secret) = value.pointer_mut("/link/salt") {
         *secret = REDACTED.into();
     }
     match value {

@@ -500,7 +500,7 @@ fn no_view_of_a_job_or_a_change_has_the_secret_of_a_disk() {
         let shown = serde_json::json!([acts.map(Act::redacted).collect::<Vec<_>>(), changes]);
         let instances = [&sample.rig, &rig].into_iter().flat_map(|it| it.state.instances.values());
         for link in instances.flat_map(|it| &it.disks).filter_map(|disk| disk.location.link()) {
-            assert!(!shown.to_string().contains(&link.secret.0), "{}", sample.name);
+            assert!(!shown.to_string().contains(&link.salt.0), "{}", sample.name);
             n_secrets += 1;
         }
     }

@@ -48,11 +48,10 @@ pub(super) fn wire(
             let text = format!("all ports from {PORT_FIRST} to {PORT_SPARE_LAST} are taken");
             Fault::new(FaultCode::InsufficientResources, text)
         })?;
-        if link.secret.0.is_empty() {
+        if link.salt.0.is_empty() {
             link.minor = link.port - PORT_FIRST;
         }
-        link.secret =
-            SharedSecret(guest::derived(facts, "secret", disk.index).simple().to_string());
+        link.salt = SharedSecret(guest::derived(facts, "secret", disk.index).simple().to_string());
     }
     state.relink(instance);
     Ok(())

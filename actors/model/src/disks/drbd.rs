@@ -43,7 +43,10 @@ pub struct DrbdLink {
     /// The TCP port on both nodes; 0 until it is chosen. A new secondary node comes with a new port
     /// and secret, which lock the old one out.
     pub port: u16,
-    pub secret: SharedSecret,
+    /// Random, and new for each pair of replicas. The master derives `secret` from it.
+    pub salt: SharedSecret,
+    /// Only in calls of nodes, never in the log.
+    pub secret: Option<SharedSecret>,
     /// Where the primary and the secondary node replicate. The state keeps this up to date.
     pub addresses: [String; 2],
     /// The node whose replica has the id 0 in DRBD 9, and whether it is the primary one. The other
@@ -72,6 +75,12 @@ impl DrbdLink {
         let mut known = disk_parameters_of("drbd").unwrap_or_default().iter();
         let default = || known.find(|it| it.name == name).map_or("", |it| it.default);
         self.parameters.get(name).map_or_else(default, String::as_str)
+    }
+
+    /// DRBD's `shared-secret`. A master without the cluster key can only offer the salt.
+    #[must_use]
+    pub fn shared_secret(&self) -> &str {
+        &self.secret.as_ref().unwrap_or(&self.salt).0
     }
 
     /// The ports that it occupies.
@@ -142,7 +151,8 @@ impl DiskLocation {
     /// Takes out what views must not show.
     pub fn redact(&mut self) {
         if let Some(link) = self.link_mut() {
-            REDACTED.clone_into(&mut link.secret.0);
+            REDACTED.clone_into(&mut link.salt.0);
+            link.secret = None;
         }
     }
 

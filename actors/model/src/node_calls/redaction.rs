@@ -89,8 +89,9 @@ impl NodeCall {
         }
     }
 
-    /// Without a wildcard, so that a new call cannot be forgotten.
-    fn locations(&mut self) -> Vec<&mut DiskLocation> {
+    /// Where the disks are that it names.
+    pub fn locations(&mut self) -> Vec<&mut DiskLocation> {
+        // Without a wildcard, so that a new call cannot be forgotten.
         let volumes: Vec<&mut Volume> = match self {
             Self::DiskRename(call) => return vec![&mut call.disk.location, &mut call.from],
             Self::DiskCopy(call) => vec![&mut call.disk, &mut call.from],

@@ -94,7 +94,8 @@ pub(super) fn begin(
     let key = key_of(call.step);
     let begin = match stored::<CallNode>(&tables.intents, "intent", key)? {
         None => Begin::New,
-        Some(known) if known.call != call.call => {
+        // A master without the cluster key repeats a call with other secrets.
+        Some(known) if known.call.redacted() != call.call.redacted() => {
             return Err(JournalError::OtherCall {
                 step: call.step,
                 known: describe(&known.call),

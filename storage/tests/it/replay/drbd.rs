@@ -16,7 +16,7 @@ fn replica(minor: u16, side: Replica) -> Volume {
     let link = DrbdLink {
         minor,
         port: PORT_FIRST,
-        secret: SharedSecret("secret".into()),
+        salt: SharedSecret("secret".into()),
         addresses,
         ..DrbdLink::default()
     };

@@ -38,6 +38,21 @@ fn a_replica_that_was_cut_off_needs_force_and_the_other_side_can_be_kept() {
 
 #[test]
 #[ignore = "needs the lab"]
+fn the_secret_of_a_link_is_not_in_the_files_of_the_master() {
+    let pair = Pair::new();
+    let secret = pair.node(2).run(r#"drbdsetup show | grep shared-secret | cut -d '"' -f 2"#);
+    secret.assert_matches("^[0-9a-f]{32}$");
+    let master = pair.master();
+    master.run(
+        "gantry state export --cluster-key /tmp/key /tmp/export; grep -q disk0_data /tmp/export",
+    );
+    let search =
+        format!("grep -rl -D skip {} /tmp/export /var/lib/gantry || echo $?", secret.text());
+    assert_eq!(master.run(&search).text(), "1");
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn a_device_that_returns_with_old_data_is_neither_used_nor_copied() {
     let mut pair = Pair::new();
     pair.kill_device(2);

@@ -65,7 +65,7 @@ fn a_new_secondary_node_comes_with_a_new_port_and_secret_but_the_same_device() {
         (new.minor, &new.addresses),
         (old.minor, &["192.0.2.2", "192.0.2.1"].map(String::from))
     );
-    assert!(new.port != old.port && new.secret != old.secret);
+    assert!(new.port != old.port && new.salt != old.salt);
     rig.run(crate::lu::samples::remove());
     assert!(rig.state.network_ports.is_empty());
 }
