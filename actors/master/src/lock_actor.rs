@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_engine::jobs::Convoys;
 use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
+use gantry_engine::state::{ClusterState, Submitter};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName, LockRow};
@@ -20,17 +22,32 @@ use crate::cluster_actor::ClusterActor;
 use crate::context::MasterContext;
 use crate::lock_waits::LockWaits;
 
-/// How often it is looked whether jobs in the way of others have ended. Their release may have met
-/// a full mailbox. Lower costs a look at all that wait, higher makes them wait longer.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The interval of the search for convoys, and for ended jobs whose release met a full mailbox.
+/// Each search visits all jobs that wait; a convoy lasts for up to two intervals.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) type Answer = Reply<Result<LocksGranted, Fault>>;
+
+/// A request that has not been answered.
+struct Request {
+    answer: Answer,
+    since: Instant,
+    /// The job's own priority.
+    priority: i8,
+    /// Its priority in the table; see [`Convoys`].
+    effective_priority: i8,
+}
+
+fn submitter(state: &ClusterState, job: JobId) -> Submitter {
+    let first = state.jobs.get(&job).and_then(|record| record.ops.first());
+    Submitter::of(first.map(|op| &op.input))
+}
 
 pub(crate) struct LockActor {
     context: MasterContext,
     table: LockTable,
-    /// Who waits, and since when.
-    waiting: BTreeMap<JobId, (Answer, Instant)>,
+    convoys: Convoys,
+    waiting: BTreeMap<JobId, Request>,
     /// Those of them that have given up their running slot.
     blocked: BTreeSet<JobId>,
     /// It has the slots. Each job names it, because it is made after this actor.
@@ -48,6 +65,7 @@ impl LockActor {
         let mut actor = Self {
             context: context.clone(),
             table: LockTable::default(),
+            convoys: Convoys::default(),
             waiting: BTreeMap::new(),
             blocked: BTreeSet::new(),
             cluster: None,
@@ -89,8 +107,34 @@ impl LockActor {
 
     /// What a job waits for is urgent in another way (L63).
     pub(crate) fn change_priority(&mut self, job: JobId, priority: i8) {
-        let effects = self.table.step(LockEvent::ChangePriority { job, priority });
-        self.tell(effects);
+        if let Some(request) = self.waiting.get_mut(&job) {
+            request.priority = priority;
+            self.apply_priorities();
+        }
+    }
+
+    fn break_convoys(&mut self) {
+        let state = self.context.state();
+        self.convoys
+            .update(&self.table, self.waiting.keys().copied(), |job| submitter(&state, job));
+        self.apply_priorities();
+    }
+
+    fn apply_priorities(&mut self) {
+        let state = self.context.state();
+        let mut changes = Vec::new();
+        for (job, request) in &mut self.waiting {
+            let priority = self.convoys.priority(*job, &submitter(&state, *job), request.priority);
+            if std::mem::replace(&mut request.effective_priority, priority) != priority {
+                changes.push((priority, *job));
+            }
+        }
+        // From the back of the queue, so that no job passes one that is to stay ahead of it.
+        changes.sort_unstable();
+        for (priority, job) in changes.into_iter().rev() {
+            let effects = self.table.step(LockEvent::ChangePriority { job, priority });
+            self.tell(effects);
+        }
     }
 
     /// As long as somebody waits, jobs that have ended are looked for.
@@ -101,6 +145,7 @@ impl LockActor {
         ctx.spawn_then(tokio::time::sleep(LOOK_EVERY), |actor, (), ctx| {
             actor.is_looking = false;
             actor.free_ended();
+            actor.break_convoys();
             actor.look_later(ctx);
         });
     }
@@ -132,14 +177,14 @@ impl LockActor {
         for effect in effects {
             match effect {
                 LockEffect::Granted { job, held, .. } => {
-                    if let Some((answer, since)) = self.waiting.remove(&job) {
+                    if let Some(Request { answer, since, .. }) = self.waiting.remove(&job) {
                         self.waits.granted_after(self.clock.now() - since);
                         self.grant(job, answer, LocksGranted { held });
                     }
                 }
                 LockEffect::Refused { job, reason, .. } => {
                     tracing::debug!(%job, %reason, "locks refused");
-                    if let Some((answer, _)) = self.waiting.remove(&job) {
+                    if let Some(Request { answer, .. }) = self.waiting.remove(&job) {
                         answer.send(Err(reason.to_fault()));
                     }
                 }
@@ -181,11 +226,18 @@ impl Handler<AcquireLocks> for LockActor {
             tracing::debug!(%job, %attempt, "a late request for locks");
             return reply.send(Err(fault));
         }
-        if let Some(earlier) = self.waiting.insert(job, (reply, self.clock.now())) {
-            // The asker of the earlier one is gone: a job has one actor, which asks once.
-            drop(earlier);
-        }
-        let effects = self.table.step(LockEvent::Acquire { job, attempt, priority, changes });
+        let effective_priority =
+            self.convoys.priority(job, &submitter(&self.context.state(), job), priority);
+        let request =
+            Request { answer: reply, since: self.clock.now(), priority, effective_priority };
+        // The sender of an earlier one is gone: a job has one actor, which asks once.
+        self.waiting.insert(job, request);
+        let effects = self.table.step(LockEvent::Acquire {
+            job,
+            attempt,
+            priority: effective_priority,
+            changes,
+        });
         self.tell(effects);
         self.look_later(ctx);
     }

@@ -2,6 +2,7 @@
 
 use gantry_engine::state::{FENCING, WATCHER};
 use gantry_model::errors::FaultCode;
+use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, TENANT_SOURCE, USER_SOURCE};
 use gantry_model::opcodes::{OpRequest, Reason};
@@ -9,6 +10,7 @@ use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 
 const FIRST: MachineNumber = MachineNumber(1);
+const SECOND: MachineNumber = MachineNumber(2);
 const HOUR_MS: u64 = 3_600_000;
 
 fn with_reason(op: impl Into<OpRequest>, source: &str, text: &str) -> OpRequest {
@@ -94,5 +96,39 @@ fn a_job_that_gets_its_lock_waits_for_a_slot() {
             client.wait(job).await.expect_success();
         }
         assert_eq!(cluster.state().jobs[&other].status(), JobStatus::Success);
+    });
+}
+
+/// Bob has jobs for ten minutes on the first node. Returns a later job that needs both nodes.
+async fn convoy(cluster: &SimCluster) -> JobId {
+    let client = cluster.client();
+    let of_bob = NewJob { ops: vec![of_tenant(ops::delay_on(FIRST, 60_000), "bob")] };
+    client.submit(vec![of_bob; 10]).await.expect("accepted");
+    let mut wide = ops::delay_on(FIRST, 1);
+    wide.on_nodes.extend(ops::delay_on(SECOND, 1).on_nodes);
+    let job = client.submit_one(wide).await;
+    client.done(ops::delay(100)).await;
+    job
+}
+
+#[test]
+fn others_pass_a_job_that_waits_for_the_lock_of_a_tenant() {
+    simulate(async {
+        let cluster = SimCluster::new(7, 2).await;
+        convoy(&cluster).await;
+        for _ in 0..3 {
+            assert_passes(&cluster, of_tenant(ops::delay_on(SECOND, 2_000), "eve")).await;
+        }
+        assert_passes(&cluster, ops::delay_on(SECOND, 1)).await;
+    });
+}
+
+#[test]
+fn a_job_that_lets_others_pass_waits_for_only_one_job_of_the_tenant() {
+    simulate(async {
+        let cluster = SimCluster::new(8, 2).await;
+        let wide = convoy(&cluster).await;
+        cluster.client().wait(wide).await.expect_success();
+        assert_eq!(cluster.state().unfinished.len(), 9);
     });
 }

@@ -22,6 +22,7 @@
 //! what a plan contains, how a call travels.
 
 mod acting;
+mod convoy;
 mod filters;
 mod join;
 mod machine;
@@ -33,6 +34,7 @@ mod scheduler;
 mod slots;
 mod unwind;
 
+pub use convoy::Convoys;
 pub use machine::JobMachine;
 pub use protocol::{CallEnd, JobEffect, JobEvent, LockStage, Next, RETRY_FIRST, RETRY_MAX};
 pub use scheduler::{Readiness, Scheduler, readiness};
