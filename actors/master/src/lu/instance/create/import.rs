@@ -13,7 +13,7 @@ use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
-use gantry_model::objects::{Address, Node};
+use gantry_model::objects::{Address, Disk, Node};
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
 use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
@@ -81,6 +81,13 @@ fn backup_question(
 
 fn takes_nics(op: &InstanceCreate) -> bool {
     is_import(op) && !op.no_nics
+}
+
+impl Plan {
+    /// Whether a new disk reads as zeros by the time that it gets its content.
+    pub(super) fn is_blank(&self, disk: &Disk, done: &[StepRecord]) -> bool {
+        self.wipes || reads_as_zeros(disk, done)
+    }
 }
 
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -310,7 +317,7 @@ impl Import {
         for ((disk, volume), from) in plan.instance.disks.iter().zip(&volumes).zip(&self.dumps) {
             let from = from.clone().filter(|_| !(self.is_live && live::is_lent(disk)));
             let (Some(from), index) = (from, disk.index) else { continue };
-            let is_blank = plan.wipes || reads_as_zeros(disk, done);
+            let is_blank = plan.is_blank(disk, done);
             let (instance, target) = (name.clone(), Box::new(volume.clone()));
             let action = BackupAction::Restore { instance, id, from, disk: target, is_blank };
             let words = [
@@ -341,9 +348,7 @@ impl Import {
             let call = InstanceDump {
                 disk: volume.clone(),
                 size: disk.size,
-                direction: DumpDirection::Import {
-                    is_blank: plan.wipes || reads_as_zeros(disk, done),
-                },
+                direction: DumpDirection::Import { is_blank: plan.is_blank(disk, done) },
                 script: script.and_then(|it| it.for_dump(OsScript::Import, volume, &volumes)),
                 keeper,
                 keeper_address: self.source.address.clone(),

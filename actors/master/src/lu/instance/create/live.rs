@@ -15,7 +15,6 @@ use uuid::Uuid;
 
 use super::{Plan, begin_first_run};
 use crate::lu::backup::passes_scsi;
-use crate::lu::disk_sizes::reads_as_zeros;
 use crate::lu::repository::Task;
 use crate::lu::{guest, wrong_input};
 
@@ -77,7 +76,7 @@ pub(super) fn steps(
     steps.extend(task((1, LiveStage::Cover), ["connect the guest to its backup", &says]));
     steps.push(guest::continue_step(&plan.spec, &plan.node));
     for (index, (_, disk)) in lent.iter().enumerate() {
-        let is_blank = plan.wipes || reads_as_zeros(disk, done);
+        let is_blank = plan.is_blank(disk, done);
         let name = format!("restore disk {}", disk.index);
         let mut says = format!("Restoring disk {} from backup {id}", disk.index);
         if index == 0 {
