@@ -195,3 +195,41 @@ fn a_xen_guest_is_only_in_its_vlan() {
     lab.run("bridge vlan add dev xen-br0 vid 1 pvid untagged self");
     lab.refuses("busybox ping -c 3 -W 3 192.0.2.77", "100% packet loss");
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_routed_xen_guest_is_reached_without_the_bridge() {
+    let lab = crate::smoke::xen_cluster();
+    let nic = "--net 0:mode=routed,link=main,ip=192.0.2.77";
+    lab.run(&format!("gantry instance add -n lab1 -s 4M --no-install -B memory=128 {nic} web1"));
+    lab.run("gantry instance startup web1");
+
+    // The guest has no route to the node's other addresses.
+    lab.wait_for("busybox ping -I 192.0.2.1 -c 1 -W 5 192.0.2.77", " 0% packet loss");
+    assert!(!lab.run("ip route get 192.0.2.77").matches("xen-br0"));
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_routed_container_reaches_a_router_through_its_ipv6_gateway() {
+    let machines = boot(Hardware::Plain);
+    let [lab] = &machines;
+    lab.run(
+        "modprobe loop; sysctl net.ipv6.conf.all.forwarding=1
+         ip netns add far; ip link add uplink up type veth peer eth0 netns far
+         ip -n far link set eth0 up; ip -n far address add 2001:db8:1::1/64 dev eth0 nodad
+         ip -n far route add default via 2001:db8:1::2
+         ip address add 2001:db8:1::2/64 dev uplink nodad",
+    );
+    form_cluster(&machines, "--enabled-hypervisors lxc --enabled-disk-templates file");
+    lab.run(
+        "gantry network add --network6 2001:db8::/64 --gateway6 fe80::1 net6
+         gantry network connect --nic-parameters mode=routed,link=main net6
+         gantry instance add -s 8M --image /srv/root.img --net 0:network=net6,ip=2001:db8::5 web1",
+    );
+
+    let inside = "nsenter -n -t $(pgrep -nf '^/bin/sh /sbin/init')";
+    lab.run(&format!("{inside} ip address add 2001:db8::5/64 dev eth0 nodad"));
+    lab.run(&format!("{inside} ip route add default via fe80::1 dev eth0"));
+    lab.wait_for(&format!("{inside} busybox ping -c 1 -W 5 2001:db8:1::1"), " 0% packet loss");
+}
