@@ -120,7 +120,8 @@ pub(super) fn old_guests(
     node: &Node,
 ) -> Result<Vec<OldGuest>, Fault> {
     need(facts, node, &Question::guests())?;
-    for (_, instance) in gone(state, facts, node) {
+    let alive = gone(state, facts, node).filter(|(report, _)| report.state != GuestState::Shutdown);
+    for (_, instance) in alive {
         instance.map_or(Ok(()), |instance| check_copy(state, facts, node, instance))?;
     }
     // `migrate --cleanup` fetches the memory that such a guest still has.
@@ -217,6 +218,17 @@ mod tests {
         assert_eq!(code, FaultCode::WrongState);
         assert!(text.contains("should run on node node3, but runs only on node node2"), "{text}");
         assert!(text.contains("`gnt-instance shutdown web1`"), "{text}");
+    }
+
+    #[test]
+    fn a_guest_that_has_shut_down_does_not_keep_its_node_offline() {
+        let mut rig = with_old_guest();
+        rig.mark(AdminState::Up);
+        for guest in rig.nodes.guests.values_mut() {
+            guest.state = super::GuestState::Shutdown;
+        }
+        rig.run(bring_back());
+        assert!(!rig.state.nodes[&node_id(2)].offline);
     }
 
     #[test]
