@@ -270,13 +270,34 @@ impl Scripts<'_> {
         Ok(device)
     }
 
-    async fn find(&self) -> Result<Option<Found>, StorageError> {
-        let Some(Attached { found, .. }) = self.device().await? else { return Ok(None) };
-        let in_use = self.mark(None).await?;
-        if !in_use {
+    /// Describes the volume, and leaves it attached only if it was.
+    async fn inspect(&self) -> Result<Option<Attached>, StorageError> {
+        let Some(mut attached) = self.device().await? else { return Ok(None) };
+        attached.found.in_use = self.mark(None).await?;
+        if !attached.found.in_use {
             self.run("detach", &[]).await?;
         }
-        Ok(Some(Found { in_use, ..found }))
+        Ok(Some(attached))
+    }
+
+    async fn find(&self) -> Result<Option<Found>, StorageError> {
+        Ok(self.inspect().await?.map(|attached| attached.found))
+    }
+
+    /// Describes the space that the volume has got, from `offset` bytes on.
+    async fn allocated(&self, offset: u64) -> Result<Allocated, StorageError> {
+        let attached = self.inspect().await?;
+        let size_bytes = attached.as_ref().map(|attached| attached.found.size_bytes);
+        let size_bytes = check_holds(self.disk, size_bytes)?;
+        let reads_as_zeros = match attached {
+            // Without a device it cannot be wiped, but Ceph knows whether it has to be.
+            Some(Attached { path: None, uri, .. }) => {
+                let image = self.image(uri.as_deref())?;
+                crate::rbd::is_unallocated(&*self.storage.runner, &image, offset).await?
+            }
+            _ => false,
+        };
+        Ok(Allocated { size_bytes, reads_as_zeros })
     }
 
     async fn size(&self) -> Result<Option<u64>, StorageError> {
@@ -337,9 +358,9 @@ impl Storage for ExtStorage {
             if scripts.find().await?.is_none() {
                 scripts.run("create", &[("VOL_SIZE", disk.size.0.to_string())]).await?;
             }
-            let size_bytes = check_holds(disk, scripts.size().await?)?;
+            let allocated = scripts.allocated(0).await?;
             scripts.set_owner(&new.owner).await?;
-            Ok(Allocated { size_bytes, reads_as_zeros: false })
+            Ok(allocated)
         })
     }
 
@@ -400,12 +421,13 @@ impl Grow for ExtStorage {
     fn grow<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<Allocated, StorageError>> {
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
-            if let Some(old) = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes()) {
+            let old_size = scripts.size().await?.filter(|bytes| *bytes < disk.size.bytes());
+            if let Some(old) = old_size {
                 let sizes = [("VOL_SIZE", old >> 20), ("VOL_NEW_SIZE", disk.size.0)];
                 scripts.run("grow", &sizes.map(|(key, size)| (key, size.to_string()))).await?;
             }
-            let size_bytes = check_holds(disk, scripts.size().await?)?;
-            Ok(Allocated { size_bytes, reads_as_zeros: false })
+            // A repeated call cannot know where the new space begins.
+            scripts.allocated(old_size.unwrap_or(0)).await
         })
     }
 }

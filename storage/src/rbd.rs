@@ -108,6 +108,19 @@ pub(crate) async fn size_of(
     Ok(info.map_err(image.failed("look for"))?.size)
 }
 
+/// Whether the image behind a disk of another storage has no data from `offset` bytes on.
+pub(crate) async fn is_unallocated(
+    runner: &dyn CommandRunner,
+    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
+    offset: u64,
+) -> Result<bool, StorageError> {
+    let image = Image { runner, pool, namespace, name, user };
+    let conf = (!conf.is_empty()).then(|| format!("--conf={conf}"));
+    let extents = image.read::<Vec<Change>>(image.on_it(&["diff"]).args(conf)).await;
+    let extents = extents.map_err(image.failed("list the extents of"))?;
+    Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
+}
+
 impl Image<'_> {
     fn command(&self, words: &[&str]) -> Command {
         let user = Some(format!("--id={}", self.user)).filter(|_| !self.user.is_empty());

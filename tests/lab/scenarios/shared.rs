@@ -130,8 +130,14 @@ fn a_provider_is_checked_and_takes_the_snapshot_for_an_export() {
 fn a_guest_runs_from_the_uri_of_a_provider() {
     let [lab] = cluster_with_ceph();
     let disk = "--disk 0:size=8M,name=root,provider=loop,dir=ceph,access=userspace";
-    lab.run(&format!("{ADD} -t ext {disk} --no-install web1; gantry instance startup web1"));
+    let add = format!("{ADD} -t ext {disk} --no-install web1");
+    // The provider puts the guest's image on the volume.
+    lab.refuses(&add, "offers no block device");
+    lab.run("gantry cluster modify --prealloc-wipe-disks no");
+    lab.run(&format!("{add}; gantry instance startup web1"));
+    lab.run("gantry cluster modify --prealloc-wipe-disks yes");
     lab.wait_for_guest_boot(1);
+    lab.run("gantry instance grow-disk web1 0 5M");
     lab.run("cat /srv/volumes/name").assert_is("root");
     lab.remove_guest();
 }
