@@ -17,13 +17,14 @@ use tokio::net::UnixStream;
 use tokio::sync::OnceCell;
 
 use super::enclosure::{self, cgroup, cgroup_name, on_cgroup, start_failed};
+use super::veth::{self, Veths};
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
     Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, on_path, until,
 };
 use crate::quiet::read_quietly;
-use crate::wiring::{Wiring, program, tag_uplinks, vlans_of};
+use crate::wiring::{program, tag_uplinks, vlans_of};
 
 /// The first version that can be told the cgroups of a container and of its monitor.
 const VERSION_MIN: u32 = 4;
@@ -43,6 +44,7 @@ const CONSOLE_PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct Lxc {
     config: ManagedConfig,
     version: OnceCell<String>,
+    veths: Veths,
 }
 
 fn params(spec: &GuestSpec) -> Result<&LxcParams, HvError> {
@@ -96,11 +98,13 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
     }
     for (index, nic) in spec.nics.iter().enumerate() {
         let link = nic.nicparams.link.as_deref().unwrap_or_default();
-        let values = [("type", "veth"), ("link", link), ("hwaddr", &nic.mac), ("flags", "up")];
+        let own_name = veth::name(nic);
+        let peer = own_name.as_deref().map_or(("link", link), |name| ("veth.pair", name));
+        let values = [("type", "veth"), peer, ("hwaddr", &nic.mac), ("flags", "up")];
         lines.extend(values.map(|(key, value)| format!("lxc.net.{index}.{key} = {value}")));
         // LXC itself gives the node's end a high address and the MTU of the bridge.
         let vlans = vlans_of(nic).unwrap_or_default();
-        if !vlans.is_empty() {
+        if own_name.is_none() && !vlans.is_empty() {
             let untagged = vlans.untagged.map_or("none".to_owned(), |id| id.to_string());
             lines.push(format!("lxc.net.{index}.veth.vlan.id = {untagged}"));
             lines.extend(
@@ -114,7 +118,8 @@ fn config_file(guest: &Guest, params: &LxcParams) -> String {
 
 impl Lxc {
     pub(super) fn new(config: ManagedConfig) -> Self {
-        Self { config, version: OnceCell::new() }
+        let veths = Veths::new(Arc::clone(&config.runner));
+        Self { config, version: OnceCell::new(), veths }
     }
 
     async fn installed_version(&self) -> Result<String, HvError> {
@@ -129,12 +134,11 @@ impl Lxc {
     }
 
     async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        let wiring = Wiring { runner: &*self.config.runner, script: None };
         for (index, nic) in spec.nics.iter().enumerate() {
-            match nic.nicparams.mode {
-                Some(NicMode::Bridged) => wiring.check_link(index, nic, NicMode::Bridged).await?,
-                mode => return Err(invalid("mode", mode.map_or("", NicMode::as_str), "bridged")),
-            }
+            let Some(mode) = nic.nicparams.mode else {
+                return Err(invalid("mode", "", "bridged, routed or openvswitch"));
+            };
+            self.veths.wiring().check_link(index, nic, mode).await?;
         }
         let known = Cgroup::controllers();
         let mut wanted = LxcParams::items(&params(spec)?.extra_cgroups);
@@ -162,7 +166,7 @@ impl Lxc {
             Ok(state.is_ok_and(|state| state.text().contains("RUNNING")).then_some(true))
         };
         let why = match until(time_max, look).await? {
-            Some(true) => return Ok(()),
+            Some(true) => return self.veths.connect(guest).await,
             Some(false) => {
                 "the disk could not be mounted, or the container has ended at once".into()
             }
@@ -285,7 +289,9 @@ impl Driver for Lxc {
         Box::pin(async {
             let params = params(&guest.spec)?;
             for nic in &guest.spec.nics {
-                tag_uplinks(nic).await?;
+                if nic.nicparams.mode == Some(NicMode::Bridged) {
+                    tag_uplinks(nic).await?;
+                }
             }
             let file = config_file(guest, params);
             on_path("write", guest.dir.join("config"), |path| std::fs::write(path, file)).await?;
@@ -302,10 +308,19 @@ impl Driver for Lxc {
         &'a self,
         guests: &'a [Arc<Guest>],
     ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
-        Box::pin(enclosure::observe(guests, |status| match status {
-            0 | POWERED_OFF => Seen::PoweredOff,
-            _ => Seen::Crashed,
-        }))
+        Box::pin(async move {
+            for guest in guests {
+                if let Err(error) = self.veths.connect(guest).await {
+                    let instance = &guest.spec.name;
+                    tracing::warn!(%instance, %error, "an interface could not be connected");
+                }
+            }
+            let ended = |status| match status {
+                0 | POWERED_OFF => Seen::PoweredOff,
+                _ => Seen::Crashed,
+            };
+            enclosure::observe(guests, ended).await
+        })
     }
 
     fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
@@ -314,7 +329,10 @@ impl Driver for Lxc {
     }
 
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(enclosure::destroy(guest))
+        Box::pin(async {
+            enclosure::destroy(guest).await?;
+            self.veths.remove(guest).await
+        })
     }
 
     fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {

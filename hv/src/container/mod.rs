@@ -7,6 +7,7 @@
 mod chroot;
 mod enclosure;
 mod lxc;
+mod veth;
 
 use crate::managed::{Managed, ManagedConfig};
 

@@ -72,6 +72,18 @@ fn add_neighbour(lab: &Machine) {
     );
 }
 
+/// The switch `ovs`, with 10.9.0.100 in VLAN 100 and 10.9.0.200 in VLAN 200.
+fn start_switch(lab: &Machine) {
+    lab.run("/usr/share/openvswitch/scripts/ovs-ctl start --system-id=lab; ovs-vsctl add-br ovs");
+    for vlan in [100, 200] {
+        lab.run(&format!(
+            "ip netns add v{vlan}; ip link add v{vlan} up type veth peer eth0 netns v{vlan}
+             ip -n v{vlan} link set eth0 up; ip -n v{vlan} address add 10.9.0.{vlan}/24 dev eth0
+             ovs-vsctl add-port ovs v{vlan} tag={vlan}"
+        ));
+    }
+}
+
 #[track_caller]
 fn assert_only_in_vlan_100(lab: &Machine) {
     lab.wait_for("ip netns exec far busybox ping -c 1 -W 5 192.0.2.77", " 0% packet loss");
@@ -128,14 +140,7 @@ fn a_guest_gets_jumbo_frames_and_leaves_its_bridge_as_it_was() {
 #[ignore = "needs the lab"]
 fn open_vswitch_puts_a_guest_into_its_vlan() {
     let [lab] = kvm_cluster();
-    lab.run("/usr/share/openvswitch/scripts/ovs-ctl start --system-id=lab; ovs-vsctl add-br ovs");
-    for vlan in [100, 200] {
-        lab.run(&format!(
-            "ip netns add v{vlan}; ip link add v{vlan} up type veth peer eth0 netns v{vlan}
-             ip -n v{vlan} link set eth0 up; ip -n v{vlan} address add 10.9.0.{vlan}/24 dev eth0
-             ovs-vsctl add-port ovs v{vlan} tag={vlan}"
-        ));
-    }
+    start_switch(&lab);
     let guest = Guest::start(&lab, "one", "--net 0:mode=openvswitch,link=ovs,vlan=100", "10.9.0.2");
     assert!(guest.reaches("10.9.0.100"));
     assert!(!guest.reaches("10.9.0.200"));
@@ -232,4 +237,32 @@ fn a_routed_container_reaches_a_router_through_its_ipv6_gateway() {
     lab.run(&format!("{inside} ip address add 2001:db8::5/64 dev eth0 nodad"));
     lab.run(&format!("{inside} ip route add default via fe80::1 dev eth0"));
     lab.wait_for(&format!("{inside} busybox ping -c 1 -W 5 2001:db8:1::1"), " 0% packet loss");
+}
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_container_on_open_vswitch_is_in_its_vlan_also_after_it_has_rebooted() {
+    let machines = boot(Hardware::Plain);
+    let [lab] = &machines;
+    lab.run("modprobe loop");
+    start_switch(lab);
+    form_cluster(&machines, "--enabled-hypervisors lxc --enabled-disk-templates file");
+    let nic = "--net 0:mode=openvswitch,link=ovs,vlan=100";
+    lab.run(&format!("gantry instance add -s 8M --image /srv/root.img {nic} web1"));
+
+    let init = "$(pgrep -nf '^/bin/sh /sbin/init')";
+    let check = || {
+        // This fails while the interface is still the old one, which has the address.
+        let configure = format!("nsenter -n -t {init} ip address add 10.9.0.2/24 dev eth0");
+        lab.wait_for(&format!("{configure} && echo added"), "^added$");
+        lab.wait_for("ip netns exec v100 busybox ping -c 1 -W 5 10.9.0.2", " 0% packet loss");
+        lab.refuses("ip netns exec v200 busybox ping -c 3 -W 3 10.9.0.2", "100% packet loss");
+    };
+    check();
+    // It is killed together with the container.
+    drop(lab.try_run(&format!("nsenter -p -t {init} busybox reboot -f")));
+    check();
+
+    lab.run("gantry instance shutdown --timeout 0 web1");
+    lab.run("ovs-vsctl list-ports ovs").assert_is("v100\nv200");
 }

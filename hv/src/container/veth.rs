@@ -1,0 +1,77 @@
+//! Connects the interfaces of a container that LXC does not put on a Linux bridge itself.
+
+use std::io;
+use std::sync::Arc;
+
+use gantry_host::netlink::Netlink;
+use gantry_host::{CommandRunner, durable};
+use gantry_model::objects::{Nic, NicMode};
+use tokio::sync::Mutex;
+
+use crate::error::HvError;
+use crate::managed::{Guest, on_path};
+use crate::wiring::{Wiring, refused};
+
+/// The node's end of an interface, unless that is bridged.
+pub(super) fn name(nic: &Nic) -> Option<String> {
+    let digits = nic.uuid.0.simple().to_string();
+    (nic.nicparams.mode != Some(NicMode::Bridged)).then(|| format!("veth{}", &digits[..11]))
+}
+
+pub(super) struct Veths {
+    runner: Arc<dyn CommandRunner>,
+    /// A start and the periodic check must not both connect an interface.
+    connecting: Mutex<()>,
+}
+
+impl Veths {
+    pub(super) fn new(runner: Arc<dyn CommandRunner>) -> Self {
+        Self { runner, connecting: Mutex::new(()) }
+    }
+
+    pub(super) fn wiring(&self) -> Wiring<'_> {
+        Wiring { runner: &*self.runner, script: None }
+    }
+
+    /// Connects the interfaces that are new. LXC replaces them when a container reboots, so a file
+    /// in the guest's directory records the kernel's index of each one that was connected.
+    pub(super) async fn connect(&self, guest: &Guest) -> Result<(), HvError> {
+        for (index, nic) in guest.spec.nics.iter().enumerate() {
+            let Some(name) = name(nic) else { continue };
+            let _guard = self.connecting.lock().await;
+            let record = guest.dir.join(&name);
+            let sysfs = format!("/sys/class/net/{name}/ifindex");
+            let Some(current) = on_path("read", sysfs.into(), durable::read).await? else {
+                continue;
+            };
+            if on_path("read", record.clone(), durable::read).await?.as_ref() != Some(&current) {
+                self.wiring().connect(&name, &guest.spec, (index, nic)).await?;
+                on_path("write", record, |path| std::fs::write(path, current)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the interfaces of a container that has ended, with their rules and switch ports.
+    pub(super) async fn remove(&self, guest: &Guest) -> Result<(), HvError> {
+        for nic in &guest.spec.nics {
+            let Some(name) = name(nic) else { continue };
+            let _guard = self.connecting.lock().await;
+            delete(&name).await.map_err(refused("remove", &name))?;
+            self.wiring().forget(&name, nic).await?;
+            on_path("remove", guest.dir.join(&name), durable::remove).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The kernel would do this some time after a container was killed, but the next start needs the
+/// name at once.
+async fn delete(name: &str) -> io::Result<()> {
+    let netlink = Netlink::open()?;
+    let Some(link) = netlink.link(name).await? else { return Ok(()) };
+    match netlink.delete(&link).await {
+        Err(_) if netlink.link(name).await?.is_none() => Ok(()),
+        deleted => deleted,
+    }
+}
