@@ -48,14 +48,7 @@ impl DrbdStorage {
         resource: &Resource<'_>,
         is_done: impl Fn(&Status) -> bool,
     ) -> Result<Status, StorageError> {
-        let until = Instant::now() + self.patience;
-        loop {
-            let status = running(resource).await?;
-            if is_done(&status) || Instant::now() >= until {
-                return Ok(status);
-            }
-            tokio::time::sleep(LOOK_PAUSE).await;
-        }
+        poll(resource, self.patience, is_done).await
     }
 
     /// Only the other replica can tell whether this one is outdated, so it gets time to answer.
@@ -72,6 +65,10 @@ impl DrbdStorage {
         self.start(resource).await?;
         let disk = resource.disk.uuid;
         let mut status = running(resource).await?;
+        if !shared && !status.is_primary && status.peer_is_primary {
+            // A peer that has just lost its power looks alive for up to two ping intervals.
+            status = poll(resource, 2 * self.patience, |status| !status.peer_is_primary).await?;
+        }
         if !status.is_primary {
             status = self.await_peer(resource).await?;
         }
@@ -162,6 +159,22 @@ impl DrbdStorage {
             missing,
             trouble: status.trouble(),
         })
+    }
+}
+
+/// Returns the first status that `is_done` accepts, or the last one before the timeout.
+async fn poll(
+    resource: &Resource<'_>,
+    timeout: Duration,
+    is_done: impl Fn(&Status) -> bool,
+) -> Result<Status, StorageError> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let status = running(resource).await?;
+        if is_done(&status) || Instant::now() >= deadline {
+            return Ok(status);
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
     }
 }
 

@@ -123,3 +123,20 @@ fn a_lost_device_is_repaired_although_an_idle_replica_is_on_it() {
     master.run("gantry instance replace-disks --auto web1");
     assert_eq!(pair.blocks(3), [written].into());
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn a_failover_waits_until_drbd_has_noticed_the_power_loss() {
+    let mut pair = Pair::new();
+    let block = pair.write(2).expect("all is well");
+    // Longer than the next two commands take.
+    let ends = "$(drbdsetup show | awk '/address/ { print $3 }' | tr -d ';' | tac)";
+    pair.node(3).run(&format!("drbdsetup net-options {ends} --ping-timeout=200"));
+
+    pair.power_off(2);
+    pair.set_offline(2, true);
+    pair.master().run(FAILOVER);
+
+    pair.write(3).expect("the new primary writes");
+    assert!(pair.blocks(3).contains(&block));
+}

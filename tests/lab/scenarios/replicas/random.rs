@@ -110,6 +110,7 @@ impl Round<'_> {
         self.pair.set_offline(self.primary, true);
         self.offline = Some(self.primary);
         let plain = self.attempt(1, FAILOVER);
+        assert!(!plain.matches("in use on its other node"), "that node has no power");
         if !plain.succeeded() && plain.matches("--ignore-consistency") && self.rng.bool() {
             let forced = self.attempt(1, FORCED_FAILOVER);
             if forced.succeeded() {
@@ -127,7 +128,13 @@ impl Round<'_> {
         }
         self.pair.reconnect(node);
         if self.offline.take_if(|offline| *offline == node).is_some() {
-            self.pair.set_offline(node, false);
+            let online = self.attempt(1, &format!("gantry node modify -f --offline no lab{node}"));
+            // A fake guest outlives a power cut, so it may be the only one of its instance.
+            if !online.succeeded() {
+                online.assert_matches("gnt-instance shutdown web1");
+                self.attempt(1, "gantry instance shutdown web1");
+                self.pair.set_offline(node, false);
+            }
         }
         self.pair.wait_for_node(node);
     }
