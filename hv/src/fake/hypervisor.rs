@@ -277,11 +277,8 @@ pub(super) fn check(spec: &GuestSpec) -> Result<(), HvError> {
     let invalid = |field, value: String, accepted: &str| {
         Err(HvError::Invalid { field, value, reason: format!("it must be {accepted}") })
     };
-    let HvParams::Fake(params) = &spec.hvparams else {
+    if !matches!(spec.hvparams, HvParams::Fake(_)) {
         return invalid("hypervisor", spec.hvparams.kind().to_string(), "fake");
-    };
-    if !matches!(params.migration_mode.as_str(), "live" | "non-live") {
-        return invalid("migration_mode", params.migration_mode.clone(), "live or non-live");
     }
     if spec.memory.0 == 0 {
         return invalid("memory", spec.memory.to_string(), "at least 1 MiB");

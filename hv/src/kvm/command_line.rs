@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::Command;
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::{HvParams, HypervisorKind, HypervisorParams, KvmParams, ParamError};
+use gantry_model::params::{
+    Firmware, HvParams, HypervisorKind, HypervisorParams, KvmParams, ParamError, RebootBehavior,
+    SecurityModel,
+};
 
 use super::devices::{self, with_devices};
 use super::display::{self, Display, with_display};
@@ -89,8 +92,8 @@ pub(super) fn is_q35(params: &KvmParams) -> bool {
 
 /// Secure boot needs the system management mode of q35.
 fn machine_type(params: &KvmParams) -> &str {
-    match (params.machine_version.as_str(), params.firmware.as_str()) {
-        ("", "uefi-secure") => "q35",
+    match (params.machine_version.as_str(), params.firmware) {
+        ("", Firmware::UefiSecure) => "q35",
         ("", _) => "pc",
         (named, _) => named,
     }
@@ -108,7 +111,7 @@ pub fn check(spec: &GuestSpec) -> Result<Vec<String>, HvError> {
         return Err(invalid("vcpus", spec.vcpus, &format!("between 1 and {VCPUS_MAX}")));
     }
     params.check(Some(spec.vcpus)).map_err(refused)?;
-    if params.security_model == "pool" && spec.uid_pool.is_empty() {
+    if params.security_model == SecurityModel::Pool && spec.uid_pool.is_empty() {
         let accepted = "auto, none or user, because the cluster has no pool of user ids \
                         (`cluster modify --uid-pool`)";
         return Err(invalid("security_model", "pool", accepted));
@@ -137,7 +140,7 @@ pub fn command(plan: &LaunchPlan<'_>) -> Command {
     let LaunchPlan { spec, params, dir, .. } = plan;
     let rtc = if params.use_localtime { "base=localtime" } else { "base=utc" };
     // The process ends with the guest; `-S` lets us decide when the guest begins.
-    let reboot = if params.reboot_behavior == "exit" { "shutdown" } else { "reset" };
+    let reboot = if params.reboot_behavior == RebootBehavior::Exit { "shutdown" } else { "reset" };
     let mut command = Command::new(&params.kvm_path)
         .args(["-name", spec.name.as_str()])
         .args(["-uuid", &spec.instance.to_string()])

@@ -7,7 +7,10 @@ use crate::kvm::display::{Wanted, wanted};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
-use gantry_model::params::FakeParams;
+use gantry_model::params::{
+    BootDevice, DiskAio, DiskCache, DiskDiscard, DiskType, FakeParams, GraphicsCard, NicType,
+    RebootBehavior, ScsiController, SecurityModel,
+};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -138,7 +141,7 @@ fn paravirtual_disks_have_fixed_slots_and_the_first_boots() {
 
 #[test]
 fn ide_disks_share_channels_by_machine() {
-    let ide = KvmParams { disk_type: "ide".into(), ..KvmParams::default() };
+    let ide = KvmParams { disk_type: DiskType::Ide, ..KvmParams::default() };
     let line = line_of(&spec(4, ide.clone()));
     for place in ["bus=ide.0,unit=0", "bus=ide.0,unit=1", "bus=ide.1,unit=0", "bus=ide.1,unit=1"] {
         assert!(line.contains(&format!("ide-hd,{place},drive=")), "{place}: {line}");
@@ -198,9 +201,9 @@ fn what_is_not_valid_names_field_value_and_choice() {
         change(&mut params);
         check_error(&spec(1, params))
     };
-    assert!(with(|p| p.disk_type = "tape".into()).starts_with("disk_type \"tape\" is not"));
+    assert!(with(|p| p.virtio_net_queues = 9).starts_with("virtio_net_queues \"9\" is not"));
     assert_eq!(
-        with(|p| p.boot_order = "cdrom".into()),
+        with(|p| p.boot_order = BootDevice::Cdrom),
         "boot_order \"cdrom\" is not valid: it needs cdrom_image_path"
     );
     assert!(with(|p| p.kvm_extra = "-a 'b".into()).starts_with("kvm_extra"));
@@ -208,7 +211,7 @@ fn what_is_not_valid_names_field_value_and_choice() {
     assert!(with(|p| p.soundhw = "organ".into()).contains("ac97"));
     let vnc = with(|p| p.vnc_bind_address = "0.0.0.0".into());
     assert!(vnc.contains("no network port"), "{vnc}");
-    assert!(with(|p| p.boot_order = "network".into()).contains("no interface"));
+    assert!(with(|p| p.boot_order = BootDevice::Network).contains("no interface"));
     assert!(with(|p| p.machine_version = "pc,accel=kvm".into()).starts_with("machine_version"));
     assert!(with(|p| p.kernel_path = "vmlinuz".into()).contains("absolute"));
     assert!(with(|p| p.initrd_path = "/initrd".into()).contains("with kernel_path"));
@@ -251,7 +254,9 @@ fn a_display_is_on_the_port_of_the_guest_with_a_card_and_a_tablet() {
     let line = line_with(|p| {
         p.vnc_bind_address = "::1".into();
         (p.vnc_tls, p.vnc_x509_path, p.vnc_x509_verify) = (true, "/x5,09".into(), true);
-        (p.vnc_password_file, p.vga, p.keymap) = ("/p".into(), "qxl".into(), "de".into());
+        p.vnc_password_file = "/p".into();
+        p.vga = Some(GraphicsCard::Qxl);
+        p.keymap = "de".into();
     });
     let object = "tls-creds-x509,id=vnctls0,endpoint=server,verify-peer=on,dir=/x5,,09";
     has(&line, &[object, "[::1]:5102,password=on,tls-creds=vnctls0", "-vga qxl", "-k de"]);
@@ -263,9 +268,11 @@ fn a_display_is_on_the_port_of_the_guest_with_a_card_and_a_tablet() {
 #[test]
 fn disks_are_on_the_bus_and_behind_the_cache_of_the_parameters() {
     let line = line_with(|p| {
-        (p.disk_type, p.scsi_controller_type) = ("scsi-hd".into(), "megasas".into());
-        (p.disk_cache, p.disk_aio, p.disk_discard) =
-            ("none".into(), "native".into(), "unmap".into());
+        p.disk_type = DiskType::ScsiHd;
+        p.scsi_controller_type = ScsiController::Megasas;
+        p.disk_cache = DiskCache::None;
+        p.disk_aio = DiskAio::Native;
+        p.disk_discard = DiskDiscard::Unmap;
     });
     has(
         &line,
@@ -278,7 +285,7 @@ fn disks_are_on_the_bus_and_behind_the_cache_of_the_parameters() {
             "write-cache=on",
         ],
     );
-    let line = line_with(|p| p.disk_cache = "writethrough".into());
+    let line = line_with(|p| p.disk_cache = DiskCache::Writethrough);
     has(&line, &["write-cache=off"]);
     assert!(!line.contains("direct"), "{line}");
 }
@@ -295,7 +302,7 @@ fn disks_that_nodes_share_are_never_cached() {
 #[test]
 fn the_medium_to_boot_from_comes_first() {
     let line = line_with(|p| {
-        p.boot_order = "cdrom".into();
+        p.boot_order = BootDevice::Cdrom;
         p.cdrom_image_path = "https://example/x.iso".into();
         p.cdrom2_image_path = "/iso/b".into();
     });
@@ -303,15 +310,18 @@ fn the_medium_to_boot_from_comes_first() {
     has(&line, &[cd0, "ide-cd,bus=ide.1,unit=1,drive=cd0,bootindex=1", "drive=cd1"]);
     assert_eq!(line.matches("bootindex").count(), 1, "{line}");
     let line = line_with(|p| {
-        (p.boot_order, p.floppy_image_path) = ("floppy".into(), "/f".into());
-        (p.cdrom_image_path, p.cdrom_disk_type) = ("/iso/a".into(), "scsi-cd".into());
+        p.boot_order = BootDevice::Floppy;
+        p.floppy_image_path = "/f".into();
+        p.cdrom_image_path = "/iso/a".into();
+        p.cdrom_disk_type = Some(DiskType::ScsiCd);
     });
     let parts = ["-global isa-fdc.bootindexA=1", "-device floppy,drive=fd0", "lsi53c895a"];
     has(&line, &parts);
     assert!(!line.contains("-device isa-fdc"), "a second controller would hide the drive");
     has(&line, &["scsi-cd,bus=scsi.0"]);
     let line = line_with(|p| {
-        (p.boot_order, p.floppy_image_path) = ("floppy".into(), "/f".into());
+        p.boot_order = BootDevice::Floppy;
+        p.floppy_image_path = "/f".into();
         p.machine_version = "q35".into();
     });
     has(&line, &["-device isa-fdc,id=fdc0", "-global isa-fdc.bootindexA=1"]);
@@ -323,9 +333,10 @@ fn other_parameters_become_the_options_that_they_name() {
     let line = line_with(|p| {
         (p.cpu_type, p.cpu_sockets, p.cpu_cores, p.cpu_threads) = ("host,+vmx".into(), 1, 2, 1);
         (p.mem_path, p.use_localtime, p.use_guest_agent) = ("/huge".into(), true, true);
-        (p.reboot_behavior, p.soundhw) = ("exit".into(), "hda".into());
+        p.reboot_behavior = RebootBehavior::Exit;
+        p.soundhw = "hda".into();
         (p.usb_devices, p.kvm_extra) = ("host:1d6b:0002".into(), "-a 'b c'".into());
-        p.security_model = "none".into();
+        p.security_model = SecurityModel::None;
     });
     has(
         &line,
@@ -361,7 +372,7 @@ fn taps_have_queues_and_headers_as_the_parameters_say() {
         &line(&spec),
         &["ifname=tap41c000000000,script=no,downscript=no,queues=4,vhost=on", ",mq=on,vectors=10,"],
     );
-    let params = KvmParams { nic_type: "e1000".into(), vnet_hdr: false, ..KvmParams::default() };
+    let params = KvmParams { nic_type: NicType::E1000, vnet_hdr: false, ..KvmParams::default() };
     spec.hvparams = params.into();
     has(&line(&spec), &["vnet_hdr=off", "-device e1000,addr=0x1c,romfile=,netdev="]);
 }

@@ -59,29 +59,29 @@ const SOUND_CARDS: [(&str, &[&str]); 6] = [
 
 /// How the disks of a guest are attached to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Bus<'a> {
+enum Bus {
     /// Each is a PCI device.
     Virtio,
     /// On the machine's own controller.
     Ide,
     /// On a SCSI controller, as this device.
-    Scsi(&'a str),
+    Scsi(&'static str),
 }
 
-fn bus(disk_type: &str) -> Bus<'_> {
+fn bus(disk_type: DiskType) -> Bus {
     match disk_type {
-        "ide" => Bus::Ide,
-        "scsi" => Bus::Scsi("scsi-hd"),
-        "scsi-hd" | "scsi-cd" | "scsi-block" | "scsi-generic" => Bus::Scsi(disk_type),
-        _ => Bus::Virtio,
+        DiskType::Ide => Bus::Ide,
+        DiskType::Scsi => Bus::Scsi("scsi-hd"),
+        DiskType::ScsiHd | DiskType::ScsiCd | DiskType::ScsiBlock | DiskType::ScsiGeneric => {
+            Bus::Scsi(disk_type.as_str())
+        }
+        DiskType::Paravirtual => Bus::Virtio,
     }
 }
 
 /// How CD drives are attached: one that is only virtual is not a CD to a guest, so it is IDE.
 fn cdrom_is_scsi(params: &KvmParams) -> bool {
-    let as_disks = params.cdrom_disk_type.is_empty();
-    let chosen = if as_disks { &params.disk_type } else { &params.cdrom_disk_type };
-    matches!(bus(chosen), Bus::Scsi(_))
+    matches!(bus(params.cdrom_disk_type.unwrap_or(params.disk_type)), Bus::Scsi(_))
 }
 
 fn cdroms(params: &KvmParams) -> impl Iterator<Item = (usize, &str)> {
@@ -91,7 +91,7 @@ fn cdroms(params: &KvmParams) -> impl Iterator<Item = (usize, &str)> {
 
 /// Whether a controller has only the eight ids of old SCSI buses.
 fn is_narrow(params: &KvmParams) -> bool {
-    !matches!(&*params.scsi_controller_type, "megasas" | "virtio-scsi-pci")
+    matches!(params.scsi_controller_type, ScsiController::Dc390 | ScsiController::Lsi)
 }
 
 /// The id of a CD drive on the SCSI controller: beyond those of the disks.
@@ -102,7 +102,7 @@ fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
 /// Whether so many disks of this kind can be there.
 pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError> {
     let n_cdroms = cdroms(params).count();
-    let n_disks_max = match bus(&params.disk_type) {
+    let n_disks_max = match bus(params.disk_type) {
         Bus::Ide if cdrom_is_scsi(params) => IDE_DRIVES_MAX,
         Bus::Ide => IDE_DRIVES_MAX - n_cdroms,
         Bus::Scsi(_) if is_narrow(params) && cdrom_is_scsi(params) => LSI_DISKS_MAX - n_cdroms,
@@ -119,16 +119,12 @@ pub(super) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError>
         return Err(invalid("disk mode", value, "rw, because kvm guests need to write"));
     }
     let is_file = |disk: &Volume| disk.template().is_files();
-    if matches!(&*params.disk_type, "scsi-block" | "scsi-generic") && disks.iter().any(is_file) {
+    if params.disk_type.is_passthrough() && disks.iter().any(is_file) {
         let accepted = "another type: this one needs SCSI devices of the node, not files";
-        return Err(invalid("disk_type", &params.disk_type, accepted));
+        return Err(invalid("disk_type", params.disk_type, accepted));
     }
-    if params.disk_type == "scsi-generic" && params.disk_error != "enospc" {
-        return Err(invalid(
-            "disk_error",
-            &params.disk_error,
-            "enospc with disk_type=scsi-generic",
-        ));
+    if params.disk_type == DiskType::ScsiGeneric && params.disk_error != DiskErrorPolicy::Enospc {
+        return Err(invalid("disk_error", params.disk_error, "enospc with disk_type=scsi-generic"));
     }
     usb_devices(params)?;
     sound_cards(params).map(|_| ())
@@ -141,7 +137,7 @@ pub(super) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         command = command.args(["-device", Q35_BRIDGE]);
     }
     // Also without disks, because some may be added.
-    if matches!(bus(&params.disk_type), Bus::Scsi(_))
+    if matches!(bus(params.disk_type), Bus::Scsi(_))
         || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
     {
         command = command.args(["-device", &format!("{},id=scsi", scsi_controller(params))]);
@@ -170,7 +166,7 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
     if is_q35(params) {
         command = command.args(["-device", "isa-fdc,id=fdc0"]);
     }
-    if !boot_index(params, "floppy", true).is_empty() {
+    if !boot_index(params, BootDevice::Floppy, true).is_empty() {
         command = command.args(["-global", "isa-fdc.bootindexA=1"]);
     }
     // With auto-read-only, a migration opens the image again, which an isolated QEMU cannot.
@@ -181,10 +177,10 @@ fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
 }
 
 fn scsi_controller(params: &KvmParams) -> String {
-    match params.scsi_controller_type.as_str() {
-        "lsi" => "lsi53c895a".to_owned(),
-        "virtio-scsi-pci" => format!("virtio-scsi-pci{}", queues(params, "num_queues")),
-        other => other.to_owned(),
+    match params.scsi_controller_type {
+        ScsiController::Lsi => "lsi53c895a".to_owned(),
+        ScsiController::VirtioScsiPci => format!("virtio-scsi-pci{}", queues(params, "num_queues")),
+        other => other.to_string(),
     }
 }
 
@@ -198,7 +194,7 @@ fn queues(params: &KvmParams, property: &str) -> String {
 }
 
 /// The part of a device that makes the firmware boot from it.
-pub(super) fn boot_index(params: &KvmParams, order: &str, first: bool) -> &'static str {
+pub(super) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> &'static str {
     let boots = params.kernel_path.is_empty() && params.boot_order == order && first;
     if boots { ",bootindex=1" } else { "" }
 }
@@ -211,7 +207,7 @@ pub(super) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Vo
 
 /// The PCI slot of the disk at a place; `None` if it is on a controller.
 pub(super) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
-    (bus(&params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
+    (bus(params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
 }
 
 /// What QEMU calls the image of the disk at a place.
@@ -223,7 +219,7 @@ pub(super) fn disk_node(place: usize) -> String {
 pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
     let node = disk_node(disk_idx);
     let id = device_id("disk", &disk.uuid.to_string());
-    let place = match bus(&params.disk_type) {
+    let place = match bus(params.disk_type) {
         Bus::Ide if is_q35(params) => {
             format!("ide-hd,bus=ide.{disk_idx},unit=0")
         }
@@ -241,14 +237,14 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
             )
         }
     };
-    let boot = boot_index(params, "disk", disk_idx == 0);
-    let write_cache = match params.disk_cache.as_str() {
-        "writethrough" => ",write-cache=off",
-        "none" | "writeback" => ",write-cache=on",
-        _ => "",
+    let boot = boot_index(params, BootDevice::Disk, disk_idx == 0);
+    let write_cache = match params.disk_cache {
+        DiskCache::Writethrough => ",write-cache=off",
+        DiskCache::None | DiskCache::Writeback => ",write-cache=on",
+        DiskCache::Default => "",
     };
-    let errors = match params.disk_error.as_str() {
-        "enospc" => String::new(),
+    let errors = match params.disk_error {
+        DiskErrorPolicy::Enospc => String::new(),
         action => format!(",rerror={action},werror={action}"),
     };
     format!("{place},drive={node},id={id}{write_cache}{errors}{boot}")
@@ -259,8 +255,8 @@ pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
     let node = disk_node(place);
     let local = |driver: &str, path: &std::path::Path| {
         let mut file = json!({ "driver": driver, "filename": path.to_string_lossy() });
-        if params.disk_aio != "threads" {
-            file["aio"] = json!(params.disk_aio);
+        if params.disk_aio != DiskAio::Threads {
+            file["aio"] = json!(params.disk_aio.as_str());
         }
         file
     };
@@ -286,13 +282,14 @@ pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: 
     // write to a full thin pool must fail at once: QEMU then pauses the guest and repeats it later.
     let template = disk.template();
     let is_shared = template.is_everywhere() || template.is_mirrored();
-    let direct = params.disk_cache == "none" || is_shared || template == DiskTemplate::Thin;
+    let direct =
+        params.disk_cache == DiskCache::None || is_shared || template == DiskTemplate::Thin;
     if direct {
         let cache = json!({ "direct": true, "no-flush": false });
         file["cache"] = cache.clone();
         format["cache"] = cache;
     }
-    if params.disk_discard == "unmap" {
+    if params.disk_discard == DiskDiscard::Unmap {
         file["discard"] = json!("unmap");
         format["discard"] = json!("unmap");
     }
@@ -315,7 +312,7 @@ fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
         } else {
             format!("ide-cd,bus=ide.1,unit={}", 1 - nth)
         };
-        let boot = boot_index(params, "cdrom", nth == 0);
+        let boot = boot_index(params, BootDevice::Cdrom, nth == 0);
         command = command
             .arg("-drive")
             .arg(format!("if=none,id=cd{cd_idx},media=cdrom,readonly=on,format=raw,file={file}"))
@@ -352,11 +349,11 @@ fn host_device(word: &str) -> Option<String> {
 
 fn with_usb(mut command: Command, params: &KvmParams) -> Command {
     let mut devices = usb_devices(params).unwrap_or_default();
-    match params.usb_mouse.as_str() {
+    match params.usb_mouse {
         // A pointer that is where the viewer's is (H35).
-        "" if params.has_display() => devices.insert(0, "usb-tablet".to_owned()),
-        "" => {}
-        pointer => devices.insert(0, format!("usb-{pointer}")),
+        None if params.has_display() => devices.insert(0, "usb-tablet".to_owned()),
+        None => {}
+        Some(pointer) => devices.insert(0, format!("usb-{pointer}")),
     }
     if devices.is_empty() {
         return command;

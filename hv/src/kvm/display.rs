@@ -107,7 +107,7 @@ pub(super) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         false => with_spice(command, params, plan.display),
     };
     // Even without a display: the boot loaders of published images expect a card.
-    let card = if params.vga.is_empty() { "std" } else { &params.vga };
+    let card = params.vga.unwrap_or(GraphicsCard::Std).as_str();
     command = command.args(["-vga", card]);
     if params.keymap.is_empty() { command } else { command.args(["-k", &params.keymap]) }
 }
@@ -170,10 +170,19 @@ fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Co
         ("disable-ticketing", switch(is_open)),
         ("agent-mouse", switch(params.spice_use_vdagent)),
         ("playback-compression", switch(params.spice_playback_compression)),
-        ("image-compression", &params.spice_image_compression),
-        ("jpeg-wan-compression", &params.spice_jpeg_wan_compression),
-        ("zlib-glz-wan-compression", &params.spice_zlib_glz_wan_compression),
-        ("streaming-video", &params.spice_streaming_video),
+        (
+            "image-compression",
+            params.spice_image_compression.map_or("", SpiceImageCompression::as_str),
+        ),
+        (
+            "jpeg-wan-compression",
+            params.spice_jpeg_wan_compression.map_or("", SpiceWanCompression::as_str),
+        ),
+        (
+            "zlib-glz-wan-compression",
+            params.spice_zlib_glz_wan_compression.map_or("", SpiceWanCompression::as_str),
+        ),
+        ("streaming-video", params.spice_streaming_video.map_or("", SpiceStreamingVideo::as_str)),
     ];
     let given = options.into_iter().filter(|(_, value)| !value.is_empty());
     command

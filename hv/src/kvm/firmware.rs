@@ -33,7 +33,7 @@ const HEADER_BYTES: usize = 4096;
 const PLATFORM_KEY: &[u8] = b"\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
 
 fn is_secure(params: &KvmParams) -> bool {
-    params.firmware == "uefi-secure"
+    params.firmware == Firmware::UefiSecure
 }
 
 /// The code, and the variables of a new store. For secure boot they have Microsoft's keys.
@@ -111,7 +111,7 @@ pub(super) fn prepare_store(
     let template = std::fs::read(new).map_err(io_error("read", new))?;
     if template.len() as u64 != STORE_BYTES {
         let accepted = format!("bios, because {} does not have {STORE_BYTES} bytes", new.display());
-        return Err(invalid("firmware", &params.firmware, &accepted));
+        return Err(invalid("firmware", params.firmware, &accepted));
     }
     let store = fill(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
     let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);

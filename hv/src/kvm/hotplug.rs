@@ -75,14 +75,14 @@ fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError>
     let (is_disk, on_pci) =
         (matches!(device, DeviceId::Disk(_)), slot_of(params, device, 0).is_some());
     let why = match () {
-        () if is_disk && params.disk_type == "ide" => "with disk_type=ide",
-        () if !is_disk && params.nic_type == "ne2k_isa" => "with nic_type=ne2k_isa",
+        () if is_disk && params.disk_type == DiskType::Ide => "with disk_type=ide",
+        () if !is_disk && params.nic_type == NicType::Ne2kIsa => "with nic_type=ne2k_isa",
         () if on_pci && !params.acpi => "with acpi=false",
         // An interface that is only being changed could not come back.
         () if !is_disk && isolation.uid.is_some() && !isolation.is_jailed => {
             "for interfaces if QEMU runs as another user without use_chroot"
         }
-        () if !is_disk && isolation.is_jailed && params.boot_order == "network" => {
+        () if !is_disk && isolation.is_jailed && params.boot_order == BootDevice::Network => {
             "for interfaces of an isolated guest that boots from the network"
         }
         () => return Ok(()),

@@ -27,10 +27,10 @@ pub(super) fn is_same_machine(
         kvm_path: started.kvm_path.clone(),
         machine_version: started.machine_version.clone(),
         mem_path: started.mem_path.clone(),
-        disk_aio: started.disk_aio.clone(),
-        disk_cache: started.disk_cache.clone(),
-        disk_discard: started.disk_discard.clone(),
-        disk_error: started.disk_error.clone(),
+        disk_aio: started.disk_aio,
+        disk_cache: started.disk_cache,
+        disk_discard: started.disk_discard,
+        disk_error: started.disk_error,
         ..params.clone()
     };
     let line = |spec: &GuestSpec, params: &KvmParams| {

@@ -2,7 +2,7 @@
 
 use gantry_host::Command;
 use gantry_model::objects::{GuestSpec, NICS_MAX, Nic};
-use gantry_model::params::KvmParams;
+use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use serde::{Deserialize, Serialize};
 
 use super::command_line::{LaunchPlan, device_id, invalid};
@@ -41,16 +41,16 @@ pub fn tap_name(nic: &Nic) -> String {
 }
 
 /// QEMU's device for a kind of card (H31).
-fn device(nic_type: &str) -> &str {
+fn device(nic_type: NicType) -> &'static str {
     match nic_type {
-        "paravirtual" => "virtio-net-pci",
-        other => other,
+        NicType::Paravirtual => "virtio-net-pci",
+        other => other.as_str(),
     }
 }
 
 /// Queues that an interface has: only virtio has several (H49).
 pub(super) fn n_queues(params: &KvmParams) -> u32 {
-    if params.nic_type == "paravirtual" { params.virtio_net_queues } else { 1 }
+    if params.nic_type == NicType::Paravirtual { params.virtio_net_queues } else { 1 }
 }
 
 /// Whether the interfaces can be there.
@@ -59,21 +59,21 @@ pub(super) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<
         let accepted = format!("at most {NICS_MAX}");
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
-    if params.nic_type == "ne2k_isa" && nics.len() > ISA_CARDS.len() {
+    if params.nic_type == NicType::Ne2kIsa && nics.len() > ISA_CARDS.len() {
         let accepted = format!("at most {} with nic_type=ne2k_isa", ISA_CARDS.len());
         return Err(invalid("number of interfaces", nics.len(), &accepted));
     }
-    if params.kernel_path.is_empty() && params.boot_order == "network" {
+    if params.kernel_path.is_empty() && params.boot_order == BootDevice::Network {
         if nics.is_empty() {
             return Err(invalid("boot_order", "network", "disk, because there is no interface"));
         }
-        if params.nic_type == "ne2k_isa" {
+        if params.nic_type == NicType::Ne2kIsa {
             let accepted = "disk, because the firmware cannot boot from nic_type=ne2k_isa";
             return Err(invalid("boot_order", "network", accepted));
         }
     }
     let more = nics.len().saturating_sub(SLOTS.len());
-    let n_on_pci = if params.disk_type == "paravirtual" { n_disks } else { 0 };
+    let n_on_pci = if params.disk_type == DiskType::Paravirtual { n_disks } else { 0 };
     if n_on_pci + more > n_disk_slots(params) {
         let accepted = format!(
             "at most {} together with {n_disks} disks",
@@ -98,7 +98,7 @@ fn is_mac(text: &str) -> bool {
 
 /// Where an interface is.
 fn place(params: &KvmParams, nic_idx: usize) -> String {
-    if params.nic_type == "ne2k_isa" {
+    if params.nic_type == NicType::Ne2kIsa {
         let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
         return format!("iobase={port:#x},irq={interrupt}");
     }
@@ -136,18 +136,18 @@ pub(super) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command 
 /// An interface as `-device` takes it.
 pub(super) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
     let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
-    let mut card = format!("{},{}", device(&params.nic_type), place(params, nic_idx));
+    let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
     if queues > 1 && matches!(cable, Cable::Tap { .. }) {
         // Two for each queue, one for the configuration, one for control.
         card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
     }
-    if params.nic_type == "paravirtual" {
+    if params.nic_type == NicType::Paravirtual {
         // See findings/qemu-migration-empties-vlan-filter.sh. The bridge filters anyway.
         card.push_str(",ctrl_vlan=off");
     }
-    let boot = boot_index(params, "network", nic_idx == 0);
+    let boot = boot_index(params, BootDevice::Network, nic_idx == 0);
     // An isolated QEMU could not read the boot ROM of a card that is added later.
-    if boot.is_empty() && params.nic_type != "ne2k_isa" {
+    if boot.is_empty() && params.nic_type != NicType::Ne2kIsa {
         card.push_str(",romfile=");
     }
     format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_host::accounts::{self, Account};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::{KvmParams, is_url};
+use gantry_model::params::{KvmParams, SecurityModel, is_url};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -103,8 +103,9 @@ impl KvmHypervisor {
         version: &str,
         has_own_network: bool,
     ) -> Result<RunAs, HvError> {
-        let (model, is_root) = (params.security_model.as_str(), accounts::own_uid() == 0);
-        if !is_root && matches!(model, "pool" | "user") {
+        let model = params.security_model;
+        let is_root = accounts::own_uid() == 0;
+        if !is_root && matches!(model, SecurityModel::Pool | SecurityModel::User) {
             let accepted = "auto or none, because the daemon does not run as root";
             return Err(invalid("security_model", model, accepted));
         }
@@ -114,9 +115,11 @@ impl KvmHypervisor {
         }
         let (mut note, mut is_jailed) = (None, params.use_chroot);
         let (user, reservation) = match model {
-            "pool" => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
-            "user" => (Some(self.known_user(dir, &params.security_domain).await?), None),
-            "auto" if is_root => {
+            SecurityModel::Pool => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
+            SecurityModel::User => {
+                (Some(self.known_user(dir, &params.security_domain).await?), None)
+            }
+            SecurityModel::Auto if is_root => {
                 let own = self.of_its_own(dir).await?;
                 let reads_url =
                     is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
@@ -135,7 +138,7 @@ impl KvmHypervisor {
         let jail = is_jailed.then(|| dir.jail());
         let name = user.as_ref().map(|user| user.name.as_str());
         let mut options = options(name, jail.as_deref(), version_in(version));
-        if model != "none" {
+        if model != SecurityModel::None {
             options.extend(["-sandbox", SANDBOX].map(str::to_owned));
         }
         let isolation = Isolation { uid: user.map(|user| user.uid), is_jailed };

@@ -25,7 +25,7 @@ use gantry_host::{
 };
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{HypervisorKind, RebootBehavior};
 use gantry_model::report::{GuestReport, GuestState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ pub struct DiskWork {
 impl GuestRecord {
     /// Whether QEMU was told to end with a reset.
     pub(super) fn ends_on_reset(&self) -> bool {
-        kvm_params(&self.spec).is_ok_and(|params| params.reboot_behavior == "exit")
+        kvm_params(&self.spec).is_ok_and(|params| params.reboot_behavior == RebootBehavior::Exit)
     }
 
     /// The guest as it is reported.

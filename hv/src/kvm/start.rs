@@ -100,7 +100,8 @@ impl KvmHypervisor {
         let Ready { probed, mut warnings, .. } = self.ready(spec).await?;
         let params = kvm_params(spec)?;
         // Of a pool a guest that is to be restarted may hold the last one.
-        if params.security_model == "user" || (params.use_chroot && params.security_model != "pool")
+        if params.security_model == SecurityModel::User
+            || (params.use_chroot && params.security_model != SecurityModel::Pool)
         {
             self.run_as(&self.dir(spec.instance), spec, params, &probed.version, false).await?;
         }
@@ -349,15 +350,15 @@ pub(super) struct Outside<'a> {
 
 /// How a guest executes, as it wants and as the node can.
 fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError> {
-    match params.kvm_flag.as_str() {
-        "enabled" if probed.is_kvm_slow => {
+    match params.kvm_flag {
+        Some(KvmFlag::Enabled) if probed.is_kvm_slow => {
             Ok(Probed { accelerator: Accelerator::Kvm, note: None, ..probed })
         }
-        "enabled" if probed.accelerator != Accelerator::Kvm => {
+        Some(KvmFlag::Enabled) if probed.accelerator != Accelerator::Kvm => {
             let why = probed.note.unwrap_or_default();
             Err(invalid("kvm_flag", "enabled", &format!("empty or disabled on this node: {why}")))
         }
-        "disabled" => {
+        Some(KvmFlag::Disabled) => {
             probed.accelerator = Accelerator::Tcg;
             probed.note = Some("emulated by tcg: its parameter kvm_flag is disabled".to_owned());
             Ok(probed)

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use gantry_host::netlink::Netlink;
 use gantry_host::{Command, may_execute, may_make_taps};
 use gantry_model::objects::{GuestSpec, Nic};
-use gantry_model::params::KvmParams;
+use gantry_model::params::{KvmParams, NicType};
 
 use super::command_line::invalid;
 use super::network::{Cable, n_queues, tap_name};
@@ -50,8 +50,9 @@ impl Wiring<'_> {
     ) -> Result<Cables, HvError> {
         let wanted = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
         let denied = if wanted { may_make_taps().err() } else { None };
-        let vhost =
-            params.nic_type == "paravirtual" && params.vhost_net && Path::new(VHOST).exists();
+        let vhost = params.nic_type == NicType::Paravirtual
+            && params.vhost_net
+            && Path::new(VHOST).exists();
         let mut planned = Cables::default();
         for (nic_idx, nic) in spec.nics.iter().enumerate() {
             planned.cables.push(match (nic.nicparams.mode, &denied) {

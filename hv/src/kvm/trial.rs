@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gantry_host::{Command, CommandError};
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::KvmParams;
+use gantry_model::params::{GraphicsCard, KvmParams};
 
 use crate::error::HvError;
 use crate::kvm::command_line::machine;
@@ -34,7 +34,8 @@ impl KvmHypervisor {
         params: &KvmParams,
     ) -> Result<(), HvError> {
         // Since Debian 13 these are in a package of their own.
-        let (has_qxl, has_spice) = (params.vga == "qxl", !params.spice_bind.is_empty());
+        let (has_qxl, has_spice) =
+            (params.vga == Some(GraphicsCard::Qxl), !params.spice_bind.is_empty());
         let cpu = cpu_type(spec, params);
         if params.machine_version.is_empty() && cpu.is_empty() && !has_qxl && !has_spice {
             return Ok(());
@@ -102,7 +103,7 @@ fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
     let why = said.split_once(": ").map_or(said, |(_program, why)| why);
     let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
         _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),
-        _ if why.contains("VGA") => ("vga", params.vga.clone()),
+        _ if why.contains("VGA") => ("vga", params.vga.map_or("", GraphicsCard::as_str).to_owned()),
         ("", "") => return None,
         (machine, "") => ("machine_version", machine.to_owned()),
         ("", cpu) => ("cpu_type", cpu.to_owned()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use gantry_host::ProcessIdentity;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::ParamRef;
+use gantry_model::params::RebootBehavior;
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_wire::ErrorChain;
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, OwnedMutexGuard, broadcast};
@@ -326,7 +326,7 @@ async fn watch(core: Weak<Core>) {
 }
 
 pub(super) fn ends_on_reboot(guest: &Guest) -> bool {
-    guest.spec.hvparams.get("reboot_behavior") == Some(ParamRef::Text("exit"))
+    guest.spec.hvparams.reboot_behavior() == RebootBehavior::Exit
 }
 
 /// The right to change a guest.

@@ -3,7 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use gantry_model::objects::{DiskMode, GuestSpec, Nic, NicMode};
-use gantry_model::params::{CpuMask, CpuSet, HvParams, ParamRef, XenHvmParams, XenPvmParams};
+use gantry_model::params::{
+    BlockdevPrefix, CpuMask, CpuSet, HvParams, ParamRef, XenDiskType, XenGuestType, XenHvmParams,
+    XenPvmParams, XenSoundCard,
+};
 use gantry_model::units::MiB;
 
 /// The port of VNC's display 0.
@@ -30,6 +33,11 @@ pub(super) fn text<'a>(spec: &'a GuestSpec, name: &str) -> &'a str {
         Some(ParamRef::Text(text)) => text,
         _ => "",
     }
+}
+
+/// Whether the guest runs without the processor's virtualization extensions.
+pub(super) fn is_pv(spec: &GuestSpec) -> bool {
+    matches!(&spec.hvparams, HvParams::XenPvm(params) if params.guest_type == XenGuestType::Pv)
 }
 
 #[derive(Default)]
@@ -97,7 +105,7 @@ pub(super) fn file(plan: &Plan<'_>) -> String {
 }
 
 fn with_pvm(file: &mut File, params: &XenPvmParams) {
-    file.text("type", &params.guest_type);
+    file.text("type", params.guest_type.as_str());
     if params.use_bootloader {
         file.text("bootloader", &params.bootloader_path);
         let args = params.bootloader_args.split_whitespace().map(str::to_owned);
@@ -119,12 +127,12 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
     }
     file.text("boot", &params.boot_order);
     file.text("serial", "pty");
-    file.text("soundhw", &params.soundhw);
+    file.text("soundhw", params.soundhw.map_or("", XenSoundCard::as_str));
     file.flag("acpi", params.acpi);
     file.flag("pae", params.pae);
     file.flag("viridian", params.viridian);
     file.flag("localtime", params.use_localtime);
-    file.flag("xen_platform_pci", params.disk_type == "paravirtual");
+    file.flag("xen_platform_pci", params.disk_type == XenDiskType::Paravirtual);
 
     file.flag("usb", true);
     file.list("usbdevice", &["tablet".to_owned()]);
@@ -143,15 +151,19 @@ fn with_hvm(file: &mut File, params: &XenHvmParams, plan: &Plan<'_>) {
 
 /// `target` comes last, because it takes the rest of the text, commas included.
 fn disks(plan: &Plan<'_>) -> Vec<String> {
-    let (prefix, cdrom) = (text(plan.spec, "blockdev_prefix"), text(plan.spec, "cdrom_image_path"));
+    let (prefix, cdrom) = match &plan.spec.hvparams {
+        HvParams::XenPvm(params) => (params.blockdev_prefix, ""),
+        HvParams::XenHvm(params) => (params.blockdev_prefix, params.cdrom_image_path.as_str()),
+        _ => return Vec::new(),
+    };
     // The CD drive is the third IDE device, as in Ganeti.
     let letters = ('a'..='z').filter(|letter| *letter != 'c' || cdrom.is_empty());
     let all = plan.spec.disks.iter().zip(plan.disks).zip(letters).map(|((disk, path), letter)| {
         let fits = match prefix {
-            "hd" => letter <= 'd',
+            BlockdevPrefix::Hd => letter <= 'd',
             _ => letter <= 'p',
         };
-        let prefix = if fits { prefix } else { "xvd" };
+        let prefix = if fits { prefix } else { BlockdevPrefix::Xvd };
         let access = if disk.mode == DiskMode::Ro { "ro" } else { "rw" };
         let (script, path) = (plan.block_script.display(), path.display());
         format!("format=raw,vdev={prefix}{letter},access={access},script={script},target={path}")

@@ -12,7 +12,7 @@ use gantry_host::{
     Command, CommandRunner, ImagePaths, Meter, PathList, durable, find_by_arguments, may_execute,
 };
 use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
-use gantry_model::params::{HvParams, HypervisorKind};
+use gantry_model::params::{HvParams, HypervisorKind, XenDiskType};
 use gantry_model::units::MiB;
 use tokio::sync::OnceCell;
 
@@ -125,8 +125,7 @@ impl Xen {
     }
 
     async fn check(&self, spec: &GuestSpec) -> Result<(), HvError> {
-        let guest_type = text(spec, "guest_type");
-        if !self.info().await?.can(if guest_type == "pv" { "pv" } else { "hvm" }) {
+        if !self.info().await?.can(if config::is_pv(spec) { "pv" } else { "hvm" }) {
             let what = "run this type of guest on this node; see virt_caps in `xl info`";
             return Err(HvError::Unsupported { kind: self.kind, what });
         }
@@ -136,7 +135,7 @@ impl Xen {
         }
         let is_emulated = |disk: &&gantry_model::objects::Volume| disk.index < 4;
         let mut emulated = spec.disks.iter().filter(is_emulated);
-        if guest_type.is_empty() && emulated.any(|disk| disk.mode == DiskMode::Ro) {
+        if self.kind == HypervisorKind::XenHvm && emulated.any(|disk| disk.mode == DiskMode::Ro) {
             return Err(invalid("mode", "ro", "rw for the first four disks, which are IDE disks"));
         }
         for (index, nic) in spec.nics.iter().enumerate() {
@@ -334,7 +333,7 @@ impl Xen {
 fn interfaces(spec: &GuestSpec, domain: u32, index: usize) -> Vec<String> {
     let (own, emulated) = (format!("vif{domain}.{index}"), format!("vif{domain}.{index}-emu"));
     match &spec.hvparams {
-        HvParams::XenHvm(params) if params.disk_type == "ioemu" => vec![own, emulated],
+        HvParams::XenHvm(params) if params.disk_type == XenDiskType::Ioemu => vec![own, emulated],
         HvParams::XenHvm(params) if params.emulates_nics() => vec![emulated, own],
         _ => vec![own],
     }

@@ -16,6 +16,7 @@ use gantry_model::objects::GuestSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
+use super::config::is_pv;
 use super::config::text;
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::Image;
@@ -189,7 +190,7 @@ impl Mover for Xen {
             let info = self.info().await?;
             let (major, minor) = (info.number("xen_major")?, info.number("xen_minor")?);
             let versions = [minor, minor + 1].map(|minor| format!("Xen {major}.{minor}"));
-            let is_untracked = text(&guest.spec, "guest_type") == "pv" && !info.can("shadow");
+            let is_untracked = is_pv(&guest.spec) && !info.can("shadow");
             let why = "this Xen was built without shadow paging, which PV guests need for that and \
                        PVH guests (guest_type=pvh) do not";
             let not_live = is_untracked.then(|| why.to_owned());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, RealRunner};
-use gantry_model::params::{HypervisorKind, XenPvmParams};
+use gantry_model::params::{HypervisorKind, TscMode, XenPvmParams};
 use gantry_model::units::MiB;
 use gantry_replay::Session;
 
@@ -19,7 +19,7 @@ async fn the_life_of_a_pv_domain() {
         kernel_path: "/srv/vmlinux".into(),
         initrd_path: "/srv/initrd".into(),
         kernel_args: "quiet console=hvc0 cryptomgr.notests mitigations=off".into(),
-        tsc_mode: "native".into(),
+        tsc_mode: TscMode::Native,
         ..XenPvmParams::default()
     };
     let mut guests = [sample::guest(&session, params.into())];

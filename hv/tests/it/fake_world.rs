@@ -213,11 +213,4 @@ async fn what_it_does_not_understand_is_refused_by_name() {
     let kvm = GuestSpec { hvparams: KvmParams::default().into(), ..guest(1) };
     let error = hv.validate(&kvm).await.expect_err("not ours");
     assert_eq!(error.to_string(), "hypervisor \"kvm\" is not valid: it must be fake");
-    let params = FakeParams { migration_mode: "slow".into() };
-    let slow = GuestSpec { hvparams: params.into(), ..guest(1) };
-    let error = hv.validate(&slow).await.expect_err("unknown mode");
-    assert_eq!(
-        error.to_string(),
-        "migration_mode \"slow\" is not valid: it must be live or non-live"
-    );
 }

@@ -14,7 +14,7 @@ use gantry_model::errors::FaultCode;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{InstanceStart, Recovery};
 use gantry_model::objects::{GuestSpec, Nic, NicOverrides};
-use gantry_model::params::KvmParams;
+use gantry_model::params::{DiskType, KvmParams, RebootBehavior, SecurityModel};
 use gantry_model::report::GuestState;
 use uuid::Uuid;
 
@@ -159,7 +159,7 @@ async fn without_acpi_a_guest_is_not_asked() {
 async fn a_guest_that_a_reset_would_end_is_not_reset() {
     let mut bench = KvmBench::new();
     let (spec, disks) = bench.guest();
-    let spec = with(spec, |params| params.reboot_behavior = "exit".into());
+    let spec = with(spec, |params| params.reboot_behavior = RebootBehavior::Exit);
     boot(&bench, &spec, &disks).await;
     let hv = bench.hypervisor();
     let error = hv.reset(spec.instance, Uuid::nil()).await.expect_err("it would end");
@@ -187,9 +187,12 @@ async fn without_a_serial_console_there_is_none() {
 async fn other_disks_machines_and_interfaces_boot_too() {
     let mut bench = KvmBench::new();
     let changes: [fn(&mut KvmParams); 3] = [
-        |params| params.disk_type = "ide".into(),
+        |params| params.disk_type = DiskType::Ide,
         |params| params.machine_version = "q35".into(),
-        |params| (params.disk_type, params.machine_version) = ("ide".into(), "q35".into()),
+        |params| {
+            params.disk_type = DiskType::Ide;
+            params.machine_version = "q35".into();
+        },
     ];
     for change in changes {
         let (spec, disks) = bench.guest();
@@ -446,7 +449,7 @@ async fn a_guest_with_a_user_of_its_own_runs_as_that_one() {
     let nobody = nobody.expect("every machine has it").uid;
     let (spec, disks) = bench.guest();
     let spec = with(spec, |params| {
-        params.security_model = "user".into();
+        params.security_model = SecurityModel::User;
         params.security_domain = "nobody".into();
     });
     boot(&bench, &spec, &disks).await;
@@ -472,7 +475,7 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
     for _ in 0..2 {
         let (spec, disks) = bench.guest();
         let spec = GuestSpec { uid_pool: pool.clone(), ..spec };
-        let spec = with(spec, |params| params.security_model = "pool".into());
+        let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
         boot(&bench, &spec, &disks).await;
         let guests = hv.list().await.expect("lists").guests;
         let report = guests.into_iter().find(|guest| guest.instance == spec.instance);
@@ -483,7 +486,7 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
     // A pool that is used up refuses, before anything happens.
     let (spec, disks) = bench.guest();
     let spec = GuestSpec { uid_pool: users.iter().map(|uid| (*uid, *uid)).collect(), ..spec };
-    let spec = with(spec, |params| params.security_model = "pool".into());
+    let spec = with(spec, |params| params.security_model = SecurityModel::Pool);
     let error = hv.start(&spec, &disks).await.expect_err("refused");
     assert!(error.to_string().contains("no account of the pool is free"), "{error}");
     assert!(!run_dir(&bench, spec.instance).exists(), "nothing has happened");
@@ -497,12 +500,13 @@ async fn guests_of_a_pool_run_as_users_of_their_own() {
 #[ignore = "needs QEMU"]
 async fn a_guest_never_runs_as_root_in_place_of_a_user_that_is_not_there() {
     let mut bench = KvmBench::new();
-    for (model, domain, named) in
-        [("user", "gantry-no-such-user", "gantry-no-such-user"), ("pool", "", "pool")]
-    {
+    for (model, domain, named) in [
+        (SecurityModel::User, "gantry-no-such-user", "gantry-no-such-user"),
+        (SecurityModel::Pool, "", "pool"),
+    ] {
         let (spec, disks) = bench.guest();
         let spec = with(spec, |params| {
-            params.security_model = model.into();
+            params.security_model = model;
             params.security_domain = domain.into();
         });
         let error = bench.hypervisor().start(&spec, &disks).await.expect_err("refused");

@@ -110,8 +110,9 @@ async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
     ];
     for (model, user, use_chroot, expected) in cases {
         let change = |it: &mut KvmParams| {
-            (it.security_model, it.security_domain, it.use_chroot) =
-                (model.into(), user.into(), use_chroot);
+            it.security_model = model.into();
+            it.security_domain = user.into();
+            it.use_chroot = use_chroot;
         };
         let spec = booted(&mut bench, change).await.0;
         bench.crash();

@@ -10,6 +10,7 @@ use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{FirmwareDisk, GuestSpec, Volume};
+use gantry_model::params::Firmware;
 use gantry_model::units::MiB;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -76,7 +77,7 @@ fn with_uefi(bench: &mut KvmBench) -> (GuestSpec, Vec<Device>, PathBuf) {
     });
     let Device::Path(store) = more[0].clone() else { panic!("a file") };
     disks.append(&mut more);
-    (with(spec, |params| params.firmware = "uefi".into()), disks, store)
+    (with(spec, |params| params.firmware = Firmware::Uefi), disks, store)
 }
 
 #[tokio::test]
@@ -91,13 +92,13 @@ async fn variables_are_made_once_and_a_store_without_keys_is_named() {
     file.write_all_at(b"a variable", 9_000).expect("written");
     let before = std::fs::read(&store).expect("reads");
     assert_eq!(&before[0x28..0x2c], b"_FVH");
-    let secure = with(spec, |params| params.firmware = "uefi-secure".into());
+    let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
     assert!(notes.iter().any(|it| it.starts_with("secure boot is not enforced")), "{notes:?}");
     assert!(std::fs::read(&store).expect("reads") == before);
 
     let (spec, disks, _) = with_uefi(&mut bench);
-    let secure = with(spec, |params| params.firmware = "uefi-secure".into());
+    let secure = with(spec, |params| params.firmware = Firmware::UefiSecure);
     let notes = hv.start_paused(&secure, &disks).await.expect("starts").notes;
     assert!(!notes.iter().any(|it| it.contains("secure boot")), "{notes:?}");
 }

@@ -18,7 +18,10 @@ use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
 use gantry_model::ids::{DiskUuid, NicUuid};
 use gantry_model::objects::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
-use gantry_model::params::{KvmOverrides, KvmParams, ParamKind, ParamSpec, ParameterSet};
+use gantry_model::params::{
+    BootDevice, DiskAio, DiskCache, DiskType, KvmOverrides, KvmParams, ParamKind, ParamSpec,
+    ParameterSet, ScsiController, SecurityModel,
+};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -163,16 +166,16 @@ impl Matrix {
                 value.clone_into(field);
             }
         };
-        match p.boot_order.as_str() {
-            "cdrom" => fill(&mut p.cdrom_image_path, &self.media.cd),
-            "floppy" => fill(&mut p.floppy_image_path, &self.media.floppy),
+        match p.boot_order {
+            BootDevice::Cdrom => fill(&mut p.cdrom_image_path, &self.media.cd),
+            BootDevice::Floppy => fill(&mut p.floppy_image_path, &self.media.floppy),
             _ => {}
         }
         if !p.initrd_path.is_empty() {
             fill(&mut p.kernel_path, &self.media.kernel);
         }
-        if p.disk_aio == "native" {
-            p.disk_cache = "none".into();
+        if p.disk_aio == DiskAio::Native {
+            p.disk_cache = DiskCache::None;
         }
         if p.vnc_x509_verify {
             fill(&mut p.vnc_x509_path, &self.media.certificates);
@@ -186,10 +189,10 @@ impl Matrix {
             p.spice_use_tls |= values.iter().any(|(name, _)| *name == "spice_tls_ciphers");
             fill(&mut p.spice_x509_path, &self.media.certificates);
         }
-        if p.security_model == "user" {
+        if p.security_model == SecurityModel::User {
             fill(&mut p.security_domain, "nobody");
         } else if !p.security_domain.is_empty() {
-            p.security_model = "user".into();
+            p.security_model = SecurityModel::User;
         }
         p
     }
@@ -355,14 +358,19 @@ async fn the_firmware_boots_from_what_the_boot_order_names() {
     let text = |path: PathBuf| path.to_string_lossy().into_owned();
     let (cd, floppy) = (text(kvm_media::cd(bench.base())), text(kvm_media::floppy(bench.base())));
     for machine in ["pc", "q35"] {
-        for (order, drive) in [("floppy", ""), ("cdrom", "ide"), ("cdrom", "scsi-cd")] {
+        for (order, drive) in [
+            (BootDevice::Floppy, None),
+            (BootDevice::Cdrom, Some(DiskType::Ide)),
+            (BootDevice::Cdrom, Some(DiskType::ScsiCd)),
+        ] {
             let (spec, disks) = bench.guest();
             let Device::Path(disk) = &disks[0] else { panic!("a file") };
             std::fs::write(disk, vec![0; 1 << 20]).expect("nothing to boot from there");
             let spec = with(spec, |params| {
                 params.machine_version = machine.into();
-                (params.boot_order, params.cdrom_disk_type) = (order.into(), drive.into());
-                params.scsi_controller_type = "virtio-scsi-pci".into();
+                params.boot_order = order;
+                params.cdrom_disk_type = drive;
+                params.scsi_controller_type = ScsiController::VirtioScsiPci;
                 params.floppy_image_path.clone_from(&floppy);
                 params.cdrom2_image_path.clone_from(&cd);
                 params.cdrom_image_path.clone_from(&cd);

@@ -3,7 +3,9 @@
 //! covers: H9 H13 H14 H27 H28 H33 H35 H41 H43 H44 H53 H54 H56 H59 H60 H61 H62 H153 H154
 
 use gantry_hv::conformance::Bench;
-use gantry_model::params::KvmParams;
+use gantry_model::params::{
+    DiskCache, DiskDiscard, DiskType, GraphicsCard, KvmParams, ScsiController, UsbMouse,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -31,16 +33,16 @@ async fn all_kinds_of_devices_boot() {
         (
             "scsi on virtio",
             Box::new(|p| {
-                p.disk_type = "scsi-hd".into();
-                p.scsi_controller_type = "virtio-scsi-pci".into();
+                p.disk_type = DiskType::ScsiHd;
+                p.scsi_controller_type = ScsiController::VirtioScsiPci;
             }),
         ),
-        ("scsi on lsi", Box::new(|p| p.disk_type = "scsi".into())),
+        ("scsi on lsi", Box::new(|p| p.disk_type = DiskType::Scsi)),
         (
             "caches",
             Box::new(|p| {
-                p.disk_cache = "writethrough".into();
-                p.disk_discard = "unmap".into();
+                p.disk_cache = DiskCache::Writethrough;
+                p.disk_discard = DiskDiscard::Unmap;
             }),
         ),
         (
@@ -49,14 +51,14 @@ async fn all_kinds_of_devices_boot() {
                 p.cdrom_image_path = medium.clone();
                 p.cdrom2_image_path = medium.clone();
                 p.floppy_image_path = floppy.clone();
-                p.vga = "cirrus".into();
+                p.vga = Some(GraphicsCard::Cirrus);
                 p.keymap = "de".into();
             }),
         ),
         (
             "USB and sound",
             Box::new(|p| {
-                p.usb_mouse = "mouse".into();
+                p.usb_mouse = Some(UsbMouse::Mouse);
                 p.usb_devices = "keyboard,usb-tablet".into();
                 p.soundhw = "ac97,hda".into();
             }),

@@ -10,6 +10,7 @@ use gantry_hv::conformance::Bench;
 use gantry_hv::{Departure, Device, Endpoint, HvError, Hypervisor, Passage, Progress, Urge};
 use gantry_model::node_calls::MigrationLimits;
 use gantry_model::objects::GuestSpec;
+use gantry_model::params::SecurityModel;
 use gantry_model::report::GuestState;
 use gantry_model::units::MiB;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -109,7 +110,8 @@ async fn a_busy_guest_arrives_although_the_network_breaks_after_the_switch() {
     disk.write_all_at(include_bytes!("../../guest/busy.img"), 0).expect("written");
     // QEMU 7.2 can handle page faults only as root; `tests/lab/scripts/kvm` has isolated guests.
     let spec = with(GuestSpec { memory: MiB(32), ..spec }, |it| {
-        (it.migration_caps, it.security_model) = ("postcopy-ram".into(), "none".into());
+        it.migration_caps = "postcopy-ram".into();
+        it.security_model = SecurityModel::None;
         it.migration_bandwidth = 32;
     });
     let [old, new] = [first.hypervisor(), second.hypervisor()];

@@ -16,7 +16,7 @@ use gantry_hv::{Device, Hypervisor, Managed, ManagedConfig};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
-use gantry_model::params::{ChrootParams, HvParams, LxcParams, XenHvmParams};
+use gantry_model::params::{ChrootParams, HvParams, LxcParams, TscMode, XenHvmParams};
 use gantry_model::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
@@ -106,7 +106,7 @@ mod xen {
     use super::*;
 
     fn hvm() -> Lab {
-        let params = XenHvmParams { tsc_mode: "native".into(), ..XenHvmParams::default() };
+        let params = XenHvmParams { tsc_mode: TscMode::Native, ..XenHvmParams::default() };
         lab(gantry_hv::xen::hvm, params.into())
     }
 

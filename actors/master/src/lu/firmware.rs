@@ -8,7 +8,7 @@ use gantry_model::objects::{
     FirmwareDisk, Instance,
 };
 use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, OpCode};
-use gantry_model::params::{HvParams, ParamRef};
+use gantry_model::params::{Firmware, HvParams};
 
 use super::wrong_input;
 
@@ -58,8 +58,12 @@ pub(super) fn lacks_keys(
     let store = |it: &Instance| {
         it.disks.iter().find(|it| it.firmware() == Some(FirmwareDisk::Variables)).map(|it| it.uuid)
     };
-    let is = |params: &HvParams, value| params.get("firmware") == Some(ParamRef::Text(value));
-    (is(before, "uefi") && is(after, "uefi-secure") && store(old) == store(new)).then(|| {
+    let is = |params: &HvParams, firmware| match params {
+        HvParams::Kvm(kvm) => kvm.firmware == firmware,
+        _ => false,
+    };
+    let becomes_secure = is(before, Firmware::Uefi) && is(after, Firmware::UefiSecure);
+    (becomes_secure && store(old) == store(new)).then(|| {
         " - WARNING: Secure boot is not enforced until disk efivars has keys. To get Microsoft's, \
          stop the instance and use `--disk efivars:remove --disk add:size=4M,name=efivars`"
             .to_owned()
@@ -113,7 +117,7 @@ mod tests {
     #[test]
     fn a_new_instance_gets_each_disk_once_and_only_if_it_needs_it() {
         let mut rig = Rig::new();
-        rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = "uefi".into());
+        rig.change_cluster(|cluster| cluster.hvparams.kvm.firmware = Firmware::Uefi);
         let (kvm, fake) = (HypervisorKind::Kvm, HypervisorKind::Fake);
         for (kind, tpm, expected) in [(kvm, false, 3), (kvm, true, 4), (fake, true, 2)] {
             rig.change_cluster(|cluster| cluster.hvparams.kvm.tpm = tpm);

@@ -17,7 +17,7 @@ use gantry_model::node_calls::{InstanceStart, InstanceStop};
 use gantry_model::objects::{
     AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
 };
-use gantry_model::params::{HvParams, ParamError};
+use gantry_model::params::{HvParams, ParamError, SecurityModel};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
@@ -166,7 +166,8 @@ fn spec_at(
     let networks = instance.nics.iter().filter_map(|nic| state.networks.get(&nic.network?));
     let beparams = instance.beparams.over(&cluster.beparams);
     let hvparams = cluster.hvparams_of(instance);
-    let from_pool = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == "pool");
+    let from_pool =
+        matches!(&hvparams, HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::Pool);
     Ok(GuestSpec {
         instance: instance.uuid,
         name: instance.name.clone(),

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::ganeti_json::{GanetiFields, OpJsonError};
 use super::{
     AllocatorDirection, AllocatorMode, DeviceChange, DiskRequest, DiskValues, EvacuationMode,
-    InstanceCreate, MigrationMode, NicRequest, RebootType, RecreatedDisk, ReplaceMode,
+    InstanceCreate, NicRequest, RebootType, RecreatedDisk, ReplaceMode,
 };
 use crate::ids::{GroupUuid, NodeUuid};
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
@@ -23,7 +23,8 @@ use crate::objects::{
 };
 use crate::oob::OobAction;
 use crate::params::{
-    BackendOverrides, DefaultsChange, GivenParams, HypervisorKind, PrivateParams, SecretParams,
+    BackendOverrides, DefaultsChange, GivenParams, HypervisorKind, MigrationMode, PrivateParams,
+    SecretParams,
 };
 use crate::storage_units::StorageKind;
 use crate::units::{MiB, Seconds};

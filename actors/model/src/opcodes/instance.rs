@@ -9,7 +9,7 @@ use super::devices::{DeviceChange, DiskRequest, DiskValues, NicRequest};
 use crate::names::{GroupName, InstanceName, NodeName};
 use crate::objects::DiskTemplate;
 use crate::params::{
-    BackendOverrides, GivenParams, HvParams, HypervisorKind, ParamRef, PrivateParams, SecretParams,
+    BackendOverrides, GivenParams, HypervisorKind, MigrationMode, PrivateParams, SecretParams,
 };
 use crate::units::{MiB, Millis, Seconds};
 
@@ -186,43 +186,6 @@ opcode! {
     }
     only {
         cleanup: false,
-    }
-}
-
-/// Whether a guest executes while its memory moves (C222).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum MigrationMode {
-    /// It does.
-    Live,
-    /// It is stopped for that time.
-    NonLive,
-}
-
-impl MigrationMode {
-    /// Ganeti's word.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Live => "live",
-            Self::NonLive => "non-live",
-        }
-    }
-
-    /// From Ganeti's word.
-    #[must_use]
-    pub fn from_word(word: &str) -> Option<Self> {
-        [Self::Live, Self::NonLive].into_iter().find(|mode| mode.as_str() == word)
-    }
-
-    /// What a hypervisor is set to.
-    #[must_use]
-    pub fn of(hvparams: &HvParams) -> Self {
-        match hvparams.get("migration_mode") {
-            Some(ParamRef::Text(word)) => Self::from_word(word).unwrap_or(Self::Live),
-            _ => Self::Live,
-        }
     }
 }
 

@@ -48,7 +48,7 @@ pub use instance::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceChangeGroup, InstanceCreate,
     InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMultiAlloc, InstanceReboot,
     InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams, InstanceShutdown,
-    InstanceStartup, MigrationMode, NEEDS_RESTART, RebootType, SHUTDOWN_TIMEOUT,
+    InstanceStartup, NEEDS_RESTART, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::MigrationMode;
 use super::declare::opcode;
 use crate::ids::NodeUuid;
 use crate::names::NodeName;
 use crate::objects::{NodeChange, NodeTerms, States};
+use crate::params::MigrationMode;
 use crate::storage_units::StorageKind;
 
 opcode! {

@@ -1,15 +1,16 @@
 //! Parameters of the fake hypervisor.
 
+use super::choices::Choice;
 use super::hypervisor::HypervisorParams;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
-use super::value::ParamKind::Word;
 use super::value::{ParamRef, ParamType};
+use crate::params::MigrationMode;
 
 parameter_set! {
     /// Parameters of the fake hypervisor.
     FakeParams {
         /// `live` or `non-live`.
-        migration_mode: String = Text("live"), Word(&["live", "non-live"]);
+        migration_mode: MigrationMode = Text("live"), MigrationMode::KIND;
     }
 }
 

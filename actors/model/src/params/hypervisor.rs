@@ -13,6 +13,7 @@ use super::kvm::KvmParams;
 use super::set::{Overrides, ParamSpec, ParameterSet};
 use super::value::{ParamError, ParamRef};
 use super::xen::{XenHvmParams, XenPvmParams};
+use crate::params::{MigrationMode, RebootBehavior};
 
 /// In what an instance under kvm differs from the cluster's defaults.
 pub type KvmOverrides = Overrides<KvmParams>;
@@ -314,6 +315,29 @@ impl HvParams {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<ParamRef<'_>> {
         self.values().into_iter().find_map(|(known, value)| (known == name).then_some(value))
+    }
+
+    /// Containers cannot migrate; they report the default.
+    #[must_use]
+    pub fn migration_mode(&self) -> MigrationMode {
+        match self {
+            Self::Kvm(params) => params.migration_mode,
+            Self::XenPvm(params) => params.migration_mode,
+            Self::XenHvm(params) => params.migration_mode,
+            Self::Fake(params) => params.migration_mode,
+            Self::Lxc(_) | Self::Chroot(_) => MigrationMode::Live,
+        }
+    }
+
+    /// What happens when the guest reboots itself.
+    #[must_use]
+    pub fn reboot_behavior(&self) -> RebootBehavior {
+        match self {
+            Self::Kvm(params) => params.reboot_behavior,
+            Self::XenPvm(params) => params.reboot_behavior,
+            Self::XenHvm(params) => params.reboot_behavior,
+            Self::Fake(_) | Self::Lxc(_) | Self::Chroot(_) => RebootBehavior::Reboot,
+        }
     }
 
     /// Names and values, in order.

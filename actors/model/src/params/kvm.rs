@@ -1,46 +1,24 @@
 //! Parameters of kvm (H1–H65): the table. What they mean to QEMU is in `gantry-hv`; which go
 //! together, in [`super::kvm_rules`].
 
+use super::choices::Choice;
 use super::set::{ParamSpec, ParameterSet, parameter_set};
 use super::value::ParamKind::{
-    CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token, Word,
+    CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token,
 };
 use super::value::{ANY_NUMBER, ParamRef, ParamType};
 use crate::objects::FirmwareDisk;
-
-/// How disks and CD drives can appear in a guest (H32). Ganeti also accepts `mtd` and `sd`, which
-/// no PC of QEMU has, and `pflash`, which puts the disk in the place of the firmware.
-const DISK_TYPES: &[&str] =
-    &["ide", "paravirtual", "scsi", "scsi-block", "scsi-cd", "scsi-generic", "scsi-hd"];
-
-/// The same, or as the disks (H33).
-const CDROM_TYPES: &[&str] =
-    &["", "ide", "paravirtual", "scsi", "scsi-block", "scsi-cd", "scsi-generic", "scsi-hd"];
-
-/// Graphics cards of a PC (H61).
-const GRAPHICS_CARDS: &[&str] = &["", "cirrus", "none", "qxl", "std", "virtio", "vmware"];
-
-/// Network cards that a guest can see (H31).
-const NIC_TYPES: &[&str] = &[
-    "e1000",
-    "i82551",
-    "i82557b",
-    "i82559er",
-    "ne2k_isa",
-    "ne2k_pci",
-    "paravirtual",
-    "pcnet",
-    "rtl8139",
-];
+use crate::params::{
+    BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, Firmware, GraphicsCard,
+    KvmFlag, MigrationMode, NicType, RebootBehavior, ScsiController, SecurityModel,
+    SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression, UsbMouse,
+};
 
 /// Speeds of serial lines (H8).
 const SERIAL_SPEEDS: &[u32] = &[
     75, 110, 300, 600, 1_200, 1_800, 2_400, 4_800, 9_600, 14_400, 19_200, 28_800, 38_400, 57_600,
     115_200, 230_400, 345_600, 460_800,
 ];
-
-/// How much of pictures SPICE may lose (H20, H21).
-const SPICE_COMPRESSION: &[&str] = &["", "always", "auto", "never"];
 
 /// The most that `max_memory` can be, in MiB. The address space of QEMU's processors has 1 TiB, of
 /// which devices need a part.
@@ -59,9 +37,9 @@ parameter_set! {
         /// The guest sees ACPI; without it a shutdown cannot be requested.
         acpi: bool = Flag(true), Flag;
         /// What to boot: `disk`, `cdrom`, `floppy` or `network`.
-        boot_order: String = Text("disk"), Word(&["cdrom", "disk", "floppy", "network"]);
+        boot_order: BootDevice = Text("disk"), BootDevice::KIND;
         /// How disks appear in the guest: `paravirtual` is virtio.
-        disk_type: String = Text("paravirtual"), Word(DISK_TYPES);
+        disk_type: DiskType = Text("paravirtual"), DiskType::KIND;
         /// Initial RAM disk beside `kernel_path`.
         initrd_path: String = Text(""), Path;
         /// Command line of the kernel at `kernel_path`.
@@ -78,7 +56,7 @@ parameter_set! {
         /// Image in the second CD drive.
         cdrom2_image_path: String = Text(""), PathOrUrl;
         /// How CD drives appear; nothing: as the disks.
-        cdrom_disk_type: String = Text(""), Word(CDROM_TYPES);
+        cdrom_disk_type: Option<DiskType> = Text(""), DiskType::OPTIONAL;
         /// Image in the first CD drive.
         cdrom_image_path: String = Text(""), PathOrUrl;
         /// Cores of each socket; 0 says nothing.
@@ -92,17 +70,16 @@ parameter_set! {
         /// Model of the processors, such as `host`. Empty is what all nodes of the group have.
         cpu_type: String = Text(""), Token;
         /// How QEMU waits for disks.
-        disk_aio: String = Text("threads"), Word(&["io_uring", "native", "threads"]);
+        disk_aio: DiskAio = Text("threads"), DiskAio::KIND;
         /// Whether the node caches what guests read and write.
-        disk_cache: String = Text("default"),
-            Word(&["default", "none", "writeback", "writethrough"]);
+        disk_cache: DiskCache = Text("default"), DiskCache::KIND;
         /// Whether what guests discard is given back to the storage.
-        disk_discard: String = Text("ignore"), Word(&["default", "ignore", "unmap"]);
+        disk_discard: DiskDiscard = Text("ignore"), DiskDiscard::KIND;
         /// Which errors of a disk pause the guest instead of reaching it: `enospc` (a full
         /// storage), `stop` (all) or `report` (none).
-        disk_error: String = Text("enospc"), Word(&["enospc", "report", "stop"]);
+        disk_error: DiskErrorPolicy = Text("enospc"), DiskErrorPolicy::KIND;
         /// What boots the guest. UEFI keeps its variables on a disk named `efivars`.
-        firmware: String = Text("bios"), Word(&["bios", "uefi", "uefi-secure"]);
+        firmware: Firmware = Text("bios"), Firmware::KIND;
         /// Image in the floppy drive.
         floppy_image_path: String = Text(""), Path;
         /// Layout of the keyboard of a display.
@@ -110,7 +87,7 @@ parameter_set! {
         /// More options of QEMU, as typed in a shell.
         kvm_extra: String = Text(""), Text;
         /// `enabled` insists on KVM, `disabled` emulates; nothing takes what works.
-        kvm_flag: String = Text(""), Word(&["", "disabled", "enabled"]);
+        kvm_flag: Option<KvmFlag> = Text(""), KvmFlag::OPTIONAL;
         /// PCI slots below those of disks and interfaces. Other parameters may need twelve.
         kvm_pci_reservations: u32 = Number(12), Number(12, 27);
         /// MiB up to which a running guest can get more memory; 0 for no hotplug.
@@ -127,26 +104,25 @@ parameter_set! {
         /// Milliseconds for which a migration may stop the guest. The upper limit is QEMU's.
         migration_downtime: u32 = Number(30), Number(0, 2_000_000);
         /// Whether a guest goes on while it migrates.
-        migration_mode: String = Text("live"), Word(&["live", "non-live"]);
+        migration_mode: MigrationMode = Text("live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_102), Number(1, 65_534);
         /// How network cards appear in the guest: `paravirtual` is virtio.
-        nic_type: String = Text("paravirtual"), Word(NIC_TYPES);
+        nic_type: NicType = Text("paravirtual"), NicType::KIND;
         /// NUMA nodes of the machine, separated by colons. The guest gets one node on each.
         numa_nodes: String = Text(""), Token;
         /// The display only accepts passwords from `gnt-instance console --graphical`.
         one_time_password: bool = Flag(false), Flag;
         /// `exit`: a guest that reboots ends.
-        reboot_behavior: String = Text("reboot"), Word(&["exit", "reboot"]);
+        reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
         /// The root file system of the kernel at `kernel_path`.
         root_path: String = Text("/dev/vda1"), Token;
         /// The controller of SCSI disks.
-        scsi_controller_type: String = Text("lsi"),
-            Word(&["dc390", "lsi", "megasas", "virtio-scsi-pci"]);
+        scsi_controller_type: ScsiController = Text("lsi"), ScsiController::KIND;
         /// The user of model `user`.
         security_domain: String = Text(""), Token;
         /// As whom QEMU runs. `auto` is a user id of its own, in an empty directory.
-        security_model: String = Text("auto"), Word(&["auto", "none", "pool", "user"]);
+        security_model: SecurityModel = Text("auto"), SecurityModel::KIND;
         /// Bits per second of the serial console.
         serial_speed: u32 = Number(38_400), NumberOf(SERIAL_SPEEDS);
         /// Sound devices.
@@ -154,18 +130,20 @@ parameter_set! {
         /// Where SPICE listens.
         spice_bind: String = Text(""), Listen;
         /// Lossless compression of pictures.
-        spice_image_compression: String = Text(""),
-            Word(&["", "auto_glz", "auto_lz", "glz", "lz", "off", "quic"]);
+        spice_image_compression: Option<SpiceImageCompression> = Text(""),
+            SpiceImageCompression::OPTIONAL;
         /// 4, 6, or 0 for any.
         spice_ip_version: u32 = Number(0), NumberOf(&[0, 4, 6]);
         /// JPEG compression on slow links.
-        spice_jpeg_wan_compression: String = Text(""), Word(SPICE_COMPRESSION);
+        spice_jpeg_wan_compression: Option<SpiceWanCompression> = Text(""),
+            SpiceWanCompression::OPTIONAL;
         /// File with its password.
         spice_password_file: String = Text(""), Path;
         /// Compression of sound.
         spice_playback_compression: bool = Flag(true), Flag;
         /// Detection of films.
-        spice_streaming_video: String = Text(""), Word(&["", "all", "filter", "off"]);
+        spice_streaming_video: Option<SpiceStreamingVideo> = Text(""),
+            SpiceStreamingVideo::OPTIONAL;
         /// Its ciphers, as OpenSSL writes them.
         spice_tls_ciphers: String = Text("HIGH:-DES:-3DES:-EXPORT:-DH"), Token;
         /// SPICE over TLS, with the certificates in `spice_x509_path`.
@@ -175,13 +153,14 @@ parameter_set! {
         /// Directory with SPICE's certificates.
         spice_x509_path: String = Text(""), Path;
         /// zlib compression on slow links.
-        spice_zlib_glz_wan_compression: String = Text(""), Word(SPICE_COMPRESSION);
+        spice_zlib_glz_wan_compression: Option<SpiceWanCompression> = Text(""),
+            SpiceWanCompression::OPTIONAL;
         /// The guest has a TPM 2.0, which keeps its state on a disk named `tpmstate`.
         tpm: bool = Flag(false), Flag;
         /// USB devices, with commas between them.
         usb_devices: String = Text(""), Text;
         /// The pointer: `mouse` or `tablet`.
-        usb_mouse: String = Text(""), Word(&["", "mouse", "tablet"]);
+        usb_mouse: Option<UsbMouse> = Text(""), UsbMouse::OPTIONAL;
         /// QEMU in an empty directory.
         use_chroot: bool = Flag(false), Flag;
         /// A channel for the agent in the guest, on a socket.
@@ -191,7 +170,7 @@ parameter_set! {
         /// Whether a guest may be shut down from inside.
         user_shutdown: bool = Flag(false), Flag;
         /// The graphics card; empty is `std`.
-        vga: String = Text(""), Word(GRAPHICS_CARDS);
+        vga: Option<GraphicsCard> = Text(""), GraphicsCard::OPTIONAL;
         /// Virtio network cards are served by the kernel.
         vhost_net: bool = Flag(true), Flag;
         /// Queues of a virtio network card.
@@ -221,7 +200,7 @@ impl KvmParams {
     /// Whether the guest boots with UEFI, with or without secure boot.
     #[must_use]
     pub fn has_uefi(&self) -> bool {
-        self.firmware != "bios"
+        self.firmware != Firmware::Bios
     }
 
     /// Whether the machine has the part whose state is on this disk.

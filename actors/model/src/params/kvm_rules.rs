@@ -8,6 +8,7 @@ use super::hypervisor::HypervisorParams;
 use super::kvm::{KvmParams, POST_COPY};
 use super::set::ParameterSet;
 use super::value::ParamError;
+use crate::params::{BootDevice, DiskAio, DiskCache, Firmware, SecurityModel};
 
 pub(super) fn conflict(name: &'static str, value: &str, conflict: impl Into<String>) -> ParamError {
     ParamError::Conflict { name, value: value.to_owned(), conflict: conflict.into() }
@@ -70,11 +71,11 @@ impl KvmParams {
 
     fn check_boot(&self) -> Result<(), ParamError> {
         let is_q35 = self.machine_version.is_empty() || self.machine_version.contains("q35");
-        if self.firmware == "uefi-secure" && !is_q35 {
+        if self.firmware == Firmware::UefiSecure && !is_q35 {
             let why = format!("needs a q35 machine, not {}", self.machine_version);
-            return Err(conflict("firmware", &self.firmware, why));
+            return Err(conflict("firmware", self.firmware.as_str(), why));
         }
-        if self.has_uefi() && self.boot_order == "floppy" {
+        if self.has_uefi() && self.boot_order == BootDevice::Floppy {
             return Err(conflict("boot_order", "floppy", "needs firmware bios"));
         }
         if self.kernel_path.is_empty() {
@@ -82,13 +83,17 @@ impl KvmParams {
                 let why = "is only used with kernel_path, which is not set";
                 return Err(conflict("initrd_path", &self.initrd_path, why));
             }
-            let (order, needs, path) = match self.boot_order.as_str() {
-                "cdrom" => ("cdrom", "cdrom_image_path", &self.cdrom_image_path),
-                "floppy" => ("floppy", "floppy_image_path", &self.floppy_image_path),
-                _ => return Ok(()),
+            let (needs, path) = match self.boot_order {
+                BootDevice::Cdrom => ("cdrom_image_path", &self.cdrom_image_path),
+                BootDevice::Floppy => ("floppy_image_path", &self.floppy_image_path),
+                BootDevice::Disk | BootDevice::Network => return Ok(()),
             };
             if path.is_empty() {
-                return Err(conflict("boot_order", order, format!("needs {needs}")));
+                return Err(conflict(
+                    "boot_order",
+                    self.boot_order.as_str(),
+                    format!("needs {needs}"),
+                ));
             }
         } else if self.root_path.is_empty() {
             return Err(conflict("kernel_path", &self.kernel_path, "needs root_path"));
@@ -117,10 +122,10 @@ impl KvmParams {
             let set = [
                 ("spice_ip_version", self.spice_ip_version != 0),
                 ("spice_password_file", !self.spice_password_file.is_empty()),
-                ("spice_image_compression", !self.spice_image_compression.is_empty()),
-                ("spice_jpeg_wan_compression", !self.spice_jpeg_wan_compression.is_empty()),
-                ("spice_zlib_glz_wan_compression", !self.spice_zlib_glz_wan_compression.is_empty()),
-                ("spice_streaming_video", !self.spice_streaming_video.is_empty()),
+                ("spice_image_compression", self.spice_image_compression.is_some()),
+                ("spice_jpeg_wan_compression", self.spice_jpeg_wan_compression.is_some()),
+                ("spice_zlib_glz_wan_compression", self.spice_zlib_glz_wan_compression.is_some()),
+                ("spice_streaming_video", self.spice_streaming_video.is_some()),
                 ("spice_use_tls", self.spice_use_tls),
             ];
             return match set.into_iter().find(|(_, set)| *set) {
@@ -152,7 +157,7 @@ impl KvmParams {
     }
 
     fn check_disks(&self) -> Result<(), ParamError> {
-        if self.disk_aio == "native" && self.disk_cache != "none" {
+        if self.disk_aio == DiskAio::Native && self.disk_cache != DiskCache::None {
             let why = format!("needs disk_cache none, not {}", self.disk_cache);
             return Err(conflict("disk_aio", "native", why));
         }
@@ -191,17 +196,18 @@ impl KvmParams {
 
     fn check_security(&self) -> Result<(), ParamError> {
         // QEMU opens such a device only when the guest runs.
-        if self.usb_devices.contains("host:") && (self.security_model == "auto" || self.use_chroot)
+        if self.usb_devices.contains("host:")
+            && (self.security_model == SecurityModel::Auto || self.use_chroot)
         {
             let why = "is out of reach for an isolated QEMU; use security_model none or user, \
                        without use_chroot";
             return Err(conflict("usb_devices", &self.usb_devices, why));
         }
-        match (self.security_model.as_str(), self.security_domain.is_empty()) {
-            ("user", true) => {
+        match (self.security_model, self.security_domain.is_empty()) {
+            (SecurityModel::User, true) => {
                 Err(conflict("security_model", "user", "needs security_domain, the user's name"))
             }
-            ("user", false) | (_, true) => Ok(()),
+            (SecurityModel::User, false) | (_, true) => Ok(()),
             (model, false) => {
                 let why = format!("is only used with security_model user, not {model}");
                 Err(conflict("security_domain", &self.security_domain, why))
@@ -229,14 +235,16 @@ mod tests {
     #[test]
     fn what_does_not_go_together_is_named_with_what_would() {
         assert_eq!(
-            refused(|p| p.disk_aio = "native".into()),
+            refused(|p| p.disk_aio = DiskAio::Native),
             "parameter disk_aio: \"native\" needs disk_cache none, not default"
         );
         assert!(refused(|p| p.initrd_path = "/i".into()).contains("kernel_path"));
-        assert!(refused(|p| p.boot_order = "cdrom".into()).contains("needs cdrom_image_path"));
-        assert!(refused(|p| p.boot_order = "floppy".into()).contains("needs floppy_image_path"));
+        assert!(refused(|p| p.boot_order = BootDevice::Cdrom).contains("needs cdrom_image_path"));
+        assert!(refused(|p| p.boot_order = BootDevice::Floppy).contains("needs floppy_image_path"));
         assert!(refused(|p| p.vnc_x509_verify = true).contains("needs vnc_x509_path"));
-        assert!(refused(|p| p.security_model = "user".into()).contains("needs security_domain"));
+        assert!(
+            refused(|p| p.security_model = SecurityModel::User).contains("needs security_domain")
+        );
         assert!(refused(|p| p.security_domain = "nobody".into()).contains("security_model user"));
         assert!(refused(|p| p.spice_use_tls = true).contains("needs spice_bind"));
         let both = refused(|p| {
@@ -259,8 +267,10 @@ mod tests {
     // covers: H24 H64
     #[test]
     fn firmware_hotplug_and_tickets_name_what_they_need() {
-        let secure_pc =
-            refused(|p| (p.firmware, p.machine_version) = ("uefi-secure".into(), "pc".into()));
+        let secure_pc = refused(|p| {
+            p.firmware = Firmware::UefiSecure;
+            p.machine_version = "pc".into();
+        });
         assert!(secure_pc.contains("needs a q35 machine"), "{secure_pc}");
         assert!(refused(|p| (p.max_vcpus, p.acpi) = (4, false)).contains("needs acpi"));
         assert!(refused(|p| (p.max_memory, p.mem_path) = (9, "/h".into())).contains("mem_path"));
@@ -297,7 +307,6 @@ mod tests {
 
     #[test]
     fn a_value_that_was_sent_and_not_typed_is_checked_too() {
-        assert!(refused(|p| p.disk_type = "floppy".into()).starts_with("'disk_type'"));
         assert!(refused(|p| p.virtio_net_queues = 9).contains("from 1 to 8"));
     }
 }

@@ -5,6 +5,7 @@
 //! typed (commands know).
 
 mod backend;
+mod choices;
 mod container;
 mod cpu_mask;
 mod fake;
@@ -21,6 +22,12 @@ mod value;
 mod xen;
 
 pub use backend::{BackendOverrides, BackendParams};
+pub use choices::{
+    BlockdevPrefix, BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType,
+    Firmware, GraphicsCard, KvmFlag, MigrationMode, NicType, RebootBehavior, ScsiController,
+    SecurityModel, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression, TscMode,
+    UsbMouse, VifType, XenDiskType, XenGuestType, XenNicType, XenSoundCard,
+};
 pub use container::{ChrootParams, LxcParams};
 pub use cpu_mask::{CPU_MAX, CpuMask, CpuSet, NotACpuMask};
 pub use fake::FakeParams;

@@ -266,6 +266,10 @@ impl<'de, P: ParameterSet, F: FnMut(u8, ParamValue)> Visitor<'de> for Object<P, 
                 }
             };
             if let Some(value) = value {
+                // An enum cannot hold a wrong word until the other values are checked.
+                if let ParamKind::Word(_) = spec.kind {
+                    spec.check(value.as_ref()).map_err(A::Error::custom)?;
+                }
                 (self.set)(idx, value);
             }
         }

@@ -68,3 +68,15 @@ fn overrides_are_small() {
     assert!(size_of::<HvOverrides>() <= 32);
     assert!(size_of::<(u8, ParamValue)>() <= 32);
 }
+
+#[test]
+fn an_unknown_word_is_refused_when_it_is_decoded() {
+    let encoded = r#"{"disk_type":"tape"}"#;
+    let errors = [
+        serde_json::from_str::<KvmOverrides>(encoded).expect_err("unknown"),
+        serde_json::from_str::<KvmParams>(encoded).expect_err("unknown"),
+    ];
+    for error in errors {
+        assert!(error.to_string().starts_with("'disk_type' (value tape) is not one of"), "{error}");
+    }
+}

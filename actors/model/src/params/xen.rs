@@ -2,23 +2,23 @@
 
 use std::net::Ipv4Addr;
 
+use super::choices::Choice;
 use super::cpu_mask::CpuMask;
 use super::hypervisor::HypervisorParams;
 use super::kvm_rules::{check_migration_port, conflict};
 use super::set::{ParamSpec, ParameterSet, parameter_set};
-use super::value::ParamKind::{self, Flag, Number, Path, Text, Token, Word};
+use super::value::ParamKind::{self, Flag, Number, Path, Text, Token};
 use super::value::{ParamError, ParamRef, ParamType};
-
-const PREFIXES: ParamKind = Word(&["hd", "sd", "xvd"]);
-const MODES: ParamKind = Word(&["live", "non-live"]);
-const ON_REBOOT: ParamKind = Word(&["exit", "reboot"]);
-const TSC_MODES: ParamKind = Word(&["always_emulate", "default", "native"]);
+use crate::params::{
+    BlockdevPrefix, MigrationMode, RebootBehavior, TscMode, VifType, XenDiskType, XenGuestType,
+    XenNicType, XenSoundCard,
+};
 
 parameter_set! {
     /// Parameters of Xen guests without emulated hardware.
     XenPvmParams {
         /// How the names of disks begin.
-        blockdev_prefix: String = Text("sd"), PREFIXES;
+        blockdev_prefix: BlockdevPrefix = Text("sd"), BlockdevPrefix::KIND;
         /// Arguments of the boot loader.
         bootloader_args: String = Text(""), Text;
         /// A program on the node that takes the kernel from the guest's disk, such as pygrub.
@@ -34,7 +34,7 @@ parameter_set! {
         /// Changes of the processor's features, such as `host,avx=0`.
         cpuid: String = Text(""), Token;
         /// `pvh` uses the processor's virtualization and needs Linux 4.11 or later.
-        guest_type: String = Text("pv"), Word(&["pv", "pvh"]);
+        guest_type: XenGuestType = Text("pv"), XenGuestType::KIND;
         /// Initial RAM disk beside `kernel_path`.
         initrd_path: String = Text(""), Path;
         /// Command line of the kernel.
@@ -42,19 +42,19 @@ parameter_set! {
         /// Kernel on the node, or pvgrub.
         kernel_path: String = Text("/boot/vmlinuz-3-xenU"), Path;
         /// Whether a guest keeps running while it migrates.
-        migration_mode: String = Text("live"), MODES;
+        migration_mode: MigrationMode = Text("live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
         /// PCI devices of the node for the guest, separated by semicolons.
         pci_pass: String = Text(""), Token;
         /// Whether a guest that reboots starts again.
-        reboot_behavior: String = Text("reboot"), ON_REBOOT;
+        reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
         /// The kernel's `root=`.
         root_path: String = Text("/dev/xvda1"), Token;
         /// Must be empty: only xen-hvm has sound.
         soundhw: String = Text(""), Token;
         /// Whether the time stamp counter is emulated.
-        tsc_mode: String = Text("default"), TSC_MODES;
+        tsc_mode: TscMode = Text("default"), TscMode::KIND;
         /// Boots through `bootloader_path` instead of `kernel_path`.
         use_bootloader: bool = Flag(false), Flag;
         /// Xen's hotplug script for interfaces; without one Gantry connects them.
@@ -68,7 +68,7 @@ parameter_set! {
         /// The guest sees ACPI.
         acpi: bool = Flag(true), Flag;
         /// How the names of disks begin.
-        blockdev_prefix: String = Text("hd"), PREFIXES;
+        blockdev_prefix: BlockdevPrefix = Text("hd"), BlockdevPrefix::KIND;
         /// Letters for floppy (`a`), disk (`c`), CD (`d`) and network (`n`).
         boot_order: String = Text("cd"), Token;
         /// Image in the CD drive.
@@ -86,32 +86,31 @@ parameter_set! {
         /// The QEMU that emulates the devices; empty is Xen's own.
         device_model: String = Text(""), Path;
         /// `ioemu` keeps the guest from switching to Xen's drivers.
-        disk_type: String = Text("paravirtual"), Word(&["ioemu", "paravirtual"]);
+        disk_type: XenDiskType = Text("paravirtual"), XenDiskType::KIND;
         /// The firmware loader; empty is Xen's own hvmloader.
         kernel_path: String = Text(""), Path;
         /// Whether a guest keeps running while it migrates.
-        migration_mode: String = Text("non-live"), MODES;
+        migration_mode: MigrationMode = Text("non-live"), MigrationMode::KIND;
         /// Cannot be changed: a migration uses the connections between the daemons.
         migration_port: u32 = Number(8_002), Number(1, 65_534);
         /// The emulated network card; `paravirtual` is none.
-        nic_type: String = Text("rtl8139"),
-            Word(&["e1000", "ne2k_isa", "ne2k_pci", "paravirtual", "rtl8139"]);
+        nic_type: XenNicType = Text("rtl8139"), XenNicType::KIND;
         /// The guest sees the Physical Address Extension.
         pae: bool = Flag(true), Flag;
         /// PCI devices of the node for the guest, separated by semicolons.
         pci_pass: String = Text(""), Token;
         /// Whether a guest that reboots starts again.
-        reboot_behavior: String = Text("reboot"), ON_REBOOT;
+        reboot_behavior: RebootBehavior = Text("reboot"), RebootBehavior::KIND;
         /// The emulated sound card.
-        soundhw: String = Text(""), Word(&["", "ac97", "es1370", "hda", "sb16"]);
+        soundhw: Option<XenSoundCard> = Text(""), XenSoundCard::OPTIONAL;
         /// Whether the time stamp counter is emulated.
-        tsc_mode: String = Text("default"), TSC_MODES;
+        tsc_mode: TscMode = Text("default"), TscMode::KIND;
         /// The guest's clock has local time instead of UTC.
         use_localtime: bool = Flag(false), Flag;
         /// Xen's hotplug script for interfaces; without one Gantry connects them.
         vif_script: String = Text(""), Path;
         /// `vif` omits the emulated network card.
-        vif_type: String = Text("ioemu"), Word(&["ioemu", "vif"]);
+        vif_type: VifType = Text("ioemu"), VifType::KIND;
         /// The guest sees Hyper-V's interfaces, which speed up Windows.
         viridian: bool = Flag(false), Flag;
         /// IPv4 address of the display. If it is empty, only the web interface shows the display.
@@ -133,7 +132,7 @@ impl HypervisorParams for XenPvmParams {
         if !self.use_bootloader && self.kernel_path.is_empty() {
             return Err(conflict("kernel_path", "", "must be set unless use_bootloader is"));
         }
-        if self.guest_type == "pvh" && !self.pci_pass.is_empty() {
+        if self.guest_type == XenGuestType::Pvh && !self.pci_pass.is_empty() {
             return Err(conflict("pci_pass", &self.pci_pass, "needs guest_type=pv or xen-hvm"));
         }
         match self.soundhw.as_str() {
@@ -153,7 +152,7 @@ impl HypervisorParams for XenHvmParams {
         if !(1..=3).contains(&order.len()) || !order.chars().all(|it| "acdn".contains(it)) {
             return Err(conflict("boot_order", order, "must be one to three of a, c, d and n"));
         }
-        if self.disk_type == "ioemu" && !self.emulates_nics() {
+        if self.disk_type == XenDiskType::Ioemu && !self.emulates_nics() {
             let why = "hides Xen's devices, so it needs an emulated nic_type and vif_type=ioemu";
             return Err(conflict("disk_type", "ioemu", why));
         }
@@ -171,7 +170,7 @@ impl XenHvmParams {
     /// Whether each interface also appears as an emulated card.
     #[must_use]
     pub fn emulates_nics(&self) -> bool {
-        self.nic_type != "paravirtual" && self.vif_type == "ioemu"
+        self.nic_type != XenNicType::Paravirtual && self.vif_type == VifType::Ioemu
     }
 }
 

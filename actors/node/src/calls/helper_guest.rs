@@ -15,7 +15,7 @@ use gantry_model::ids::{DiskUuid, ImageUuid};
 use gantry_model::node_calls::{CallOutcome, InstanceRunHelper, InstanceRunOsScript, Recovery};
 use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::os::usable;
-use gantry_model::params::{HvParams, SecretParams};
+use gantry_model::params::{DiskType, HvParams, SecretParams};
 use gantry_model::units::MiB;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -48,7 +48,8 @@ fn package_dir(env: &NodeEnv, spec: &GuestSpec) -> PathBuf {
 
 /// As Linux names them. The first one is the helper's own.
 fn disk_paths(spec: &GuestSpec, n_disks: usize) -> Vec<PathBuf> {
-    let is_virtio = matches!(&spec.hvparams, HvParams::Kvm(it) if it.disk_type == "paravirtual");
+    let is_virtio =
+        matches!(&spec.hvparams, HvParams::Kvm(it) if it.disk_type == DiskType::Paravirtual);
     let prefix = if is_virtio { "/dev/vd" } else { "/dev/sd" };
     ('b'..='z').take(n_disks).map(|letter| format!("{prefix}{letter}").into()).collect()
 }

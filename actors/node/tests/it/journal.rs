@@ -286,7 +286,7 @@ fn a_full_disk_refuses_the_call_and_room_brings_it_back() {
     let big = |seq| {
         let mut call = start(step(1, seq), 1);
         if let NodeCall::InstanceStart(start) = &mut call.call {
-            start.spec.hvparams = FakeParams { migration_mode: "x".repeat(50_000) }.into();
+            start.spec.tags = vec!["x".repeat(50_000)];
         }
         call
     };

@@ -3,7 +3,8 @@
 use std::slice::from_ref;
 
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
+use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::params::MigrationMode;
 
 use super::failover::one_of_both;
 use crate::confirm::ask;

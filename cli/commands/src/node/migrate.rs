@@ -1,7 +1,8 @@
 //! `gantry node migrate` (C109)
 
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::{MigrationMode, NodeMigrate};
+use gantry_model::opcodes::NodeMigrate;
+use gantry_model::params::MigrationMode;
 
 use super::evacuate::primary_instances;
 use crate::confirm::ask;

@@ -27,7 +27,7 @@ use super::{guest, wrong_input};
 
 /// SCSI commands that QEMU passes on write past its bitmaps and filters.
 pub(super) fn passes_scsi(kvm: &gantry_model::params::KvmParams) -> bool {
-    matches!(&*kvm.disk_type, "scsi-block" | "scsi-generic")
+    kvm.disk_type.is_passthrough()
 }
 
 /// The level of deflate that Ganeti's tool of this name uses.

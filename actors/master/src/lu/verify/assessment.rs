@@ -4,7 +4,7 @@
 //! can migrate.
 
 use gantry_model::objects::Cluster;
-use gantry_model::params::HypervisorKind;
+use gantry_model::params::{DiskType, HypervisorKind, NicType, SecurityModel};
 
 /// Ganeti's default in MiB/s, a quarter of a gigabit link.
 const GANETI_BANDWIDTH: u32 = 32;
@@ -26,15 +26,23 @@ pub(super) fn of(cluster: &Cluster) -> Vec<String> {
             "migrations use only 32 MiB/s, so those of busy guests may not finish",
             "migration_bandwidth=0",
         ),
-        (kvm.disk_type != "paravirtual", "emulated disks are slow", "disk_type=paravirtual"),
-        (kvm.nic_type != "paravirtual", "emulated interfaces are slow", "nic_type=paravirtual"),
+        (
+            kvm.disk_type != DiskType::Paravirtual,
+            "emulated disks are slow",
+            "disk_type=paravirtual",
+        ),
+        (
+            kvm.nic_type != NicType::Paravirtual,
+            "emulated interfaces are slow",
+            "nic_type=paravirtual",
+        ),
         (is_public(&kvm.vnc_bind_address) && !kvm.vnc_tls, "VNC is not encrypted", "vnc_tls=true"),
         (
             is_public(&kvm.spice_bind) && !kvm.spice_use_tls,
             "SPICE is not encrypted",
             "spice_use_tls=true",
         ),
-        (kvm.security_model == "none", "QEMU runs as root", "security_model=auto"),
+        (kvm.security_model == SecurityModel::None, "QEMU runs as root", "security_model=auto"),
     ];
     let advice =
         |(_, why, value)| format!("kvm: {why}; consider `gnt-cluster modify -H kvm:{value}`");

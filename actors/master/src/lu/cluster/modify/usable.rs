@@ -8,7 +8,7 @@ use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
 use gantry_model::opcodes::ClusterSetParams;
-use gantry_model::params::{HvParams, HypervisorKind, HypervisorParams, KvmParams};
+use gantry_model::params::{BootDevice, HvParams, HypervisorKind, HypervisorParams, KvmParams};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 
@@ -102,8 +102,8 @@ fn guest_with(op: &ClusterSetParams, cluster: &Cluster) -> Option<GuestSpec> {
     let mut kvm =
         change.map_or_else(|| cluster.hvparams.clone(), |it| it.over(&cluster.hvparams)).kvm;
     // Interfaces belong to instances, so a default cannot be blamed for their absence.
-    if nic.is_none() && kvm.boot_order == "network" {
-        kvm.boot_order = "disk".to_owned();
+    if nic.is_none() && kvm.boot_order == BootDevice::Network {
+        kvm.boot_order = BootDevice::Disk;
     }
     let vcpus = fitting_vcpus(&kvm);
     Some(GuestSpec {

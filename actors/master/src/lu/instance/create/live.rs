@@ -9,7 +9,7 @@ use gantry_model::errors::Fault;
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{BackupAction, LiveRestore, LiveStage};
 use gantry_model::objects::{Disk, DiskLocation};
-use gantry_model::params::HvParams;
+use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
 
@@ -32,7 +32,7 @@ pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     let problem = match &plan.spec.hvparams {
         _ if !plan.instance.disks.iter().any(is_lent) => "no disks",
         HvParams::Kvm(kvm) if passes_scsi(kvm) => "SCSI passthrough",
-        HvParams::Kvm(kvm) if kvm.security_model == "user" && !kvm.use_chroot => {
+        HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::User && !kvm.use_chroot => {
             "security_model=user without use_chroot"
         }
         HvParams::Kvm(_) if plan.instance.disks.iter().any(is_in_userspace) => "access=userspace",

@@ -14,8 +14,8 @@ use gantry_model::node_calls::{
     ReplicaChange,
 };
 use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
-use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
-use gantry_model::params::HvParams;
+use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::params::{HvParams, MigrationMode};
 use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
@@ -103,7 +103,7 @@ pub(super) fn check(
     let balloon = Some(shrinks_to.unwrap_or(used)).filter(|memory| *memory < spec.memory);
     let (places, dimms) = (movable.places.clone(), movable.dimms.clone());
     notes.extend(check_versions(op, facts, movable, source, target)?);
-    let mode = op.wanted_mode().unwrap_or_else(|| MigrationMode::of(&spec.hvparams));
+    let mode = op.wanted_mode().unwrap_or_else(|| spec.hvparams.migration_mode());
     if let Some(why) = movable.not_live.as_ref().filter(|_| mode == MigrationMode::Live) {
         let name = &instance.name;
         let text = format!("Instance {name} cannot migrate live: {why}; use --non-live");

@@ -11,7 +11,8 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{CopyStage, Receiver};
 use gantry_model::objects::{GuestSpec, Instance, Node};
-use gantry_model::opcodes::{InstanceMigrate, MigrationMode};
+use gantry_model::opcodes::InstanceMigrate;
+use gantry_model::params::MigrationMode;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use super::super::{cannot_move, movable};
