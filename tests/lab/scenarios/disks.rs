@@ -93,3 +93,23 @@ fn a_volume_group_on_a_guests_disk_is_not_the_nodes() {
     lab1.run("gantry node list-storage -t lvm-pv").assert_lacks("drbd");
     lab1.try_run("gantry cluster verify --live").assert_matches("LVM scans the disks of guests");
 }
+
+#[test]
+#[ignore = "needs the lab"]
+fn space_is_wiped_although_lvm_has_failed_after_adding_it() {
+    let [lab] = cluster("/dev/vdb");
+    lab.run(&format!("{ADD} -t plain -s 16M web1"));
+    lab.run(
+        r#"mv /sbin/lvm /srv/lvm
+           printf '#!/bin/sh\n/srv/lvm "$@" && [ "$1" != lvextend ]\n' >/sbin/lvm
+           chmod +x /sbin/lvm"#,
+    );
+
+    lab.refuses("gantry instance grow-disk web1 0 16M", "lvextend");
+    lab.run("gantry instance grow-disk --absolute web1 0 32M; gantry instance activate-disks web1");
+    assert_zeros(&lab, DISK, 32);
+
+    lab.refuses("gantry instance grow-disk web1 0 16M", "lvextend");
+    lab.run("gantry instance startup web1");
+    assert_zeros(&lab, DISK, 48);
+}

@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::HvError;
-use gantry_model::errors::Fault;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{DiskRoom, Fact};
 use gantry_model::node_calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
 use gantry_model::objects::Volume;
@@ -50,9 +50,20 @@ impl CallHandler for DiskGrow {
             let Some(grow) = storage.capabilities().grow else {
                 return Err(fault(&StorageError::CannotGrow(self.disk.template()), &attempted));
             };
+            let size = async || storage.find(&self.disk).await.map(|found| Some(found?.size_bytes));
+            let old_size = size().await.map_err(|error| fault(&error, &attempted))?;
             let grown = grow.grow(&self.disk).await;
             env.resources_changed.notify_one();
-            Ok(grown.map_err(|error| fault(&error, &attempted))?.outcome())
+            let failure = match grown {
+                Ok(allocated) => return Ok(allocated.outcome()),
+                Err(error) => fault(&error, &attempted),
+            };
+            if size().await.is_ok_and(|size| size == old_size) {
+                return Err(failure);
+            }
+            // A tool can fail after it has added space. The job must not roll back then, because
+            // nothing would remember that this space is not wiped.
+            Err(Fault { code: FaultCode::OutcomeUnknown, ..failure })
         }
         .boxed()
     }

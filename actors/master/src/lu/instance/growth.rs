@@ -6,11 +6,11 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::errors::Fault;
+use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskGrow;
 use gantry_model::objects::{Disk, Instance, Volume};
-use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,8 @@ impl Unfinished {
         let mut steps = Vec::new();
         for Open { disk, node, volume, wipe_from } in &self.0 {
             let grow = Act::call(*node, DiskGrow { disk: volume.clone() });
-            let has_failed = done.iter().any(|it| it.step.act == grow && it.has_failed());
+            let has_failed =
+                done.iter().any(|record| record.step.act == grow && had_no_effect(record));
             let says = format!(" - INFO: Finishing the interrupted growth of disk {}", disk.index);
             steps.push(Step::new(format!("grow disk {}", disk.index), grow).may_fail().says(says));
             if has_failed {
@@ -65,6 +66,11 @@ impl Unfinished {
         }
         steps
     }
+}
+
+fn had_no_effect(record: &StepRecord) -> bool {
+    let Some(StepResult::Failed(fault)) = &record.result else { return false };
+    fault.code != FaultCode::OutcomeUnknown
 }
 
 /// The volume of a disk with the size that it is to have.
