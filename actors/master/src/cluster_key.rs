@@ -3,11 +3,12 @@
 //! Called at the beginning of a reign, and by whoever demotes a candidate. Deliberately absent: how
 //! secrets are sealed, which the daemon's [`CertificateSigner`](crate::CertificateSigner) knows.
 
+use gantry_link::identity::CLUSTER_KEY_BYTES;
 use gantry_model::errors::Fault;
 use gantry_model::ids::KeyGeneration;
 
 use crate::context::MasterContext;
-use crate::data_key::DataKey;
+use crate::data_key::DataKeys;
 
 /// Brings into the log what is only in files of this node, then removes the files. A reign goes on
 /// without: it can do all but certify and use secrets.
@@ -26,15 +27,20 @@ async fn try_found(context: &MasterContext) -> Result<(), Fault> {
         context.change_trust(changes).await?;
         tracing::info!("the authority's key was sealed into the log");
     }
-    DataKey::create_if_missing(context).await?;
+    DataKeys::create_if_missing(context).await?;
     context.keys("remove keys that are in the log", |keys, state| keys.settled(state)).await
 }
 
 /// Another cluster key: every secret is sealed anew, and who has only the old key can open none.
 /// To be called when a full candidate is demoted, after it has left the group.
 pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fault> {
-    let change =
-        context.keys("re-encrypt the secrets", |keys, state| keys.next_cluster_key(state)).await?;
+    let mut data_key = [0; CLUSTER_KEY_BYTES];
+    context.system.platform().fill_random(&mut data_key);
+    let change = context
+        .keys("re-encrypt the secrets", move |keys, state| {
+            keys.next_cluster_key(&DataKeys::added_to(state, keys, data_key)?)
+        })
+        .await?;
     context.change_trust(vec![change]).await?;
     context.keys("forget the old cluster key", |keys, state| keys.settled(state)).await?;
     Ok(context.state().trust.key_generation)

@@ -14,11 +14,10 @@ use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, System};
 use gantry_store::{ProposeError, Snapshot, Store};
 use gantry_wire::Role;
-use tokio::sync::OnceCell;
 use uuid::Uuid;
 
 use crate::absences::Absences;
-use crate::data_key::DataKey;
+use crate::data_key::DataKeys;
 use crate::duties::master_ip::Address;
 use crate::lock_waits::LockWaits;
 use crate::requests::Requests;
@@ -134,8 +133,8 @@ pub(crate) struct MasterContext {
     pub(crate) requests: Requests,
     /// Master candidates without the present cluster key.
     pub(crate) keyless: Arc<Mutex<BTreeSet<NodeUuid>>>,
-    /// Decrypted at its first use.
-    pub(crate) data_key: Arc<OnceCell<DataKey>>,
+    /// Decrypted at their first use, and again after a rotation.
+    pub(crate) data_keys: Arc<Mutex<Option<Arc<DataKeys>>>>,
     /// The address of the master.
     pub(crate) address: Address,
     /// Nodes that nobody waits for.

@@ -1,23 +1,34 @@
 //! Envelope encryption of the secrets that are part of an instance or an opcode.
 //!
-//! There can be thousands of them, so they are sealed where they stand, with one data key. Only
-//! that key is sealed with the cluster key, and has to be encrypted again when that one changes.
+//! There can be thousands of them, so they are sealed where they stand, with a data key. Only
+//! the data keys are sealed with the cluster key, and have to be encrypted again when that changes.
+//! Each change also adds a data key, so that the old cluster key opens no value that is set later.
+
+use std::sync::{Arc, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use gantry_engine::state::ClusterState;
 use gantry_link::identity::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES};
 use gantry_model::disks::SharedSecret;
 use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::KeyGeneration;
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, PrivateValue};
 use gantry_model::trust::{SecretName, TrustChange};
 
 use crate::context::MasterContext;
+use crate::{CertificateSigner, SignError};
 
-/// The key, decrypted. A cluster keeps it for life.
-pub(crate) struct DataKey(Vec<u8>);
+/// All data keys that the cluster has had, decrypted.
+pub(crate) struct DataKeys {
+    /// The cluster key that they were sealed with.
+    generation: KeyGeneration,
+    /// The oldest comes first. Never empty.
+    keys: Vec<[u8; CLUSTER_KEY_BYTES]>,
+}
 
-impl DataKey {
+impl DataKeys {
     /// Gives a new cluster its key.
     pub(crate) async fn create_if_missing(context: &MasterContext) -> Result<(), Fault> {
         let name = SecretName::data_key();
@@ -33,28 +44,66 @@ impl DataKey {
         context.change_trust(vec![change.await?]).await
     }
 
+    /// A copy of the state with one more data key, from which to compute a rotation. The key then
+    /// enters the log together with the new cluster key, and never under the old one.
+    pub(crate) fn added_to(
+        state: &ClusterState,
+        signer: &dyn CertificateSigner,
+        key: [u8; CLUSTER_KEY_BYTES],
+    ) -> Result<ClusterState, SignError> {
+        let name = SecretName::data_key();
+        let mut extended = state.clone();
+        if state.secrets.contains_key(&name) {
+            let mut bytes = signer.unseal(state, &name)?;
+            bytes.extend(key);
+            let secret = signer.seal(state, &name, &bytes)?;
+            extended.secrets.insert(name, Arc::new(secret));
+        }
+        Ok(extended)
+    }
+
     /// Fails on a node that lacks the cluster key.
-    pub(crate) async fn of(context: &MasterContext) -> Result<&Self, Fault> {
-        let open = || {
-            context.keys("open the data key", |keys, state| {
-                keys.unseal(state, &SecretName::data_key()).map(Self)
+    pub(crate) async fn of(context: &MasterContext) -> Result<Arc<Self>, Fault> {
+        let generation = context.state().trust.key_generation;
+        if let Some(cached) = Self::cached(context).filter(|keys| keys.generation == generation) {
+            return Ok(cached);
+        }
+        let opened = context
+            .keys("open the data keys", |signer, state| {
+                let keys = signer.unseal(state, &SecretName::data_key())?.as_chunks().0.to_vec();
+                if keys.is_empty() {
+                    return Err(SignError { reason: "the log has no data key".to_owned() });
+                }
+                Ok(Arc::new(Self { generation: state.trust.key_generation, keys }))
             })
-        };
-        context.data_key.get_or_try_init(open).await
+            .await?;
+        *context.data_keys.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Arc::clone(&opened));
+        Ok(opened)
+    }
+
+    fn cached(context: &MasterContext) -> Option<Arc<Self>> {
+        context.data_keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The secret of a DRBD link: 128 bits in hexadecimal. DRBD takes 63 characters at most.
-    pub(crate) fn link_secret(&self, salt: &SharedSecret) -> SharedSecret {
-        let key = blake3::derive_key("gantry drbd link", &self.0);
-        SharedSecret(blake3::keyed_hash(&key, salt.0.as_bytes()).to_hex()[..32].to_owned())
-    }
-
-    fn cipher(&self) -> ClusterKey {
-        ClusterKey::new(blake3::derive_key("gantry private parameters", &self.0))
+    ///
+    /// It always comes from the oldest key, because both ends must agree whenever each was set up.
+    pub(crate) async fn link_secret(
+        context: &MasterContext,
+        salt: &SharedSecret,
+    ) -> Result<SharedSecret, Fault> {
+        let all = match Self::cached(context) {
+            Some(cached) => cached,
+            None => Self::of(context).await?,
+        };
+        let key = blake3::derive_key("gantry drbd link", &all.keys[0]);
+        Ok(SharedSecret(blake3::keyed_hash(&key, salt.0.as_bytes()).to_hex()[..32].to_owned()))
     }
 
     fn encrypt(&self, nonce: [u8; NONCE_BYTES], text: &str) -> Result<String, Fault> {
-        let ciphertext = self.cipher().seal(nonce, &[], text.as_bytes()).map_err(|error| {
+        let newest = self.keys.last().expect("there is a data key");
+        let ciphertext = cipher(newest).seal(nonce, &[], text.as_bytes()).map_err(|error| {
             Fault::from_error(FaultCode::InternalError, "seal a private parameter", &error)
         })?;
         Ok(STANDARD.encode([&nonce[..], &ciphertext].concat()))
@@ -63,7 +112,8 @@ impl DataKey {
     fn decrypt(&self, sealed: &str) -> Option<String> {
         let bytes = STANDARD.decode(sealed).ok()?;
         let (nonce, ciphertext) = bytes.split_at_checked(NONCE_BYTES)?;
-        String::from_utf8(self.cipher().open(nonce, &[], ciphertext).ok()?).ok()
+        let open = |key| cipher(key).open(nonce, &[], ciphertext).ok();
+        String::from_utf8(self.keys.iter().rev().find_map(open)?).ok()
     }
 
     /// Decrypts the values that are sealed.
@@ -81,6 +131,10 @@ impl DataKey {
     }
 }
 
+fn cipher(key: &[u8; CLUSTER_KEY_BYTES]) -> ClusterKey {
+    ClusterKey::new(blake3::derive_key("gantry private parameters", key))
+}
+
 /// Encrypts the plain values, except for the word that removes a parameter.
 pub(crate) async fn seal_private(
     context: &MasterContext,
@@ -92,7 +146,7 @@ pub(crate) async fn seal_private(
         {
             let mut nonce = [0; NONCE_BYTES];
             context.system.platform().fill_random(&mut nonce);
-            let sealed = DataKey::of(context).await?.encrypt(nonce, text)?;
+            let sealed = DataKeys::of(context).await?.encrypt(nonce, text)?;
             *value = PrivateValue::Sealed { sealed };
         }
     }
@@ -104,5 +158,27 @@ pub(crate) async fn open_private(
     context: &MasterContext,
     params: &mut PrivateParams,
 ) -> Result<(), Fault> {
-    if params.is_sealed() { DataKey::of(context).await?.open(params) } else { Ok(()) }
+    if params.is_sealed() { DataKeys::of(context).await?.open(params) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(count: u8) -> DataKeys {
+        let keys = (0..count).map(|byte| [byte; CLUSTER_KEY_BYTES]).collect();
+        DataKeys { generation: KeyGeneration(count.into()), keys }
+    }
+
+    #[test]
+    fn a_value_outlives_a_rotation() {
+        let sealed = keys(1).encrypt([0; NONCE_BYTES], "old").expect("sealed");
+        assert_eq!(keys(3).decrypt(&sealed).as_deref(), Some("old"));
+    }
+
+    #[test]
+    fn the_keys_before_a_rotation_open_no_later_value() {
+        let sealed = keys(3).encrypt([0; NONCE_BYTES], "new").expect("sealed");
+        assert_eq!(keys(2).decrypt(&sealed), None);
+    }
 }

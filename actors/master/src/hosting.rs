@@ -225,7 +225,7 @@ impl Handler<HostJob> for JobHost {
             store: self.store.clone(),
             reign,
             config: self.config.clone(),
-            data_key: Arc::default(),
+            data_keys: Arc::default(),
             // Of no use here: what needs them stays on the master.
             requests: Requests::default(),
             keyless: Arc::default(),

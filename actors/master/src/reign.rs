@@ -67,7 +67,7 @@ impl Master {
             config,
             requests: Requests::default(),
             keyless: Arc::default(),
-            data_key: Arc::default(),
+            data_keys: Arc::default(),
             address: Address::default(),
             absences: Absences::begin(),
         };

@@ -10,7 +10,7 @@ use gantry_model::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::trust::{SecretName, TrustChange};
 
 use crate::context::{MasterContext, SignError};
-use crate::data_key::{DataKey, open_private, seal_private};
+use crate::data_key::{DataKeys, open_private, seal_private};
 use crate::lu;
 
 async fn open(context: &MasterContext, params: &SecretParams) -> Result<PrivateParams, Fault> {
@@ -111,7 +111,7 @@ async fn open_private_of_call(context: &MasterContext, call: &mut NodeCall) -> R
     if !needs_key {
         return Ok(());
     }
-    let key = DataKey::of(context).await?;
+    let key = DataKeys::of(context).await?;
     let mut outcomes = Vec::new();
     call.visit_private(|private| outcomes.push(key.open(private)));
     outcomes.into_iter().collect()
@@ -121,8 +121,8 @@ async fn open_private_of_call(context: &MasterContext, call: &mut NodeCall) -> R
 async fn add_link_secrets(context: &MasterContext, call: &mut NodeCall) {
     for location in call.locations() {
         let Some(link) = location.link_mut() else { continue };
-        match DataKey::of(context).await {
-            Ok(key) => link.secret = Some(key.link_secret(&link.salt)),
+        match DataKeys::link_secret(context, &link.salt).await {
+            Ok(secret) => link.secret = Some(secret),
             Err(fault) => tracing::warn!(
                 fault = fault.one_line(),
                 "a DRBD link gets a secret that can be read from the log"
