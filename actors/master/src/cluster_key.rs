@@ -32,7 +32,7 @@ async fn try_found(context: &MasterContext) -> Result<(), Fault> {
 }
 
 /// Another cluster key: every secret is sealed anew, and who has only the old key can open none.
-/// To be called when a full candidate is demoted, after it has left the group.
+/// Called after a master candidate has left the Raft group, and before a new authority is sealed.
 pub(crate) async fn rotate(context: &MasterContext) -> Result<KeyGeneration, Fault> {
     let mut data_key = [0; CLUSTER_KEY_BYTES];
     context.system.platform().fill_random(&mut data_key);

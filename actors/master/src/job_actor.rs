@@ -422,9 +422,15 @@ impl JobActor {
     fn gather(&mut self, queries: Vec<(NodeUuid, FactQuery)>, ctx: &mut Context<Self>) {
         let Some(request) = self.machine.as_ref().and_then(JobMachine::op) else { return };
         let (context, op) = (self.context.clone(), request.op.clone());
+        let is_dry_run = request.common.dry_run;
         let notice = self.name_silent_nodes_later(&queries, ctx);
         let gather = async move {
             let _until_answered = notice;
+            if !is_dry_run
+                && let Err(facts) = nodes::rotate_key_for_authority(&context, &queries).await
+            {
+                return facts;
+            }
             let asked_in = context.state();
             let mut facts = gather_facts(context.clone(), queries).await;
             let state = context.state();

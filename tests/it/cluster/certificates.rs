@@ -104,3 +104,29 @@ fn the_cluster_key_is_for_full_candidates_that_ask_the_leader_themselves() {
         assert_eq!(refused.code, FaultCode::Forbidden);
     });
 }
+
+#[test]
+fn a_new_authority_is_never_sealed_with_the_old_cluster_key() {
+    simulate(async {
+        let cluster = SimCluster::new(14, 2).await;
+        let old = cluster.state().trust.key_generation;
+        let job = cluster.client().submit_one(rotate()).await;
+        cluster
+            .wait_for_state("there is a new authority", |state| state.trust.other.is_some())
+            .await;
+        assert!(cluster.state().secrets.values().all(|secret| secret.generation > old));
+        cluster.client().wait(job).await.expect_success();
+    });
+}
+
+#[test]
+fn a_dry_run_keeps_the_cluster_key() {
+    simulate(async {
+        let cluster = SimCluster::new(15, 2).await;
+        let old = cluster.state().trust.key_generation;
+        let mut request = gantry_model::opcodes::OpRequest::from(rotate());
+        request.common.dry_run = true;
+        cluster.client().done(request).await;
+        assert_eq!(cluster.state().trust.key_generation, old);
+    });
+}

@@ -207,6 +207,27 @@ fn work(queries: &[FactQuery]) -> Duration {
     queries.iter().map(work).max().unwrap_or_default()
 }
 
+/// Replaces the cluster key if the queries ask for a new authority. Anyone who stole the old
+/// authority has that key, and could otherwise read the new one from a later copy of the log.
+///
+/// The error is the answer to the query.
+pub(super) async fn rotate_key_for_authority(
+    context: &MasterContext,
+    queries: &[(NodeUuid, FactQuery)],
+) -> Result<(), Facts> {
+    let Some((node, query)) = queries.iter().find(|(_, query)| *query == FactQuery::NewAuthority)
+    else {
+        return Ok(());
+    };
+    let rotate = async {
+        lu::may_replace_authority(&context.state())?;
+        crate::cluster_key::rotate(context).await
+    };
+    let Err(fault) = rotate.await else { return Ok(()) };
+    let answers = vec![(*node, query.clone(), Fact::No { reason: fault.one_line() })];
+    Err(Facts { answers, ..gather_facts(context.clone(), Vec::new()).await })
+}
+
 /// Makes an authority; until a step stores it, nothing has happened.
 async fn new_authority(context: &MasterContext) -> Fact {
     match context.keys("create a new authority", |keys, state| keys.new_authority(state)).await {

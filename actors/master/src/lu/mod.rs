@@ -65,6 +65,7 @@ use serde_json::Value;
 pub(crate) use self::backup::untrusted::harmless_private;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::{check_addresses, check_readd, check_terms};
+pub(crate) use cluster::renew_crypto::may_replace_authority;
 
 /// What an opcode means.
 pub trait LogicalUnit {

@@ -9,7 +9,7 @@ mod modify;
 mod query;
 mod redist_conf;
 mod rename;
-mod renew_crypto;
+pub(super) mod renew_crypto;
 mod repair_disk_sizes;
 mod search_tags;
 mod verify;

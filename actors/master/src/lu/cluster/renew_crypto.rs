@@ -27,6 +27,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::lu::{LogicalUnit, need, one_stage};
 
+const NEW_KEY: &str =
+    "* cluster.key was replaced; save the new one with `gantry state export --cluster-key`";
+
 /// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -87,7 +90,7 @@ impl LogicalUnit for ClusterRenewCrypto {
         };
         let mut successor = None;
         if self.cluster_certificate {
-            may_rotate(state)?;
+            may_replace_authority(state)?;
             successor = Some(need(facts, master, &Question::new_authority())?.clone());
         }
         let others = state.nodes.values().filter(|node| node.uuid != master.uuid);
@@ -144,7 +147,7 @@ fn member(node: &Arc<Node>) -> Member {
 }
 
 /// One rotation at a time: a third authority would leave the first one's nodes with nobody.
-fn may_rotate(state: &ClusterState) -> Result<(), Fault> {
+pub(crate) fn may_replace_authority(state: &ClusterState) -> Result<(), Fault> {
     if state.trust.other.is_some() {
         let text = "the authority is already being replaced";
         return Err(Fault::new(FaultCode::WrongState, text).retry_later());
@@ -173,7 +176,7 @@ fn add_authority(plan: &Plan, successor: &AuthorityRecord, secret: &SealedSecret
     };
     Step::new("add the new authority", trust(TrustChange::AuthorityAdd { authority, secret }))
         .undone_by(trust(TrustChange::AuthorityDrop { fingerprint }))
-        .says(format!("* replacing the cluster's authority{left_out}"))
+        .says(format!("* replacing the cluster's authority{left_out}\n{NEW_KEY}"))
 }
 
 fn switch(plan: &Plan, successor: &AuthorityRecord) -> Step {
