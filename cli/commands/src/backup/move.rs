@@ -24,7 +24,7 @@ use crate::confirm::ask;
 use crate::context::{Context, Destination};
 use crate::error::CommandError;
 use crate::full_names;
-use crate::instance::{default_template, os_parameters};
+use crate::instance::{default_template, os_parameters, private_changes};
 use crate::jobs::run_job;
 use crate::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
 use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
@@ -85,6 +85,9 @@ pub(crate) struct Args {
     /// OS parameters that change
     #[arg(short = 'O', long, value_name = "KEY=VALUE,...", value_parser = key_values_argument)]
     os_parameters: Option<KeyValuesArgument>,
+    /// Private OS parameters that change, or that the other cluster asks you to repeat
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    os_parameters_private: Option<String>,
     /// Move it even if it violates the other cluster's instance policy
     #[arg(long)]
     ignore_ipolicy: bool,
@@ -160,6 +163,7 @@ fn creation(
         hvparams: hvparams.as_ref().map(GivenParams::from).unwrap_or_default(),
         beparams: beparams.transpose()?.unwrap_or_default(),
         osparams: os_parameters(args.os_parameters.as_ref())?,
+        osparams_private: private_changes(args.os_parameters_private.as_deref())?,
         ignore_ipolicy: args.ignore_ipolicy,
         compress: args.compress.clone(),
         ..InstanceCreate::new(args.dest_instance_name.as_ref().unwrap_or(name).clone(), template)
