@@ -72,11 +72,15 @@ fn write(ctx: &Context<'_>, level: &str, text: &str) -> bool {
 fn shown(args: &[OsString]) -> String {
     let mut shown = String::new();
     let mut is_secret = false;
+    let mut follows_secret = false;
     for (place, arg) in args.iter().enumerate() {
         let arg = arg.to_string_lossy();
         // The program by its name: people do not type the path.
         let arg = if place == 0 { arg.rsplit('/').next().unwrap_or(&arg) } else { &arg };
         let option = arg.split_once('=').map_or(arg, |(option, _)| option);
+        // A space instead of a comma makes the rest of a list an argument of its own.
+        is_secret |= follows_secret && arg.contains('=') && !arg.starts_with('-');
+        follows_secret = is_secret || takes_secret(option);
         let arg = match takes_secret(option) {
             true if arg.contains('=') => format!("{option}={REDACTED}"),
             _ if is_secret || arg.starts_with(TOKEN_PREFIX) => REDACTED.to_owned(),
@@ -144,6 +148,13 @@ mod tests {
         assert_eq!(line(&["query-config", "--hmac", "key"]), "query-config --hmac <redacted>");
         assert_eq!(line(&["gantry", "join", "gantry-join-1.00ff"]), "gantry join <redacted>");
         assert_eq!(line(&["hbal", "-m", "https://ann:secret@c"]), "hbal -m 'https://***@c'");
+    }
+
+    #[test]
+    fn secrets_that_a_space_separates_are_hidden_too() {
+        let words = ["g", "--os-parameters-private", "a=1", "b=2", "c=3", "-O", "d=4", "web1"];
+        let hidden = "g --os-parameters-private <redacted> <redacted> <redacted> -O d=4 web1";
+        assert_eq!(line(&words), hidden);
     }
 
     #[test]
