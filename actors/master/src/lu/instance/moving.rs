@@ -259,17 +259,13 @@ pub(super) fn check(
         None => here.indexes(),
         // The other replica will never catch up with storage that has failed.
         Some(_) if forced => here.failed(facts).indexes(),
-        Some(asleep) => {
-            let lost = asleep.clone().failed(facts).indexes();
-            let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
-            heirs.check_can_succeed(facts, instance)?;
-            lost
-        }
+        Some(asleep) => lost_while_inactive(facts, instance, asleep, target)?,
     };
     for disk in instance.disks.iter().filter(|disk| lost.contains(&disk.index)) {
         let warning = check_usable_alone(state, facts, instance, disk, target, consent)?;
         notes.extend(warning);
     }
+    notes.extend(force_warning(facts, instance, target).filter(|_| forced));
     let left = left_over(facts, instance, target)?;
     let inactive = Replicas::of(instance, target.uuid).inactive(facts);
     let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
@@ -306,6 +302,30 @@ pub(super) fn check(
 /// In Ganeti's words, with the prefix that its lines of this kind have.
 const NO_MEMORY: &str = " - INFO: Not checking memory on the secondary node as instance will not \
                          be started";
+
+/// The disks whose inactive primary replica has lost its storage, if the target can replace them.
+fn lost_while_inactive(
+    facts: &Facts,
+    instance: &Instance,
+    inactive: &Replicas,
+    target: &Node,
+) -> Result<Vec<u32>, Fault> {
+    let lost = inactive.clone().failed(facts).indexes();
+    let [heirs, _] = Replicas::of(instance, target.uuid).split(&lost);
+    heirs.check_can_succeed(facts, instance)?;
+    Ok(lost)
+}
+
+/// Explains why a forced failover waits, if the primary node is writing alone.
+fn force_warning(facts: &Facts, instance: &Instance, target: &Node) -> Option<String> {
+    let primary = Replicas::of(instance, instance.primary);
+    let behind = Replicas::of(instance, target.uuid).left_behind(&primary, facts);
+    let index = behind.iter().next()?.index;
+    Some(format!(
+        " - WARNING: The primary node answers and has the current data of disk {index}, so \
+         --ignore-consistency does not apply; waiting for the replicas to connect"
+    ))
+}
 
 /// Whether the old node can stop the guest. Its silence proves nothing: the guest may run on. Only
 /// of a node that is marked offline somebody has said that it does not.
@@ -417,6 +437,8 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
         let unchecked = if *source_answers { &heirs } else { &plan.inactive };
         script.add_all(unchecked.change(&ReplicaChange::Verify));
     }
+    // The primary node notices a failed link first, and then the guest should keep running.
+    script.add_all(here.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
     script.say("* shutting down instance on source node");
     if !source_answers {
         script.say(format!(

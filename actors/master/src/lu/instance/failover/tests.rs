@@ -209,3 +209,12 @@ fn a_replica_that_was_not_running_does_not_silently_replace_a_lost_one() {
     let fault = failover().check(&rig.state, &facts).err().expect("refused");
     assert!(fault.message.contains("may have missed writes"), "{}", fault.message);
 }
+
+#[test]
+fn the_primary_node_confirms_its_link_before_and_after_the_guest_stops() {
+    let names = with_mirrored().step_names(failover());
+    let mut verbs: Vec<_> = names.iter().filter_map(|name| name.split(' ').next()).collect();
+    verbs.retain(|verb| ["confirm", "stop"].contains(verb));
+    verbs.dedup();
+    assert_eq!(verbs, ["confirm", "stop", "confirm"]);
+}
