@@ -20,6 +20,9 @@ use crate::lu::mirror::Replicas;
 use crate::lu::replica_checks::{self, Consent};
 use crate::lu::{LogicalUnit, guest, wrong_state};
 
+const NOT_CONNECTED: &str = " - WARNING: The replicas are not connected. They try to connect now; \
+                             `activate-disks --wait-for-sync` shows whether they can";
+
 /// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -95,6 +98,9 @@ impl LogicalUnit for InstanceActivateDisks {
         // First of all: if the primary node dies now, a failover must know what it would lose.
         let marks = plan.behind.iter().flat_map(|behind| behind.change(&ReplicaChange::Outdate));
         let mut steps: Vec<Step> = marks.map(Step::may_fail).collect();
+        if let Some(first) = steps.first_mut().filter(|_| !self.wait_for_sync) {
+            first.says = Some(NOT_CONNECTED.to_owned());
+        }
         steps.extend(Replicas::of(instance, instance.primary).change(&ReplicaChange::Connect));
         let connects = other.iter().flat_map(|other| other.change(&ReplicaChange::Connect));
         steps.extend(connects.map(|step| step.may_fail_if(!self.wait_for_sync)));
