@@ -12,8 +12,8 @@ use crate::options::JobArgs;
 /// Keep one of two replicas that were written independently
 ///
 /// Everything that was written on the other node since they lost each other is discarded. To keep
-/// the data of the secondary node, shut the instance down first. docs/drbd.md says how to look at
-/// both sides.
+/// the data of the secondary node, shut the instance down first. docs/drbd.md says how to save
+/// the other copy.
 ///
 /// Example: gantry instance resolve-split-brain --keep node2 web1
 #[derive(Clone, Debug, clap::Args)]
