@@ -153,7 +153,7 @@ impl SimClient {
             let change = watch.next(WAIT_MAX).await.expect("the job can be followed");
             let change = change.expect("a job that goes on has a next change");
             log.extend(change.log);
-            waited_for.extend(change.waits_for);
+            waited_for.extend(change.waits_for.map(|reason| reason.to_string()));
             if change.status.is_final() {
                 let (status, fault, results) = (change.status, change.fault, change.results);
                 return JobEnd { job, status, fault, results, log, waited_for };

@@ -20,7 +20,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId, Revision};
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::messages::JobTouched;
+use gantry_model::messages::{JobTouched, WaitReason};
 use gantry_model::objects::JobPlacement;
 use gantry_runtime::{
     Actor, Context, Handler, LocalRef, Protocol, Reply, SpawnError, SpawnOptions, System, Thread,
@@ -106,8 +106,8 @@ pub struct TellHosted {
 pub enum JobNews {
     /// Its state, which the log does not have.
     Is(JobStatus),
-    /// What it waits for, for people; nothing when it goes on.
-    Waits(Option<String>),
+    /// What it waits for; `None` when it continues.
+    Waits(Option<WaitReason>),
     /// The locks that it waits for are urgent in another way.
     Priority(i8),
     /// It needs some of its locks no longer, or no longer alone. The commit is behind it.

@@ -4,6 +4,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::LogKind;
+use gantry_model::messages::WaitReason;
 use gantry_model::node_calls::{CallAnswer, CallOutcome, ImageAnswer};
 use gantry_model::steps::{Act, Direction, Step, StepId, StepResult};
 use gantry_model::units::{Millis, Timestamp};
@@ -35,12 +36,12 @@ impl JobMachine {
             Some(Act::Wait { duration }) => vec![JobEffect::Wait(*duration)],
             Some(Act::AwaitHolder { node, in_service }) => {
                 vec![
-                    JobEffect::Waits(self.name_of(seq)),
+                    JobEffect::Waits(self.wait_for_step(seq)),
                     JobEffect::AwaitHolder { node: *node, in_service: *in_service },
                 ]
             }
             Some(Act::AwaitMasterIp) => {
-                vec![JobEffect::Waits(self.name_of(seq)), JobEffect::AwaitMasterIp]
+                vec![JobEffect::Waits(self.wait_for_step(seq)), JobEffect::AwaitMasterIp]
             }
             Some(Act::Config(_)) | None => vec![JobEffect::Wait(Millis(0))],
         }
@@ -74,8 +75,10 @@ impl JobMachine {
         }
     }
 
-    fn name_of(&self, seq: u32) -> Option<String> {
-        self.steps.get(seq as usize).map(|record| format!("the step '{}'", record.step.name))
+    fn wait_for_step(&self, seq: u32) -> Option<WaitReason> {
+        self.steps
+            .get(seq as usize)
+            .map(|record| WaitReason::Step { name: record.step.name.clone() })
     }
 
     pub(super) fn act_of(&self, direction: Direction, seq: u32) -> Option<&Act> {
@@ -138,7 +141,10 @@ impl JobMachine {
         }
         let next_pause = Millis((pause.0 * 2).min(RETRY_MAX.0));
         self.phase = Phase::Pausing { direction, seq, pause: next_pause, uncertain };
-        vec![JobEffect::Waits(Some(fault.one_line())), JobEffect::Wait(pause)]
+        vec![
+            JobEffect::Waits(Some(WaitReason::Retry { error: fault.one_line() })),
+            JobEffect::Wait(pause),
+        ]
     }
 
     /// Whether a node that does not answer is asked no more: a step that may fail is not worth the

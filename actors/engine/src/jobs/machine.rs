@@ -4,6 +4,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, JobStatus, LogKind, OpRecord};
 use gantry_model::locks::{LockMode, LockName};
+use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::steps::{Act, Direction, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::units::{Millis, Timestamp};
@@ -278,7 +279,7 @@ impl JobMachine {
                 self.phase = Phase::Locking { stage, last: locks.last };
                 let priority = self.op().map(|op| op.common.priority).unwrap_or_default();
                 vec![
-                    JobEffect::Waits(Some("locks".into())),
+                    JobEffect::Waits(Some(WaitReason::Locks { blocker: None })),
                     JobEffect::Acquire { changes: locks.changes, priority },
                 ]
             }

@@ -4,6 +4,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::locks::{LockChange, LockMode, LockName};
+use gantry_model::messages::WaitReason;
 use gantry_model::node_calls::{CallOutcome, NodeCall};
 use gantry_model::steps::{PlanRecord, Step, StepId, StepResult};
 use gantry_model::units::Millis;
@@ -169,8 +170,8 @@ pub enum JobEffect {
     /// Wait until the address of the master is as the configuration says; answer
     /// [`JobEvent::CallEnded`], done or failed.
     AwaitMasterIp,
-    /// What the job waits for, for people; `None` when it goes on.
-    Waits(Option<String>),
+    /// What the job waits for; `None` when it continues.
+    Waits(Option<WaitReason>),
     /// Tell the lock actor that these are released, or held in a lesser mode. Its commit is behind
     /// us; it has no answer.
     GiveUp(Vec<(LockName, LockChange)>),

@@ -6,6 +6,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
+use gantry_model::messages::WaitReason;
 use gantry_model::steps::{Act, Direction, StepRecord, StepResult};
 use gantry_model::units::{Millis, Timestamp};
 
@@ -78,7 +79,10 @@ impl JobMachine {
             Err(fault) => {
                 let next_pause = Millis((pause.0 * 2).min(RETRY_MAX.0));
                 self.phase = Phase::PausingInstall { pause: next_pause };
-                vec![JobEffect::Waits(Some(fault.one_line())), JobEffect::Wait(pause)]
+                vec![
+                    JobEffect::Waits(Some(WaitReason::Retry { error: fault.one_line() })),
+                    JobEffect::Wait(pause),
+                ]
             }
         }
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, JobStatus};
+use gantry_model::messages::WaitReason;
 use gantry_model::opcodes::OpCode;
 
 use super::filters::{Bucket, Verdict, verdict};
@@ -111,12 +112,12 @@ impl Scheduler {
         }
     }
 
-    /// Why a filter keeps a job in the queue, for people.
+    /// Why a filter keeps a job in the queue.
     #[must_use]
-    pub fn held_back(&self, job: JobId) -> Option<String> {
+    pub fn held_back(&self, job: JobId) -> Option<WaitReason> {
         match self.verdicts.get(&job).filter(|_| !self.is_running(job))? {
-            Verdict::Paused(filter) => Some(format!("the removal of job filter {filter}")),
-            Verdict::Runs(_) if !self.has_room(job) => Some("a rate limit".to_owned()),
+            Verdict::Paused(filter) => Some(WaitReason::Filter { uuid: filter.to_string() }),
+            Verdict::Runs(_) if !self.has_room(job) => Some(WaitReason::RateLimit),
             Verdict::Runs(_) | Verdict::Rejected(_) => None,
         }
     }

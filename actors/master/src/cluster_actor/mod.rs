@@ -43,7 +43,7 @@ use gantry_model::messages::{
     LocksGranted, MasterFailover, Merge, PauseWatcher, PlanJob, QueryActors, QueryCertificates,
     QueryCluster, QueryDistrust, QueryFields, QueryHealth, QueryHistory, QueryHoldings, QueryJobs,
     QueryNews, QueryTable, QueryTrust, Report, ReportLocal, ReportReplicas, SearchTags, SubmitJobs,
-    TokenIssue, WaitJob, job_path,
+    TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
@@ -88,8 +88,7 @@ pub(crate) struct ClusterActor {
     traces: BTreeMap<JobId, TraceId>,
     /// States that only the leader knows.
     live: BTreeMap<JobId, JobStatus>,
-    /// What jobs wait for, for people.
-    waits: BTreeMap<JobId, String>,
+    waits: BTreeMap<JobId, WaitReason>,
     waiters: Waiters,
     on_end: BTreeMap<JobId, Vec<OnEnd>>,
     /// Where the level was when the holders of the log were last asked.
@@ -157,7 +156,7 @@ impl ClusterActor {
     }
 
     /// What a job waits for; `None` when it goes on.
-    pub(crate) fn job_waits(&mut self, job: JobId, what: Option<String>) {
+    pub(crate) fn job_waits(&mut self, job: JobId, what: Option<WaitReason>) {
         match what {
             Some(what) => self.waits.insert(job, what),
             None => self.waits.remove(&job),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, JobStatus, OpRecord};
-use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob};
+use gantry_model::messages::{JobChange, WAIT_MAX, WaitJob, WaitReason};
 use gantry_model::steps::Act;
 use gantry_runtime::{Context, Handler, Reply, TimerHandle};
 use gantry_wire::NodeId;
@@ -187,7 +187,7 @@ impl ClusterActor {
     }
 
     /// The node that is to do the job's present step, if that node has no connection.
-    fn silent_node(&self, record: &JobRecord) -> Option<String> {
+    fn silent_node(&self, record: &JobRecord) -> Option<WaitReason> {
         let op = record.ops.iter().find(|op| op.exec.is_some() && op.end.is_none())?;
         let step = op.steps.last().filter(|step| step.result.is_none())?;
         let Act::Call { node, .. } = &step.step.act else { return None };
@@ -198,10 +198,7 @@ impl ClusterActor {
             return None;
         }
         let name = self.context.state().name_of_node(*node);
-        Some(format!(
-            "node {name}, which does not answer; if its machine is off, `gnt-node modify --offline \
-             yes {name}` ends the wait"
-        ))
+        Some(WaitReason::Node { name })
     }
 }
 

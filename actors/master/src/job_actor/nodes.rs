@@ -8,7 +8,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITORY_TIME};
 use gantry_model::ids::{NodeUuid, with_names};
-use gantry_model::messages::{CallNode, GatherFacts};
+use gantry_model::messages::{CallNode, GatherFacts, WaitReason};
 use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
 use gantry_runtime::{AskOptions, Context, TimerHandle};
@@ -58,12 +58,9 @@ impl JobActor {
         ctx.after(NOTICE_AFTER, move |actor, _| {
             let state = actor.context.state();
             let silent = asked.iter().filter(|node| is_silent(&actor.context, **node));
-            let what = match lu::some_names(silent.map(|node| state.name_of_node(*node))) {
-                Some(names) => format!("an answer from {names}"),
-                None => "an answer from its nodes".to_owned(),
-            };
+            let nodes = lu::some_names(silent.map(|node| state.name_of_node(*node)));
             actor.names_silent_nodes.set(true);
-            actor.tell(JobNews::Waits(Some(what)));
+            actor.tell(JobNews::Waits(Some(WaitReason::Answers { nodes })));
         })
     }
 }

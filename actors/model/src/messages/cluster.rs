@@ -10,6 +10,7 @@ use crate::ids::{ClusterUuid, FilterUuid, JobId, NodeUuid, ReignId, Revision};
 use crate::job_filters::JobFilter;
 use crate::jobs::{JobRecord, JobStatus, LogLine};
 use crate::levels::{LevelStanding, Levels};
+use crate::messages::WaitReason;
 use crate::messages::node::ActorRow;
 use crate::names::NodeName;
 use crate::objects::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
@@ -159,8 +160,7 @@ pub struct JobChange {
     pub fault: Option<Fault>,
     /// Results of its opcodes, if it succeeded.
     pub results: Vec<serde_json::Value>,
-    /// What it waits for, for people: locks and who holds them, or a node.
-    pub waits_for: Option<String>,
+    pub waits_for: Option<WaitReason>,
 }
 
 /// Stops jobs that have not begun to act, or wait for a guest to shut down (rows C89, Q34, Q35).

@@ -13,6 +13,7 @@ mod node;
 mod replicas;
 mod shell;
 mod trust;
+mod wait_reason;
 
 pub use cluster::{
     ArchiveJobs, AutoArchiveJobs, AutoArchived, CANCEL_WAIT, CancelJob, Canceled,
@@ -57,6 +58,7 @@ pub use trust::{
     CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,
     QueryDistrust, QueryTrust, TrustView,
 };
+pub use wait_reason::WaitReason;
 
 use gantry_wire::ActorPath;
 

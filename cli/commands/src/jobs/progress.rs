@@ -8,7 +8,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobStatus, LogKind, LogLine};
 use gantry_model::locks::LockRow;
-use gantry_model::messages::{JobChange, WAIT_MAX};
+use gantry_model::messages::{JobChange, WAIT_MAX, WaitReason};
 use serde_json::{Value, json};
 
 use super::status_line::{Place, StatusLine};
@@ -126,16 +126,13 @@ pub(crate) async fn follow(
         let Some(mut change) = change? else { break };
         let is_shown =
             !quiet && change.log.is_empty() && !notices.waiting && begun.elapsed() >= NOTICE_AFTER;
-        if is_shown && change.waits_for.as_deref() == Some("locks") {
+        if is_shown && let Some(WaitReason::Locks { blocker: found @ None }) = &mut change.waits_for
+        {
             // The holder is only a detail: without it the job is followed all the same.
-            change.waits_for = client
-                .locks()
-                .await
-                .ok()
-                .and_then(|locks| blocker(&locks, job))
-                .or(change.waits_for);
+            *found = client.locks().await.ok().and_then(|locks| blocker(&locks, job));
         }
-        (status, waits_for) = (Some(change.status), change.waits_for.clone());
+        status = Some(change.status);
+        waits_for = change.waits_for.as_ref().map(WaitReason::to_string);
         if !quiet {
             for line in &change.log {
                 let time = format_log_time(line.at, &(ctx.io.time_zone)());
@@ -204,7 +201,7 @@ impl Notices {
         if change.status == JobStatus::Waiting && !self.waiting {
             self.waiting = true;
             // Ganeti's line, unless the job has its locks.
-            if !change.waits_for.as_ref().is_some_and(|what| what.starts_with("an answer from")) {
+            if !matches!(change.waits_for, Some(WaitReason::Answers { .. })) {
                 lines.push(format!("Job {job} is trying to acquire all necessary locks"));
             }
             if let Some(what) = &change.waits_for {

@@ -184,7 +184,9 @@ fn script(op: &OpRequest) -> VecDeque<JobChange> {
         }
         OpCode::TestDelay(_) if op.common.priority == 10 => {
             let waiting = JobChange {
-                waits_for: Some("lock node/x, held by job 3".to_owned()),
+                waits_for: Some(WaitReason::Locks {
+                    blocker: Some("lock node/x, held by job 3".to_owned()),
+                }),
                 ..change(JobStatus::Waiting, &[], 1)
             };
             let queued = change(JobStatus::Queued, &[], 1);

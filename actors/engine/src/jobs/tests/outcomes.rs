@@ -2,6 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::JobStatus;
+use gantry_model::messages::WaitReason;
 use gantry_model::steps::Direction;
 
 use super::super::{CallEnd, JobEffect, JobEvent, RETRY_MAX};
@@ -59,7 +60,10 @@ fn people_are_told_why_a_job_waits() {
     driver.run_until_call();
     let fault = Fault::new(FaultCode::OutcomeUnknown, "connection lost");
     let effects = driver.effects_of(JobEvent::CallEnded(CallEnd::Unknown(fault)));
-    assert_eq!(effects[0], JobEffect::Waits(Some("connection lost".into())));
+    assert_eq!(
+        effects[0],
+        JobEffect::Waits(Some(WaitReason::Retry { error: "connection lost".into() }))
+    );
     driver.effects_of(JobEvent::Elapsed);
     let done = JobEvent::CallEnded(CallEnd::Done(Default::default()));
     assert_eq!(driver.effects_of(done)[0], JobEffect::Waits(None));
@@ -85,7 +89,7 @@ fn an_answer_does_not_end_a_wait() {
 #[test]
 fn a_job_that_waits_for_a_holder_says_so_and_goes_on_with_a_warning() {
     let mut driver = Driver::of([give_log(), create(0)]);
-    let waits = JobEffect::Waits(Some("the step 'give the log to node 2'".into()));
+    let waits = JobEffect::Waits(Some(WaitReason::Step { name: "give the log to node 2".into() }));
     driver.run_until(|effect| *effect == waits);
     driver.run_until(|effect| matches!(effect, JobEffect::AwaitHolder { .. }));
     assert_eq!(driver.effects_of(JobEvent::Elapsed), [], "it ends with an answer");

@@ -2,6 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::JobStatus;
+use gantry_model::messages::WaitReason;
 use gantry_model::steps::Direction;
 
 use super::super::{CallEnd, JobEffect, JobEvent};
@@ -18,7 +19,7 @@ fn diverged(driver: &Driver) -> bool {
 fn a_node_with_an_open_call_learns_of_the_reign_before_anything_is_sent() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.goes("1.0.1", &[Way::LostAfter]);
-    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(why)) if why != "locks"));
+    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(WaitReason::Retry { .. }))));
     driver.crash();
     let n_sent = driver.world.sent.len();
     let install = driver.run_until(|effect| matches!(effect, JobEffect::Install { .. }));
@@ -30,7 +31,7 @@ fn a_node_with_an_open_call_learns_of_the_reign_before_anything_is_sent() {
 fn a_result_that_the_node_knows_is_taken_without_calling_again() {
     let mut driver = Driver::of([create(0), write(0)]);
     driver.world.goes("1.0.0", &[Way::LostAfter]);
-    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(why)) if why != "locks"));
+    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(WaitReason::Retry { .. }))));
     driver.crash();
     driver.run();
     driver.check_ended();
@@ -57,7 +58,7 @@ fn a_job_keeps_its_locks_while_its_node_does_not_answer() {
     driver.crash();
     driver.world.deaf = 1;
     let waits = driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(_))));
-    assert_eq!(waits, JobEffect::Waits(Some("not connected".into())));
+    assert_eq!(waits, JobEffect::Waits(Some(WaitReason::Retry { error: "not connected".into() })));
     assert_eq!(driver.table.held(driver.job).count(), 2);
     assert_eq!(driver.record().status(), JobStatus::Running);
 }
@@ -87,7 +88,7 @@ fn an_undo_that_was_under_way_is_asked_after_first() {
     let mut driver = Driver::of([create(0), create(1)]);
     driver.world.fails("1.0.1");
     driver.world.goes("1.0.1u", &[Way::LostAfter]);
-    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(why)) if why != "locks"));
+    driver.run_until(|effect| matches!(effect, JobEffect::Waits(Some(WaitReason::Retry { .. }))));
     driver.crash();
     let install = driver.run_until(|effect| matches!(effect, JobEffect::Install { .. }));
     assert!(matches!(install, JobEffect::Install { step, .. } if step.to_string() == "1.0.1u"));
@@ -143,7 +144,7 @@ fn another_program_lets_the_open_call_end_before_it_unwinds() {
         driver.world.goes("1.0.1", ways);
         driver.run_until(|effect| match effect {
             JobEffect::Call { step, .. } => step.seq == 1 && ways.is_empty(),
-            JobEffect::Waits(Some(why)) => why != "locks",
+            JobEffect::Waits(Some(WaitReason::Retry { .. })) => true,
             _ => false,
         });
         driver.diverges = true;
