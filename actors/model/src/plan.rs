@@ -64,8 +64,7 @@ pub struct PlannedStep {
 /// A value of the configuration that would be different.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedChange {
-    /// Such as `instance web1`.
-    pub object: String,
+    pub object: ChangedObject,
     /// Which of its fields; empty if the object comes or goes as a whole.
     pub field: String,
     /// What it is; null if there is nothing.
@@ -73,3 +72,62 @@ pub struct PlannedChange {
     /// What it would be; null if there would be nothing.
     pub after: Value,
 }
+
+/// An object of the configuration, with its name. It is encoded as it is shown: `instance web1`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangedObject {
+    Image(String),
+    Instance(String),
+    Network(String),
+    Node(String),
+    Group(String),
+    Cluster,
+}
+
+impl ChangedObject {
+    /// The cluster itself is called `cluster` here.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Image(name)
+            | Self::Instance(name)
+            | Self::Network(name)
+            | Self::Node(name)
+            | Self::Group(name) => name,
+            Self::Cluster => "cluster",
+        }
+    }
+}
+
+impl std::fmt::Display for ChangedObject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Image(name) => write!(f, "image {name}"),
+            Self::Instance(name) => write!(f, "instance {name}"),
+            Self::Network(name) => write!(f, "network {name}"),
+            Self::Node(name) => write!(f, "node {name}"),
+            Self::Group(name) => write!(f, "node group {name}"),
+            Self::Cluster => f.write_str("the cluster"),
+        }
+    }
+}
+
+/// A text is not the encoding of a [`ChangedObject`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0:?} is not an object of the configuration")]
+pub struct ParseObjectError(String);
+
+impl std::str::FromStr for ChangedObject {
+    type Err = ParseObjectError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let name = text.rsplit(' ').next().unwrap_or_default();
+        let kinds = [Self::Image, Self::Instance, Self::Network, Self::Node, Self::Group];
+        let mut candidates = kinds.iter().map(|kind| kind(name.to_owned())).chain([Self::Cluster]);
+        candidates
+            .find(|object| object.to_string() == text)
+            .ok_or_else(|| ParseObjectError(text.to_owned()))
+    }
+}
+
+crate::text::as_text!(ChangedObject);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gantry_model::images::Image;
 use gantry_model::objects::{Cluster, Instance, Network, Node, NodeGroup};
 use gantry_model::params::REDACTED;
-use gantry_model::plan::PlannedChange;
+use gantry_model::plan::{ChangedObject, PlannedChange};
 use imbl::OrdMap;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -32,7 +32,7 @@ impl ClusterState {
         let mut changes = Vec::new();
         if self.destroyed != later.destroyed {
             changes.push(PlannedChange {
-                object: "the cluster".to_owned(),
+                object: ChangedObject::Cluster,
                 field: "destroyed".to_owned(),
                 before: self.destroyed.into(),
                 after: later.destroyed.into(),
@@ -53,10 +53,15 @@ impl ClusterState {
     /// As [`ClusterState::differences`].
     pub fn describe(&self, change: &Change) -> Result<Vec<PlannedChange>, serde_json::Error> {
         let mut all = Vec::new();
-        let cluster = || "the cluster".to_owned();
+
         if let (Some(old), Some(new)) = (change.master, self.master) {
             let (before, after) = (self.name_of_node(old).into(), self.name_of_node(new).into());
-            all.push(PlannedChange { object: cluster(), field: "master".into(), before, after });
+            all.push(PlannedChange {
+                object: ChangedObject::Cluster,
+                field: "master".into(),
+                before,
+                after,
+            });
         }
         if let Some(old) = &change.cluster {
             compare_clusters(Some(old), self.cluster.as_ref(), &mut all)?;
@@ -85,20 +90,20 @@ impl ClusterState {
     }
 }
 
-fn group(group: &NodeGroup) -> String {
-    format!("node group {}", group.name)
+fn group(group: &NodeGroup) -> ChangedObject {
+    ChangedObject::Group(group.name.to_string())
 }
 
-fn network(network: &Network) -> String {
-    format!("network {}", network.name)
+fn network(network: &Network) -> ChangedObject {
+    ChangedObject::Network(network.name.to_string())
 }
 
-fn node(node: &Node) -> String {
-    format!("node {}", node.name)
+fn node(node: &Node) -> ChangedObject {
+    ChangedObject::Node(node.name.to_string())
 }
 
-fn instance(instance: &Instance) -> String {
-    format!("instance {}", instance.name)
+fn instance(instance: &Instance) -> ChangedObject {
+    ChangedObject::Instance(instance.name.to_string())
 }
 
 /// One change for each value that differs inside a structure, such as `beparams.maxmem`.
@@ -157,7 +162,7 @@ fn redact_links(value: &mut Value) {
 fn compare_all<K: Ord + Clone, T: Serialize>(
     before: &OrdMap<K, Arc<T>>,
     after: &OrdMap<K, Arc<T>>,
-    name: impl Fn(&T) -> String,
+    name: impl Fn(&T) -> ChangedObject,
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     for (key, old) in before {
@@ -172,7 +177,7 @@ fn compare_all<K: Ord + Clone, T: Serialize>(
 fn compare_replaced<K: Ord, T: Serialize>(
     before: &Old<K, T>,
     after: &OrdMap<K, Arc<T>>,
-    name: impl Fn(&T) -> String,
+    name: impl Fn(&T) -> ChangedObject,
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     before.iter().try_for_each(|(key, old)| compare(old.as_ref(), after.get(key), &name, changes))
@@ -185,7 +190,7 @@ fn compare_clusters(
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     let mut own = Vec::new();
-    compare(before, after, |_| "the cluster".to_owned(), &mut own)?;
+    compare(before, after, |_| ChangedObject::Cluster, &mut own)?;
     changes.extend(own.into_iter().filter(|change| change.field != "images"));
     let [old, new] = [before, after].map(|cluster| {
         let images = cluster.iter().flat_map(|it| &it.images);
@@ -193,13 +198,13 @@ fn compare_clusters(
             .map(|it| (it.uuid, Arc::new(it.clone())))
             .collect::<OrdMap<gantry_model::ids::ImageUuid, _>>()
     });
-    compare_all(&old, &new, |image: &Image| format!("image {}", image.name), changes)
+    compare_all(&old, &new, |image: &Image| ChangedObject::Image(image.name.to_string()), changes)
 }
 
 fn compare<T: Serialize>(
     before: Option<&Arc<T>>,
     after: Option<&Arc<T>>,
-    name: impl Fn(&T) -> String,
+    name: impl Fn(&T) -> ChangedObject,
     changes: &mut Vec<PlannedChange>,
 ) -> Result<(), serde_json::Error> {
     match (before, after) {

@@ -145,7 +145,7 @@ fn narrow(event: &mut Event, wanted: &str) -> bool {
         Happening::Change { changes, .. } => {
             changes.retain(|change| {
                 let old_name = change.before.as_str().filter(|_| change.field == "name");
-                change.object.rsplit(' ').next().into_iter().chain(old_name).any(is_it)
+                is_it(change.object.name()) || old_name.is_some_and(is_it)
             });
             !changes.is_empty()
         }

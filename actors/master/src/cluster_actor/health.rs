@@ -14,6 +14,7 @@ use gantry_model::facts::FactQuery;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{Event, Happening, QueryHealth, cluster_path};
 use gantry_model::names::InstanceName;
+use gantry_model::plan::ChangedObject;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::verify::{Checkup, Code, Finding, Verdict, VerdictPart};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
@@ -320,21 +321,20 @@ fn death(state: &ClusterState, finding: &Finding) -> Option<String> {
 fn cause(state: &ClusterState, finding: &Finding, event: &Event) -> Option<String> {
     let (name, code) = (&finding.object, finding.problem.code);
     let Happening::Change { author, changes, .. } = &event.what else { return None };
-    let is_own = |object: &str| object.rsplit(' ').next() == Some(name);
-    let is_setting = |object: &str| object == "the cluster" || object.starts_with("node group ");
-    let is_its_node = |object: &str| {
-        let nodes = state.find_instance(name).into_iter().flat_map(|instance| instance.nodes());
-        nodes
-            .map(|node| state.name_of_node(node))
-            .any(|it| object.strip_prefix("node ") == Some(&it))
+    let is_own = |object: &ChangedObject| object.name() == name;
+    let is_setting =
+        |object: &ChangedObject| matches!(object, ChangedObject::Cluster | ChangedObject::Group(_));
+    let is_its_node = |object: &ChangedObject| {
+        let mut nodes = state.find_instance(name).into_iter().flat_map(|instance| instance.nodes());
+        nodes.any(|node| *object == ChangedObject::Node(state.name_of_node(node)))
     };
-    let matters = |object: &str| match code {
-        Code::ClusterCfg => is_setting(object) || object.starts_with("node "),
+    let matters = |object: &ChangedObject| match code {
+        Code::ClusterCfg => is_setting(object) || matches!(object, ChangedObject::Node(_)),
         Code::InstanceBadNode | Code::InstanceSplitGroups => is_own(object) || is_its_node(object),
         Code::InstancePolicy | Code::InstanceUnsuitableNode | Code::InstanceMissingCfgParameter => {
             is_own(object) || is_setting(object)
         }
-        Code::NodeN1 | Code::ExTags => !object.starts_with("network "),
+        Code::NodeN1 | Code::ExTags => !matches!(object, ChangedObject::Network(_)),
         Code::NodeOobPath | Code::NodeUserScripts | Code::NodeDrbdHelper => {
             is_own(object) || is_setting(object)
         }

@@ -16,13 +16,13 @@ use gantry_model::messages::{
     ConsoleChunk, ExportState, Fields, FoundTag, JobChange, MasterFailover, NewJob, PauseWatcher,
     PlanJob, PriorityChanged, PutFile, QueryActors, QueryCertificates, QueryCluster, QueryFields,
     QueryFlight, QueryHealth, QueryHistory, QueryJobs, QueryLinks, QueryNews, QueryTable,
-    ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WriteConsole,
-    local_path,
+    ReadConsole, RunShell, SearchTags, SubmitJobs, TokenIssue, TokenIssued, WaitJob, WaitReason,
+    WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::Ran;
 use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
-use gantry_model::plan::{JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
+use gantry_model::plan::{ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
 use gantry_model::tags::check_tags;
 use gantry_model::units::Timestamp;
@@ -420,7 +420,7 @@ fn plan(asked: &PlanJob) -> Result<Bytes, AskError> {
             ),
         ],
         changes: vec![PlannedChange {
-            object: "instance web1".to_owned(),
+            object: ChangedObject::Instance("web1".to_owned()),
             field: "admin_state".to_owned(),
             before: json!("down"),
             after: json!("up"),

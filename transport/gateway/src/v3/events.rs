@@ -11,6 +11,7 @@ use bytes::Bytes;
 use gantry_client::Client;
 use gantry_model::ids::JobId;
 use gantry_model::messages::{Event, EventCursor, Happening, News, Stamp};
+use gantry_model::plan::ChangedObject;
 use gantry_model::query::{FILTER_NODES_MAX, Filter, Resource};
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
@@ -144,14 +145,20 @@ fn described(Event { at, what }: Event) -> Vec<(&'static str, Value)> {
             )]
         }
         Happening::Change { author, changes, .. } => {
-            let mut by_object = BTreeMap::<String, Vec<Value>>::new();
+            let mut by_object = BTreeMap::<ChangedObject, Vec<Value>>::new();
             for it in changes {
                 let change = json!({ "field": it.field, "before": it.before, "after": it.after });
                 by_object.entry(it.object).or_default().push(change);
             }
-            let event = |(object, mut changes): (String, Vec<Value>)| {
-                let (kind, name) = object.rsplit_once(' ').unwrap_or_default();
-                let kind = TYPES.into_iter().find(|it| kind.ends_with(it)).unwrap_or("cluster");
+            let event = |(object, mut changes): (ChangedObject, Vec<Value>)| {
+                let name = object.name();
+                let kind = match object {
+                    ChangedObject::Instance(_) => "instance",
+                    ChangedObject::Node(_) => "node",
+                    ChangedObject::Group(_) => "group",
+                    ChangedObject::Network(_) => "network",
+                    ChangedObject::Cluster | ChangedObject::Image(_) => "cluster",
+                };
                 let whole = changes.iter().find(|it| it["field"] == "");
                 let event = whole.map(|it| if it["after"].is_null() { "removed" } else { "added" });
                 changes.retain(|it| it["field"] != "");

@@ -10,7 +10,7 @@ use crate::state::ClusterState;
 
 fn different(before: &ClusterState, log: &Log) -> Vec<(String, String, Value, Value)> {
     let changes = before.differences(&log.state).expect("objects can be encoded");
-    changes.into_iter().map(|c| (c.object, c.field, c.before, c.after)).collect()
+    changes.into_iter().map(|c| (c.object.to_string(), c.field, c.before, c.after)).collect()
 }
 
 #[test]
