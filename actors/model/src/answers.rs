@@ -5,7 +5,7 @@
 //! arrives, so that no node can fill the log or make entries that the log refuses. What an answer
 //! means stays: a script that has refused has still refused.
 
-use crate::errors::Fault;
+use crate::errors::{Fault, FaultDetail};
 use crate::exports::CONFIG_BYTES_MAX;
 use crate::facts::Fact;
 use crate::hooks::HookFailure;
@@ -105,6 +105,9 @@ impl Fault {
         room.text(&mut self.message);
         room.failures(&mut self.hooks);
         room.texts(&mut self.chain);
+        if let Some(FaultDetail::UnknownFilterField(name)) = self.detail.as_deref_mut() {
+            room.text(name);
+        }
         self
     }
 }

@@ -147,6 +147,22 @@ pub struct Fault {
     pub prerequisite: bool,
     /// The scripts that did not allow it.
     pub hooks: Vec<HookFailure>,
+    /// For the few failures that a client must tell from others with the same code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Box<FaultDetail>>,
+}
+
+/// A cause that is more specific than a [`FaultCode`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum FaultDetail {
+    /// A query's filter names this field, which does not exist.
+    UnknownFilterField(String),
+    /// A query's filter applies an operator to a field of the wrong type.
+    FilterTypeMismatch,
+    /// A backup repository is encrypted with another key.
+    WrongRepositoryKey,
 }
 
 impl Fault {
@@ -159,6 +175,7 @@ impl Fault {
             retryable: code.retryable(),
             prerequisite: false,
             hooks: Vec::new(),
+            detail: None,
         }
     }
 
@@ -189,6 +206,11 @@ impl Fault {
         let inner = std::mem::replace(&mut self.message, message.into());
         self.chain.insert(0, inner);
         self
+    }
+
+    #[must_use]
+    pub fn with_detail(self, detail: FaultDetail) -> Self {
+        Self { detail: Some(Box::new(detail)), ..self }
     }
 
     /// Marks it as worth trying again.

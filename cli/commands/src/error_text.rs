@@ -1,10 +1,9 @@
 //! Failures as text, by class (C213). Scripts match the first line of each class.
 
 use gantry_client::ClientError;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::messages::SubmitJobs;
 use gantry_model::params::ParamError;
-use gantry_model::query::{UNKNOWN_FILTER_FIELD, WRONG_FILTER_FIELD};
 use gantry_wire::{AskError, ErrorChain, Message as _, NotDelivered};
 use owo_colors::OwoColorize as _;
 
@@ -126,7 +125,7 @@ pub(crate) fn fault_text(fault: &Fault) -> String {
             format!("Failure: nothing was done: {details}")
         }
         FaultCode::DeadlineExceeded => timeout(false, &details),
-        FaultCode::WrongInput if is_of_a_filter(&fault.message) => wrong_name(&details),
+        FaultCode::WrongInput if is_of_a_filter(fault) => wrong_name(&details),
         FaultCode::InsufficientResources
         | FaultCode::TempInsufficientResources
         | FaultCode::WrongInput
@@ -147,8 +146,11 @@ pub(crate) fn fault_text(fault: &Fault) -> String {
 }
 
 /// Whether a filter was refused for what its fields are.
-fn is_of_a_filter(message: &str) -> bool {
-    [UNKNOWN_FILTER_FIELD, WRONG_FILTER_FIELD].iter().any(|words| message.starts_with(words))
+fn is_of_a_filter(fault: &Fault) -> bool {
+    matches!(
+        fault.detail.as_deref(),
+        Some(FaultDetail::UnknownFilterField(_) | FaultDetail::FilterTypeMismatch)
+    )
 }
 
 /// The failure of a job: what was found while checking, or while acting. Only the job knows which.

@@ -1,8 +1,8 @@
 //! "Did you mean": the existing name that is nearest to one that does not exist.
 
 use gantry_client::Client;
-use gantry_model::errors::FaultCode;
-use gantry_model::query::{Cell, Resource, UNKNOWN_FILTER_FIELD};
+use gantry_model::errors::{FaultCode, FaultDetail};
+use gantry_model::query::{Cell, Resource};
 
 use crate::error::{CommandError, Failure};
 
@@ -51,8 +51,10 @@ fn unknown_fields(error: &CommandError) -> Option<Vec<String>> {
     if let Failure::UnknownFields(names) = &*error.error {
         return Some(names.clone());
     }
-    let named = error.fault()?.message.strip_prefix(UNKNOWN_FILTER_FIELD)?;
-    Some(vec![named.trim_matches(|c| c == ' ' || c == '\'').to_owned()])
+    match error.fault()?.detail.as_deref()? {
+        FaultDetail::UnknownFilterField(name) => Some(vec![name.clone()]),
+        _ => None,
+    }
 }
 
 async fn suggest_fields(

@@ -8,11 +8,8 @@
 
 use std::cmp::Ordering;
 
-use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::query::{
-    Cell, Comparison, FieldKind, Filter, FilterValue, Pattern, UNKNOWN_FILTER_FIELD,
-    WRONG_FILTER_FIELD,
-};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
+use gantry_model::query::{Cell, Comparison, FieldKind, Filter, FilterValue, Pattern};
 use serde_json::Value;
 
 /// How the values of a field are compared.
@@ -93,7 +90,10 @@ fn part<'f, C>(
         parts.iter().map(|filter| part(filter, find)).collect::<Result<Vec<_>, Fault>>()
     };
     let condition = |name: &'f str, test: Test<'f>| {
-        let field = find(name).ok_or_else(|| wrong(format!("{UNKNOWN_FILTER_FIELD} '{name}'")))?;
+        let field = find(name).ok_or_else(|| {
+            wrong(format!("Can't find field named '{name}'"))
+                .with_detail(FaultDetail::UnknownFilterField(name.to_owned()))
+        })?;
         test.suits(name, field.kind)?;
         Ok(Part::Condition(Condition { name, field, test }))
     };
@@ -144,7 +144,7 @@ impl<C> Condition<'_, C> {
                 return Ok(!matches!(self.test, Test::Compare(Comparison::NotEqual, _)));
             }
         };
-        let unsuitable = || wrong(self.test.refusal(self.name, &value.to_string()));
+        let unsuitable = || self.test.type_mismatch(self.name, &value.to_string());
         match self.test {
             Test::IsTrue => value.as_bool().ok_or_else(unsuitable),
             Test::Matches(pattern) => {
@@ -231,29 +231,28 @@ impl Test<'_> {
                 | FieldKind::Bool,
             ) => false,
         };
-        if suits { Ok(()) } else { Err(wrong(self.refusal(name, kind_words(kind)))) }
+        if suits { Ok(()) } else { Err(self.type_mismatch(name, kind_words(kind))) }
     }
 
-    fn refusal(self, name: &str, what: &str) -> String {
-        match self {
-            Self::IsTrue => format!("{WRONG_FILTER_FIELD} '{name}' is {what}, not true or false"),
+    fn type_mismatch(self, name: &str, what: &str) -> Fault {
+        let message = match self {
+            Self::IsTrue => format!("filter: field '{name}' is {what}, not true or false"),
             Self::Compare(comparison, with) => {
                 let operator = comparison.as_str();
                 let how = format!("compared ({operator}) with {with}");
-                format!("{WRONG_FILTER_FIELD} '{name}' is {what}, it cannot be {how}")
+                format!("filter: field '{name}' is {what}, it cannot be {how}")
             }
             Self::Matches(_) => {
                 format!(
-                    "{WRONG_FILTER_FIELD} '{name}' is {what}, so it cannot be matched with a \
+                    "filter: field '{name}' is {what}, so it cannot be matched with a \
                      regular expression"
                 )
             }
             Self::Contains(wanted) => {
-                format!(
-                    "{WRONG_FILTER_FIELD} '{name}' is {what}, not a list that can contain {wanted}"
-                )
+                format!("filter: field '{name}' is {what}, not a list that can contain {wanted}")
             }
-        }
+        };
+        wrong(message).with_detail(FaultDetail::FilterTypeMismatch)
     }
 }
 

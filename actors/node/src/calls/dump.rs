@@ -13,9 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_backup::BackupError;
 use gantry_hv::{Left, Patience};
 use gantry_link::BulkStream;
-use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
@@ -255,7 +256,11 @@ async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<()
 pub(super) fn failed(error: &Failure, attempted: &str) -> Fault {
     let code =
         if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
-    Fault::new(code, ErrorChain(&**error).to_string()).within(attempted)
+    let fault = Fault::new(code, ErrorChain(&**error).to_string()).within(attempted);
+    match error.downcast_ref() {
+        Some(BackupError::WrongKey(_)) => fault.with_detail(FaultDetail::WrongRepositoryKey),
+        _ => fault,
+    }
 }
 
 async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use gantry_model::backups::{KEY, Place};
+use gantry_model::errors::FaultDetail;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
@@ -82,7 +83,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         // The cluster has not taken the key, so nothing will be encrypted with it.
         Err(error) if is_new && args.job.takes_effect() && error.fault().is_some() => {
             let _unused = std::fs::remove_file(path);
-            let is_typo = error.fault().is_some_and(|it| it.one_line().contains("does not open"));
+            let detail = error.fault().and_then(|fault| fault.detail.as_deref());
+            let is_typo = detail == Some(&FaultDetail::WrongRepositoryKey);
             let hint = format!("the key file {} does not exist", path.display());
             return Err(if is_typo { error.hint(hint) } else { error });
         }
