@@ -34,8 +34,6 @@ use crate::lu::{
     some_names, wrong_input, wrong_state,
 };
 
-const RESTART: &str = "restart the instance";
-
 /// What was decided.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
@@ -338,7 +336,8 @@ impl LogicalUnit for BackupExport {
     }
 
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
-        let restart = done.iter().find(|record| record.step.name == RESTART);
+        let act = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
+        let restart = done.iter().find(|record| Some(&record.step.act) == act.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
                 Err(fault.within("restart the instance; its export is complete"))
@@ -369,7 +368,8 @@ fn from_snapshots(plan: &Plan, pairs: Vec<(Volume, Volume)>, finish: Step) -> Ve
 fn restart(Plan { instance, node, restart, zeroing, .. }: &Plan) -> Vec<Step> {
     let Some(spec) = restart else { return Vec::new() };
     let run = InstanceChange::Start { epoch: spec.epoch, remember: true };
-    let start = Step { name: RESTART.to_owned(), ..guest::continue_step(spec, node) };
+    let start =
+        Step { name: "restart the instance".to_owned(), ..guest::continue_step(spec, node) };
     let expected = zeroing.is_none().then_some(instance.serial);
     let run = ConfigDelta::InstanceChange { instance: instance.uuid, expected, change: run };
     vec![

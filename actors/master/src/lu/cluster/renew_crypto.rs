@@ -17,7 +17,7 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{NodeRenewCertificate, NodeTrust};
+use gantry_model::node_calls::{NodeCall, NodeRenewCertificate, NodeTrust};
 use gantry_model::objects::Node;
 use gantry_model::opcodes::ClusterRenewCrypto;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
@@ -193,23 +193,24 @@ fn renewals(plan: &Plan, authority: &AuthorityRecord) -> Vec<Step> {
     let step = |node: &Member| {
         let authority = authority.fingerprint.clone();
         let call = NodeRenewCertificate { authority, issued_from: plan.issued_from };
-        Step::new(renewal_name(node), Act::call(node.uuid, call))
-            .may_fail_if(node.uuid != plan.master.uuid)
-            .says(format!("* new certificate for node {}", node.name))
+        Step::new(
+            format!("renew the certificate of node {}", node.name),
+            Act::call(node.uuid, call),
+        )
+        .may_fail_if(node.uuid != plan.master.uuid)
+        .says(format!("* new certificate for node {}", node.name))
     };
     order.map(step).collect()
-}
-
-fn renewal_name(node: &Member) -> String {
-    format!("renew the certificate of node {}", node.name)
 }
 
 /// Everybody of whom it is not known that it has a new certificate.
 fn not_renewed(plan: &Plan, done: &[StepRecord]) -> BTreeSet<NodeUuid> {
     let has_renewed = |node: &&Member| {
-        let name = renewal_name(node);
         done.iter().any(|record| {
-            record.step.name == name && matches!(record.result, Some(StepResult::Done(_)))
+            let Act::Call { node: called, call } = &record.step.act else { return false };
+            *called == node.uuid
+                && matches!(**call, NodeCall::NodeRenewCertificate(_))
+                && matches!(record.result, Some(StepResult::Done(_)))
         })
     };
     let asked = plan.nodes.iter().filter(|node| !has_renewed(node));
