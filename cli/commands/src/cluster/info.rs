@@ -303,7 +303,22 @@ fn disk_parameters(cluster: &Cluster) -> Info {
 }
 
 /// A policy in Ganeti's layout.
-pub(crate) fn instance_policy(policy: &InstancePolicy) -> Info {
+fn instance_policy(policy: &InstancePolicy) -> Info {
+    Info::map(policy_rows(policy).map(|(_, label, value)| (label, value)).to_vec())
+}
+
+/// The settings that an instance policy consists of.
+#[derive(Clone, Copy)]
+pub(crate) enum PolicyPart {
+    Bounds,
+    Std,
+    DiskTemplates,
+    VcpuRatio,
+    SpindleRatio,
+}
+
+/// Each part with its label and value, in Ganeti's order.
+pub(crate) fn policy_rows(policy: &InstancePolicy) -> [(PolicyPart, &'static str, Info); 5] {
     let spec = |spec: &InstanceSpec| {
         Info::map(spec.values().map(|(name, value)| (name, Info::text(value))).to_vec())
     };
@@ -311,13 +326,13 @@ pub(crate) fn instance_policy(policy: &InstancePolicy) -> Info {
         Info::map(vec![(format!("min/{idx}"), spec(min)), (format!("max/{idx}"), spec(max))])
     });
     let templates: Vec<&str> = policy.disk_templates.iter().map(|t| t.as_str()).collect();
-    Info::map(vec![
-        ("bounds specs", Info::List(bounds.collect())),
-        ("std", spec(&policy.std)),
-        ("allowed disk templates", Info::text(templates.join(", "))),
-        ("vcpu-ratio", Info::text(policy.vcpu_ratio)),
-        ("spindle-ratio", Info::text(policy.spindle_ratio)),
-    ])
+    [
+        (PolicyPart::Bounds, "bounds specs", Info::List(bounds.collect())),
+        (PolicyPart::Std, "std", spec(&policy.std)),
+        (PolicyPart::DiskTemplates, "allowed disk templates", Info::text(templates.join(", "))),
+        (PolicyPart::VcpuRatio, "vcpu-ratio", Info::text(policy.vcpu_ratio)),
+        (PolicyPart::SpindleRatio, "spindle-ratio", Info::text(policy.spindle_ratio)),
+    ]
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ mod verify_disks;
 mod version;
 mod watcher;
 
-pub(crate) use info::instance_policy;
+pub(crate) use info::{PolicyPart, policy_rows};
 pub(crate) use init::policy::GroupPolicyArgs;
 pub(crate) use show_ispecs_cmd::bounds_option;
 

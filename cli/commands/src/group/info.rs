@@ -7,7 +7,7 @@ use gantry_model::objects::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::cluster::instance_policy;
+use crate::cluster::{PolicyPart, policy_rows};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::info::{Info, parameters};
@@ -86,22 +86,23 @@ fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
 }
 
 fn policy(defaults: Defaults<'_>, group: &NodeGroup) -> Info {
-    let (mut policy, own) = (instance_policy(&defaults.policy()), &group.settings.policy);
-    let Info::Map(entries) = &mut policy else { return policy };
-    // A group has no standard instance.
-    entries.retain(|(name, _)| name != "std");
-    for (name, value) in entries {
-        let is_own = match name.as_str() {
-            "bounds specs" => own.minmax.is_some(),
-            "allowed disk templates" => own.disk_templates.is_some(),
-            "vcpu-ratio" => own.vcpu_ratio.is_some(),
-            _ => own.spindle_ratio.is_some(),
+    let own = &group.settings.policy;
+    let mut entries = Vec::new();
+    for (part, label, mut value) in policy_rows(&defaults.policy()) {
+        let is_own = match part {
+            PolicyPart::Bounds => own.minmax.is_some(),
+            // A group has no standard instance.
+            PolicyPart::Std => continue,
+            PolicyPart::DiskTemplates => own.disk_templates.is_some(),
+            PolicyPart::VcpuRatio => own.vcpu_ratio.is_some(),
+            PolicyPart::SpindleRatio => own.spindle_ratio.is_some(),
         };
         if !is_own {
-            mark_as_default(value);
+            mark_as_default(&mut value);
         }
+        entries.push((label, value));
     }
-    policy
+    Info::map(entries)
 }
 
 fn mark_as_default(info: &mut Info) {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
-use super::phases::{PHASES, Phase, RENAMING, Setup, Subject, op};
+use super::phases::{PHASES, Phase, Setup, Subject, op};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::failure_lines;
@@ -167,7 +167,7 @@ async fn run_phase(
         }
     };
     ctx.say(&format!("- {}", phase.title))?;
-    let n_at_once = if setup.args.parallel && phase.title != RENAMING { jobs.len() } else { 1 };
+    let n_at_once = if setup.args.parallel && !phase.is_serial { jobs.len() } else { 1 };
     for batch in jobs.chunks(n_at_once) {
         run_jobs(ctx, batch, setup.args.verbose).await?;
     }

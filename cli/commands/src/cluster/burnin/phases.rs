@@ -38,6 +38,8 @@ type Ops = Result<Vec<Value>, &'static str>;
 
 pub(super) struct Phase {
     pub(super) title: &'static str,
+    /// Whether it takes one instance at a time even with `--parallel`.
+    pub(super) is_serial: bool,
     /// Whether an option leaves it out.
     pub(super) is_off: fn(&Args) -> bool,
     pub(super) ops: fn(&Setup, &Subject) -> Ops,
@@ -48,11 +50,8 @@ const fn phase(
     is_off: fn(&Args) -> bool,
     ops: fn(&Setup, &Subject) -> Ops,
 ) -> Phase {
-    Phase { title, is_off, ops }
+    Phase { title, is_serial: false, is_off, ops }
 }
-
-/// All instances pass through one name in it, so it cannot be done in parallel.
-pub(super) const RENAMING: &str = "Renaming instances";
 
 /// In Ganeti's order. Each leaves the instance running.
 pub(super) const PHASES: &[Phase] = &[
@@ -72,7 +71,11 @@ pub(super) const PHASES: &[Phase] = &[
     phase("Adding and removing an interface", |args| args.no_add_nics, Setup::add_nic),
     phase("Activating and deactivating disks", |args| args.no_activate_disks, Setup::activate),
     phase("Adding and removing a disk", |args| args.no_add_disks, Setup::add_disk),
-    phase(RENAMING, |args| args.rename.is_none(), Setup::rename),
+    // All instances pass through the same name.
+    Phase {
+        is_serial: true,
+        ..phase("Renaming instances", |args| args.rename.is_none(), Setup::rename)
+    },
 ];
 
 /// An opcode on an instance.

@@ -96,6 +96,7 @@ impl Parser<'_> {
                 self.contained(value)
             }
             Token::Wrong(what) => Err(self.unexpected(what)),
+            Token::Unknown => Err(self.unexpected("a field, a value or a parenthesis")),
             _ => Err(self.unexpected("a field, a value, 'not' or '('")),
         }
     }
@@ -146,9 +147,7 @@ impl Parser<'_> {
                 Ok(FilterValue::Text(text))
             }
             Token::Number(None) => Err(self.unexpected("a number of at most 18 digits")),
-            Token::Wrong(what @ ("a quoted text with a closing quote" | "digits after a sign")) => {
-                Err(self.unexpected(what))
-            }
+            Token::Wrong(what) => Err(self.unexpected(what)),
             _ => Err(self.unexpected("a number or a quoted text")),
         }
     }
@@ -227,7 +226,9 @@ impl Parser<'_> {
             Token::Number(_) => "a number".to_owned(),
             Token::Quoted(text) => shown(&text),
             Token::Pattern { text, .. } => shown(&text),
-            Token::Wrong(_) => shown(&self.lexer.rest().chars().take(1).collect::<String>()),
+            Token::Wrong(_) | Token::Unknown => {
+                shown(&self.lexer.rest().chars().take(1).collect::<String>())
+            }
         };
         Unexpected { at, expected: format!("Expected {expected}, found {found}") }
     }

@@ -17,8 +17,10 @@ pub(super) enum Token {
     Close,
     /// A regular expression, which only an operator before it makes one.
     Pattern { text: String, flags: String },
-    /// Something else: what cannot begin anything, or a quote that has no end.
+    /// A number, text or pattern that is incomplete; says what was expected.
     Wrong(&'static str),
+    /// A character that begins no token.
+    Unknown,
     /// There is no more.
     End,
 }
@@ -64,7 +66,7 @@ impl<'a> Lexer<'a> {
             '"' | '\'' => self.quoted(first),
             '0'..='9' | '+' | '-' => self.number(),
             c if c.is_ascii_alphabetic() => self.word(),
-            _ => Token::Wrong("a field, a value or a parenthesis"),
+            _ => Token::Unknown,
         }
     }
 
