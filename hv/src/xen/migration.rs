@@ -41,7 +41,6 @@ const STALLED_MAX: Duration = Duration::from_secs(90);
 const FAREWELL_MAX: Duration = Duration::from_secs(10);
 
 const LOG: &str = "migration.log";
-const STOPPED: &str = "xl has stopped";
 
 const PIECE_BYTES: usize = 256 * 1024;
 
@@ -88,12 +87,27 @@ fn start(
         .map_err(|source| HvError::Tool { attempt: "run xl", source: Box::new(source) })
 }
 
+/// Why the image of a domain did not reach the other node.
+#[derive(Debug, thiserror::Error)]
+enum SendError {
+    #[error("nothing was sent for {} s", STALLED_MAX.as_secs())]
+    Stalled,
+    #[error("the other node does not take it: {0}")]
+    Write(std::io::Error),
+    #[error("xl has stopped")]
+    XlStopped,
+    #[error("xl sends an unknown format")]
+    UnknownFormat,
+    #[error("the job was canceled")]
+    Canceled,
+}
+
 /// Passes one image on.
 async fn carry(
     from: &mut UnixStream,
     to: &mut UnixStream,
     tell: impl Fn(u64),
-) -> Result<(), String> {
+) -> Result<(), SendError> {
     let (mut image, mut piece, mut n_sent) = (Image::default(), vec![0; PIECE_BYTES], 0);
     loop {
         let passing = async {
@@ -101,15 +115,15 @@ async fn carry(
             to.write_all(&piece[..n_bytes]).await.map(|()| n_bytes)
         };
         let n_bytes = match tokio::time::timeout(STALLED_MAX, passing).await {
-            Err(_) => return Err(format!("nothing was sent for {} s", STALLED_MAX.as_secs())),
-            Ok(Err(error)) => return Err(format!("the other node does not take it: {error}")),
-            Ok(Ok(0)) => return Err(STOPPED.to_owned()),
+            Err(_) => return Err(SendError::Stalled),
+            Ok(Err(error)) => return Err(SendError::Write(error)),
+            Ok(Ok(0)) => return Err(SendError::XlStopped),
             Ok(Ok(n_bytes)) => n_bytes,
         };
         n_sent += n_bytes as u64;
         tell(n_sent);
-        if image.follow(&piece[..n_bytes]).map_err(|_| "xl sends an unknown format".to_owned())? {
-            return to.shutdown().await.map_err(|error| error.to_string());
+        if image.follow(&piece[..n_bytes]).map_err(|_| SendError::UnknownFormat)? {
+            return to.shutdown().await.map_err(SendError::Write);
         }
     }
 }
@@ -142,21 +156,22 @@ impl Xen {
         };
         let carried = tokio::select! {
             biased;
-            carried = carry(&mut ours, &mut to, tell) => carried.map_err(failed),
+            carried = carry(&mut ours, &mut to, tell) => carried,
             // Its transport may keep the socket open.
             Err(why) = xl.ended() => return Err(failed(why)),
-            () = canceled => Err(HvError::Stays { instance }),
+            () = canceled => Err(SendError::Canceled),
         };
         if let Err(error) = carried {
             drop(ours);
             let _it_resumes_later = tokio::time::timeout(FAREWELL_MAX, xl.ended()).await;
             return Err(match error {
-                HvError::NotSent { why, .. } if why == STOPPED => {
+                SendError::XlStopped => {
                     let log =
                         on_path("read", guest.dir.join(LOG), |path| std::fs::read(path)).await;
-                    failed(format!("{why}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
+                    failed(format!("{error}: {:?}", gantry_host::tail(&log.unwrap_or_default())))
                 }
-                error => error,
+                SendError::Canceled => HvError::Stays { instance },
+                error => failed(error.to_string()),
             });
         }
         if live {
