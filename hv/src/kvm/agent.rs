@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use super::command_line::kvm_params;
 use super::hypervisor::KvmHypervisor;
+use super::qmp::{QmpCommand, commands};
 use super::watch::Attached;
 use crate::capabilities::GuestAgent;
 use crate::error::HvError;
@@ -45,44 +47,105 @@ const SAID_CHARS_MAX: usize = 200;
 /// No JSON contains this byte. It resets the agent's parser, and precedes its greeting.
 const SEPARATOR: u8 = 0xff;
 
+commands! {
+    "guest-fsfreeze-freeze": GuestFsfreezeFreeze;
+    "guest-fsfreeze-thaw": GuestFsfreezeThaw;
+    "guest-get-time": GuestGetTime => u64;
+    "guest-network-get-interfaces": GuestNetworkGetInterfaces => Vec<Value>;
+    "guest-set-time": GuestSetTime;
+    "guest-sync-delimited": GuestSyncDelimited;
+}
+
+#[derive(Serialize)]
+pub(super) struct GuestFsfreezeFreeze;
+
+#[derive(Serialize)]
+pub(super) struct GuestFsfreezeThaw;
+
+/// Answers in nanoseconds since 1970.
+#[derive(Serialize)]
+struct GuestGetTime;
+
+/// Each interface is decoded alone, so that a malformed one does not hide the others.
+#[derive(Serialize)]
+struct GuestNetworkGetInterfaces;
+
+#[derive(Serialize)]
+struct GuestSetTime {
+    /// In nanoseconds since 1970.
+    time: u64,
+}
+
+#[derive(Serialize)]
+struct GuestSyncDelimited {
+    id: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct GuestNetworkInterface {
+    #[serde(default)]
+    ip_addresses: Vec<GuestIpAddress>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct GuestIpAddress {
+    ip_address: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AgentError {
+    #[error("cannot talk to the guest agent: {0}")]
+    Io(std::io::Error),
+    #[error("the guest agent did not answer within {} s", .0.as_secs())]
+    TimedOut(Duration),
+    #[error("the guest agent refused: {0}")]
+    Refused(String),
+    /// Without the parser's message, which would quote the guest.
+    #[error("the guest agent's answer to {0} is malformed")]
+    Malformed(&'static str),
+}
+
 /// A connection to an agent that has answered.
 pub(super) struct Agent(BufReader<Take<UnixStream>>);
 
 impl Agent {
-    pub(super) async fn connect(socket: &Path) -> Result<Self, String> {
+    pub(super) async fn connect(socket: &Path) -> Result<Self, AgentError> {
         let greet = async {
             let stream = UnixStream::connect(socket).await?;
             let mut agent = Self(BufReader::new(stream.take(READ_BYTES_MAX)));
             let id = Uuid::new_v4().as_fields().0;
             agent.0.get_mut().get_mut().write_all(&[SEPARATOR]).await?;
-            agent
-                .send(json!({ "execute": "guest-sync-delimited", "arguments": { "id": id } }))
-                .await?;
+            agent.send(GuestSyncDelimited { id }).await?;
             while agent.receive().await?["return"] != id {}
             Ok(agent)
         };
         within(GREETING_TIME_MAX, greet).await
     }
 
-    pub(super) async fn execute(&mut self, command: &str) -> Result<(), String> {
-        self.ask(json!({ "execute": command })).await.map(drop)
-    }
-
-    async fn ask(&mut self, question: Value) -> Result<Value, String> {
+    pub(super) async fn execute<C: QmpCommand>(
+        &mut self,
+        command: C,
+    ) -> Result<C::Answer, AgentError> {
         let ask = async {
-            self.send(question).await?;
+            self.send(command).await?;
             self.receive().await
         };
         let answer = within(COMMAND_TIME_MAX, ask).await?;
         if let Some(returned) = answer.get("return") {
-            return Ok(returned.clone());
+            return C::parse(returned.clone()).map_err(|_| AgentError::Malformed(C::NAME));
         }
         let said = answer["error"]["desc"].as_str().unwrap_or("no reason").chars();
         let said: String = said.filter(|c| !c.is_control()).take(SAID_CHARS_MAX).collect();
-        Err(format!("the guest agent refused: {said}"))
+        Err(AgentError::Refused(said))
     }
 
-    async fn send(&mut self, message: Value) -> std::io::Result<()> {
+    async fn send<C: QmpCommand>(&mut self, command: C) -> std::io::Result<()> {
+        let mut message = json!({ "execute": C::NAME });
+        if let Some(arguments) = command.arguments() {
+            message["arguments"] = arguments;
+        }
         self.0.get_mut().get_mut().write_all(format!("{message}\n").as_bytes()).await
     }
 
@@ -99,8 +162,8 @@ impl Agent {
 
 async fn briefly<T>(
     socket: &Path,
-    talk: impl AsyncFnOnce(Agent) -> Result<T, String>,
-) -> Result<T, String> {
+    talk: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
+) -> Result<T, AgentError> {
     let talk = async { talk(Agent::connect(socket).await?).await };
     within(QUESTION_TIME_MAX, async { Ok(talk.await) }).await?
 }
@@ -108,29 +171,29 @@ async fn briefly<T>(
 /// Sets the guest's clock to the node's, if they differ.
 pub(super) async fn correct_clock(socket: PathBuf) {
     let correct = async |mut agent: Agent| {
-        let theirs = agent.ask(json!({ "execute": "guest-get-time" })).await?.as_u64();
+        let theirs = agent.execute(GuestGetTime).await?;
         #[expect(clippy::disallowed_methods, reason = "a real guest needs the machine's real time")]
         let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if theirs.is_some_and(|theirs| Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX) {
-            return Ok(Value::Null);
+        if Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX {
+            return Ok(());
         }
         let time = u64::try_from(ours.as_nanos()).unwrap_or_default();
-        agent.ask(json!({ "execute": "guest-set-time", "arguments": { "time": time } })).await
+        agent.execute(GuestSetTime { time }).await
     };
     if let Err(why) = briefly(&socket, correct).await {
-        tracing::info!(why, socket = %socket.display(), "the clock of a guest may be behind");
+        tracing::info!(%why, socket = %socket.display(), "the clock of a guest may be behind");
     }
 }
 
 /// The addresses in an answer to `guest-network-get-interfaces` that others can reach.
-fn addresses_in(interfaces: &Value) -> Vec<IpAddr> {
-    let all = interfaces.as_array().into_iter().flatten();
-    let all = all.filter_map(|interface| interface["ip-addresses"].as_array()).flatten();
+fn addresses_in(interfaces: &[Value]) -> Vec<IpAddr> {
+    let all = interfaces.iter().filter_map(|value| GuestNetworkInterface::deserialize(value).ok());
+    let all = all.flat_map(|interface| interface.ip_addresses);
     let is_reachable = |address: &IpAddr| match address {
         IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
         IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
     };
-    let all = all.filter_map(|it| it["ip-address"].as_str()?.parse().ok());
+    let all = all.filter_map(|address| address.ip_address.parse().ok());
     all.filter(is_reachable).take(ADDRESSES_MAX).collect()
 }
 
@@ -148,11 +211,11 @@ impl GuestAgent for KvmHypervisor {
             if !self.has_agent(instance).await? {
                 return Err(HvError::StartedWithout { what: "use_guest_agent" });
             }
-            let ask = async |mut agent: Agent| {
-                agent.ask(json!({ "execute": "guest-network-get-interfaces" })).await
-            };
+            let ask = async |mut agent: Agent| agent.execute(GuestNetworkGetInterfaces).await;
             let answer = briefly(&self.dir(instance).guest_agent(), ask).await;
-            answer.map(|all| addresses_in(&all)).map_err(|why| HvError::Agent { why })
+            answer
+                .map(|all| addresses_in(&all))
+                .map_err(|error| HvError::Agent { why: error.to_string() })
         })
     }
 }
@@ -160,10 +223,10 @@ impl GuestAgent for KvmHypervisor {
 async fn within<T>(
     limit: Duration,
     talk: impl Future<Output = std::io::Result<T>>,
-) -> Result<T, String> {
+) -> Result<T, AgentError> {
     match tokio::time::timeout(limit, talk).await {
-        Ok(talked) => talked.map_err(|error| format!("cannot talk to the guest agent: {error}")),
-        Err(_) => Err(format!("the guest agent did not answer within {} s", limit.as_secs())),
+        Ok(talked) => talked.map_err(AgentError::Io),
+        Err(_) => Err(AgentError::TimedOut(limit)),
     }
 }
 
@@ -174,7 +237,7 @@ mod tests {
     use super::*;
 
     /// An agent whose last client has left an answer unread, and which then gives this one.
-    async fn freeze_with(answer: Vec<u8>) -> Result<(), String> {
+    async fn freeze_with(answer: Vec<u8>) -> Result<(), AgentError> {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("qga");
         let listener = UnixListener::bind(&path).expect("listens");
@@ -187,21 +250,25 @@ mod tests {
             stream.read_until(b'\n', &mut line).await?;
             stream.write_all(&answer).await
         });
-        Agent::connect(&path).await?.execute("guest-fsfreeze-freeze").await
+        Agent::connect(&path).await?.execute(GuestFsfreezeFreeze).await
     }
 
     #[tokio::test]
     async fn an_old_answer_is_not_taken_for_the_new_one() {
         let refusal = br#"{"error": {"desc": "busy\u001b"}}"#.to_vec();
-        assert_eq!(freeze_with(refusal).await, Err("the guest agent refused: busy".to_owned()));
-        assert_eq!(freeze_with(b"{\"return\": 1}\n".to_vec()).await, Ok(()));
+        let error = freeze_with(refusal).await.expect_err("refused");
+        assert_eq!(error.to_string(), "the guest agent refused: busy");
+        freeze_with(b"{\"return\": 1}\n".to_vec()).await.expect("frozen");
     }
 
     #[test]
     fn only_real_addresses_of_a_guest_are_passed_on() {
         let said = ["127.0.0.1", "192.0.2.7", "fe80::1", "\u{1b}[2J", "2001:db8::7", "169.254.0.1"];
         let answer = json!([{ "ip-addresses": said.map(|it| json!({ "ip-address": it })) }, 7]);
-        let found: Vec<_> = addresses_in(&answer).iter().map(IpAddr::to_string).collect();
+        let found: Vec<_> = addresses_in(answer.as_array().expect("a list"))
+            .iter()
+            .map(IpAddr::to_string)
+            .collect();
         assert_eq!(found, ["192.0.2.7", "2001:db8::7"]);
     }
 

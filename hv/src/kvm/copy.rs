@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::objects::Volume;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -21,6 +20,14 @@ use super::firmware::{STORE_BYTES, is_store_of};
 use super::hotplug::{close_image, with_fixed_places};
 use super::hypervisor::KvmHypervisor;
 use super::migration::until_loaded;
+use super::qmp::QmpCommand;
+use super::qmp::block::{
+    BlockExportAdd, BlockJobCancel, BlockdevMirror, JobComplete, JobDismiss, JobInfo, JobStatus,
+    MirrorSyncMode, NbdServerStart, NbdServerStop, QueryBlock, QueryBlockExports, QueryJobs,
+    SocketAddressLegacy,
+};
+use super::qmp::blockdev::{BlockDriver, Blockdev, Discard, SocketAddress};
+use super::qmp::machine::Stop;
 use super::resize::virtual_size;
 use super::run_dir::{GuestRecord, io_error};
 use super::start::disk_path;
@@ -61,24 +68,24 @@ pub(super) fn failure(why: impl Into<String>) -> HvError {
 }
 
 /// What QEMU says of a job, if it has it.
-pub(super) async fn job(guest: &Attached, name: &str) -> Result<Option<Value>, HvError> {
-    let all = guest.tell_slow("query-jobs", None).await?;
-    Ok(all.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
+pub(super) async fn job(guest: &Attached, name: &str) -> Result<Option<JobInfo>, HvError> {
+    let all = guest.execute_slow(QueryJobs).await?;
+    Ok(all.into_iter().find(|job| job.id == name))
 }
 
 /// Sends the command after which a job ends, waits, and dismisses the job. Returns its error.
 pub(super) async fn end_job(
     guest: &Attached,
     id: &str,
-    (command, arguments): (&'static str, Value),
+    command: impl QmpCommand<Answer = ()>,
 ) -> Result<Option<String>, HvError> {
     // A job that has ended refuses. Its state says what became of it.
-    let refusal = guest.tell_slow(command, Some(arguments)).await.err();
+    let refusal = guest.execute_slow(command).await.err();
     let begun = Instant::now();
     while let Some(job) = job(guest, id).await? {
-        if job["status"] == "concluded" {
-            guest.tell("job-dismiss", Some(json!({ "id": job["id"] }))).await?;
-            return Ok(job["error"].as_str().map(str::to_owned));
+        if job.status == JobStatus::Concluded {
+            guest.execute(JobDismiss { id }).await?;
+            return Ok(job.error);
         }
         if begun.elapsed() > END_TIME_MAX {
             let late = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
@@ -91,8 +98,8 @@ pub(super) async fn end_job(
 
 /// Whether a device of the guest uses this image.
 pub(super) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
-    let devices = guest.tell_slow("query-block", None).await?;
-    Ok(devices.as_array().into_iter().flatten().any(|it| it["inserted"]["node-name"] == node))
+    let devices = guest.execute_slow(QueryBlock).await?;
+    Ok(devices.iter().any(|device| device.uses(node)))
 }
 
 async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
@@ -100,28 +107,26 @@ async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
     let (record, mut sum, mut are_current) = (guest.record(), Progress::default(), true);
     for id in record.work.copies.values() {
         let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
-        if job["status"] == "concluded" {
-            let said = job["error"].as_str().ok_or_else(gone)?;
+        if job.status == JobStatus::Concluded {
+            let said = job.error.ok_or_else(gone)?;
             return Err(failure(format!("QEMU could not read a disk or write its copy: {said}")));
         }
-        let [done, all] = ["current-progress", "total-progress"].map(|it| job[it].as_u64());
-        sum.sent_bytes += done.unwrap_or_default();
-        sum.total_bytes += all.unwrap_or_default();
-        are_current &= job["status"] == "ready";
+        sum.sent_bytes += job.current_progress;
+        sum.total_bytes += job.total_progress;
+        are_current &= job.status == JobStatus::Ready;
     }
     if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
 }
 
 /// Whether the jobs know of blocks that they have not begun to copy.
 async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
-    let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
-    let of_nodes = nodes.as_array().into_iter().flatten().map(|node| &node["dirty-bitmaps"]);
-    let maps = of_nodes.filter_map(Value::as_array).flatten().filter(|map| map["name"].is_null());
-    let counts: Vec<_> = maps.map(|map| map["count"].as_u64()).collect();
+    let nodes = guest.block_nodes().await?;
+    let bitmaps = nodes.iter().flat_map(|node| &node.dirty_bitmaps);
+    let counts: Vec<_> = bitmaps.filter(|map| map.name.is_none()).map(|map| map.count).collect();
     if counts.len() < guest.record().work.copies.len() {
         return Err(failure("QEMU does not say how much it still has to copy"));
     }
-    Ok(counts.iter().any(|count| *count != Some(0)))
+    Ok(counts.iter().any(|count| *count > 0))
 }
 
 /// Waits until the copies of a paused guest have all its writes, and are flushed.
@@ -135,7 +140,7 @@ pub(super) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
             return Ok(());
         } else {
             // It waits for the writes under way. One that fails marks its blocks again.
-            guest.execute_slow("stop").await?;
+            guest.execute_slow(Stop).await?;
             is_flushed = true;
         }
     }
@@ -148,10 +153,10 @@ pub(super) async fn finish(guest: &Attached) -> Result<(), HvError> {
     progress(guest).await?;
     for id in guest.record().work.copies.values() {
         // QEMU would cancel a job that is not ready without an error.
-        if job(guest, &copy_node(*id)).await?.is_none_or(|job| job["status"] != "ready") {
+        if job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready) {
             return Err(failure("a copy is not current"));
         }
-        let end = ("block-job-cancel", json!({ "device": copy_node(*id) }));
+        let end = BlockJobCancel { device: &copy_node(*id), force: false };
         if let Some(said) = end_job(guest, &copy_node(*id), end).await? {
             return Err(failure(format!("QEMU could not finish a copy: {said}")));
         }
@@ -161,7 +166,7 @@ pub(super) async fn finish(guest: &Attached) -> Result<(), HvError> {
 }
 
 /// The image of a copy, as `blockdev-add` takes it.
-async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> {
+async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvError> {
     let record = guest.record();
     let params = kvm_params(&record.spec)?;
     Ok(match &copy.target {
@@ -169,19 +174,23 @@ async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Value, HvError> 
             let socket = passage.open().await?.into_std();
             let socket = socket.map_err(io_error("pass on", SOCKET.as_ref()))?;
             guest.give_file(SOCKET, socket.into()).await?;
-            let server = json!({ "type": "fd", "str": SOCKET });
-            json!({ "driver": "nbd", "server": server, "export": copy.id, "discard": "unmap" })
+            let nbd = BlockDriver::Nbd {
+                server: SocketAddress::Fd { str: SOCKET.to_owned() },
+                export: Some(copy.id.to_string()),
+                reconnect_delay: 0,
+            };
+            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(nbd) }
         }
         CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
         CopyTarget::File(path) if is_store_of(&record.spec, params, copy.from) => {
-            let file = json!({ "driver": "file", "filename": path });
-            json!({ "driver": "raw", "size": STORE_BYTES, "file": file })
+            let file = Box::new(Blockdev::file(path));
+            Blockdev::new(BlockDriver::Raw { file, size: Some(STORE_BYTES) })
         }
-        CopyTarget::File(path) => {
-            json!({
-                "driver": "file", "filename": path, "discard": "unmap", "detect-zeroes": "unmap",
-            })
-        }
+        CopyTarget::File(path) => Blockdev {
+            discard: Some(Discard::Unmap),
+            detect_zeroes: Some(Discard::Unmap),
+            ..Blockdev::file(path)
+        },
     })
 }
 
@@ -193,10 +202,9 @@ async fn begin_one(
     let (from, to) = (node_of(&guest.record(), copy.from)?, copy_node(copy.id));
     // An earlier attempt may have got this far.
     close_image(guest, &to).await?;
-    let mut image = image(guest, copy).await?;
-    image["node-name"] = json!(to);
+    let image = image(guest, copy).await?.named(&to);
     kvm.open_image(guest, image).await?;
-    let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
+    let nodes = guest.block_nodes().await?;
     if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
         && old != new
     {
@@ -207,10 +215,14 @@ async fn begin_one(
             new >> 20
         )));
     }
-    let mirror = json!({
-        "job-id": to, "device": from, "target": to, "sync": "full", "auto-dismiss": false,
-    });
-    guest.tell_slow("blockdev-mirror", Some(mirror)).await.map(drop)
+    let mirror = BlockdevMirror {
+        job_id: &to,
+        device: &from,
+        target: &to,
+        sync: MirrorSyncMode::Full,
+        auto_dismiss: false,
+    };
+    guest.execute_slow(mirror).await
 }
 
 impl KvmHypervisor {
@@ -228,7 +240,7 @@ impl KvmHypervisor {
             return Err(HvError::Switching);
         }
         for id in record.work.copies.values() {
-            let end = ("block-job-cancel", json!({ "device": copy_node(*id), "force": true }));
+            let end = BlockJobCancel { device: &copy_node(*id), force: true };
             end_job(guest, &copy_node(*id), end).await?;
             close_image(guest, &copy_node(*id)).await?;
         }
@@ -257,7 +269,7 @@ impl KvmHypervisor {
         to: &Volume,
     ) -> Result<(), HvError> {
         let (old, new) = (node_of(&guest.record(), from)?, copy_node(to.uuid.0));
-        let said = end_job(guest, &new, ("job-complete", json!({ "id": new }))).await?;
+        let said = end_job(guest, &new, JobComplete { id: &new }).await?;
         // An earlier attempt may have completed the job, so only the device tells.
         if !is_in_use(guest, &new).await? {
             let said = said.unwrap_or_default();
@@ -281,7 +293,7 @@ impl KvmHypervisor {
     /// Starts QEMU's NBD server, and returns the path of its socket.
     pub(super) async fn serve_nbd(&self, guest: &Attached) -> Result<std::path::PathBuf, HvError> {
         // There is none, unless an earlier attempt has started one.
-        let _not_running = guest.execute("nbd-server-stop").await;
+        let _not_running = guest.execute(NbdServerStop).await;
         // QEMU may run as a user that cannot make a socket there.
         let listen = |dir: &super::RunDir| {
             let path = dir.exports();
@@ -290,8 +302,7 @@ impl KvmHypervisor {
             bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
         };
         guest.give_file(SOCKET, self.on_disk(&self.dir(guest.instance()), listen).await?).await?;
-        let address = json!({ "addr": { "type": "fd", "data": { "str": SOCKET } } });
-        guest.tell("nbd-server-start", Some(address)).await?;
+        guest.execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: SOCKET } }).await?;
         Ok(self.dir(guest.instance()).exports())
     }
 
@@ -299,11 +310,14 @@ impl KvmHypervisor {
         super::tpm::refuse_copy(&guest.record().spec, |_| true)?;
         let path = self.serve_nbd(guest).await?;
         for (place, disk) in placed_disks(&guest.record().spec) {
-            let export = json!({
-                "type": "nbd", "id": copy_node(disk.uuid.0), "node-name": disk_node(place),
-                "name": disk.uuid, "writable": true,
-            });
-            guest.tell_slow("block-export-add", Some(export)).await?;
+            let export = BlockExportAdd {
+                id: &copy_node(disk.uuid.0),
+                node_name: &disk_node(place),
+                name: disk.uuid.to_string(),
+                writable: true,
+                bitmaps: Vec::new(),
+            };
+            guest.execute_slow(export).await?;
         }
         Ok(Endpoint::Socket(path))
     }
@@ -312,9 +326,9 @@ impl KvmHypervisor {
 /// Waits until the exports are gone: the guest's devices cannot take their disks before.
 async fn end_export(guest: &Attached) -> Result<(), HvError> {
     until_loaded(guest).await?;
-    let stopped = guest.execute_slow("nbd-server-stop").await;
-    let left = guest.ask("query-block-exports").await?;
-    if left.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { stopped }
+    let stopped = guest.execute_slow(NbdServerStop).await;
+    let left = guest.execute(QueryBlockExports).await?;
+    if left.is_empty() { Ok(()) } else { stopped }
 }
 
 impl LiveCopy for KvmHypervisor {

@@ -3,11 +3,15 @@
 use gantry_host::Command;
 use gantry_model::objects::DiskTemplate;
 use gantry_model::objects::{DiskMode, FirmwareDisk, GuestSpec, Volume};
-use gantry_model::params::KvmParams;
-use serde_json::{Value, json};
+use gantry_model::params::{
+    BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, KvmParams,
+    ScsiController,
+};
 
 use super::command_line::{DiskPath, LaunchPlan, device_id, escaped, invalid, is_q35};
 use super::firmware::{STORE_BYTES, is_store};
+use super::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard};
+use super::qmp::to_json;
 use crate::error::HvError;
 
 /// Most disks of a guest (row H146).
@@ -148,7 +152,8 @@ pub(super) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Comma
         if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
             continue;
         }
-        command = command.args(["-blockdev", &blockdev(params, disk, path, place).to_string()]);
+        command =
+            command.args(["-blockdev", &to_json(&blockdev(params, disk, path, place)).to_string()]);
         if !is_store(params, disk) {
             command = command.args(["-device", &disk_device(params, disk, place)]);
         }
@@ -251,53 +256,34 @@ pub(super) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) ->
 }
 
 /// Its image, as `-blockdev` and `blockdev-add` take it.
-pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Value {
-    let node = disk_node(place);
-    let local = |driver: &str, path: &std::path::Path| {
-        let mut file = json!({ "driver": driver, "filename": path.to_string_lossy() });
-        if params.disk_aio != DiskAio::Threads {
-            file["aio"] = json!(params.disk_aio.as_str());
+pub(super) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Blockdev {
+    let aio = (params.disk_aio != DiskAio::Threads).then(|| params.disk_aio.as_str());
+    let driver = match at {
+        DiskPath::File(path) => BlockDriver::File { filename: path.display().to_string(), aio },
+        DiskPath::BlockDevice(path) => {
+            BlockDriver::HostDevice { filename: path.display().to_string(), aio }
         }
-        file
-    };
-    let mut file = match at {
-        DiskPath::File(path) => local("file", path),
-        DiskPath::BlockDevice(path) => local("host_device", path),
-        DiskPath::Rbd(gantry_host::RbdImage { pool, namespace, name, user, conf }) => {
-            let mut file = json!({ "driver": "rbd", "pool": pool, "image": name });
-            for (key, value) in [("namespace", namespace), ("user", user), ("conf", conf)] {
-                if !value.is_empty() {
-                    file[key] = json!(value);
-                }
-            }
-            file
+        DiskPath::Rbd(image) => {
+            let gantry_host::RbdImage { pool, namespace, name, user, conf } = image.clone();
+            BlockDriver::Rbd { pool, image: name, namespace, user, conf }
         }
     };
-    let mut format = json!({
-        "driver": "raw",
-        "node-name": node,
-        "read-only": disk.mode == DiskMode::Ro,
-    });
     // Two nodes must not each have their own idea of what is on a shared disk (row H43). And a
     // write to a full thin pool must fail at once: QEMU then pauses the guest and repeats it later.
     let template = disk.template();
     let is_shared = template.is_everywhere() || template.is_mirrored();
     let direct =
         params.disk_cache == DiskCache::None || is_shared || template == DiskTemplate::Thin;
-    if direct {
-        let cache = json!({ "direct": true, "no-flush": false });
-        file["cache"] = cache.clone();
-        format["cache"] = cache;
+    let cache = direct.then_some(CacheOptions { direct, no_flush: false });
+    let discard = (params.disk_discard == DiskDiscard::Unmap).then_some(Discard::Unmap);
+    let file = Box::new(Blockdev { cache, discard, ..Blockdev::new(driver) });
+    let size = is_store(params, disk).then_some(STORE_BYTES);
+    Blockdev {
+        read_only: Some(disk.mode == DiskMode::Ro),
+        cache,
+        discard,
+        ..Blockdev::new(BlockDriver::Raw { file, size }).named(&disk_node(place))
     }
-    if params.disk_discard == DiskDiscard::Unmap {
-        file["discard"] = json!("unmap");
-        format["discard"] = json!("unmap");
-    }
-    if is_store(params, disk) {
-        format["size"] = json!(STORE_BYTES);
-    }
-    format["file"] = file;
-    format
 }
 
 fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {

@@ -9,15 +9,17 @@ use gantry_host::{Command, run_blocking};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{DisplayTicket, OpenedDisplay};
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::KvmParams;
+use gantry_model::params::{
+    GraphicsCard, KvmParams, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression,
+};
 use gantry_model::units::Millis;
-use serde_json::json;
 use uuid::Uuid;
 
 use super::command_line::{LaunchPlan, escaped, invalid, kvm_params};
 use super::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
 use super::places::display_password;
 use super::qmp::QmpClient;
+use super::qmp::machine::{DisplayProtocol, ExpirePassword, SetPassword};
 use super::watch::Attached;
 use crate::capabilities::GraphicalConsole;
 use crate::error::HvError;
@@ -52,11 +54,11 @@ pub(super) enum Wanted<'a> {
     Interface(&'a str, u16),
 }
 
-/// QEMU's word for the protocol, the parameter that says where it listens, and its value.
-fn server(params: &KvmParams) -> (&'static str, &'static str, &str) {
+/// The protocol, the parameter that says where it listens, and its value.
+fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str) {
     match params.spice_bind.as_str() {
-        "" => ("vnc", "vnc_bind_address", &params.vnc_bind_address),
-        bind => ("spice", "spice_bind", bind),
+        "" => (DisplayProtocol::Vnc, "vnc_bind_address", &params.vnc_bind_address),
+        bind => (DisplayProtocol::Spice, "spice_bind", bind),
     }
 }
 
@@ -192,11 +194,10 @@ fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Co
 
 /// Ends a one-time password that a viewer has used. A SPICE viewer still needs it for a moment,
 /// because it opens one connection for each channel.
-pub(super) async fn use_up_ticket(monitor: QmpClient, protocol: &'static str) {
-    let time = if protocol == "vnc" { "now" } else { "+5" };
-    let arguments = json!({ "protocol": protocol, "time": time });
-    if let Err(error) = monitor.execute("expire_password", Some(arguments), MONITOR_TIME_MAX).await
-    {
+pub(super) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
+    let time = if protocol == DisplayProtocol::Vnc { "now" } else { "+5" };
+    let expire = ExpirePassword { protocol, time };
+    if let Err(error) = monitor.execute(expire, None, MONITOR_TIME_MAX).await {
         tracing::warn!(%error, "a one-time password stays valid until it expires");
     }
 }
@@ -216,18 +217,17 @@ async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay
     })
 }
 
-async fn ticket(guest: &Attached, protocol: &str) -> Result<DisplayTicket, HvError> {
+async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTicket, HvError> {
     // VNC ignores everything after eight letters. The low bits of these bytes are all random.
     let random = Uuid::new_v4().into_bytes();
     let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
     let password: String = random[8..].iter().map(letter).collect();
-    let expire = |time: String| {
-        guest.tell("expire_password", Some(json!({ "protocol": protocol, "time": time })))
-    };
+
     // First, so that a crash cannot leave a password that is valid for ever.
-    expire("now".to_owned()).await?;
-    guest.tell("set_password", Some(json!({ "protocol": protocol, "password": password }))).await?;
-    expire(format!("+{}", TICKET_TIME.as_secs())).await?;
+    guest.execute(ExpirePassword { protocol, time: "now" }).await?;
+    guest.execute(SetPassword { protocol, password: &password }).await?;
+    let time = format!("+{}", TICKET_TIME.as_secs());
+    guest.execute(ExpirePassword { protocol, time: &time }).await?;
     guest.note_ticket();
     Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
 }
@@ -259,8 +259,7 @@ impl KvmHypervisor {
         let read = run_blocking(&*self.config.blocking, move || display_password(&params));
         let password = read.await.map_err(|source| HvError::NoThread { source })??;
         let Some(password) = password else { return Ok(()) };
-        let arguments = json!({ "protocol": protocol, "password": password });
-        guest.tell("set_password", Some(arguments)).await.map(drop)
+        guest.execute(SetPassword { protocol, password: &password }).await
     }
 }
 

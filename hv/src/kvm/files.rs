@@ -6,9 +6,12 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{Mode, SFlag, mknod};
-use serde_json::{Value, json};
 
 use super::hypervisor::KvmHypervisor;
+use super::qmp::QmpCommand;
+use super::qmp::block::BlockdevAdd;
+use super::qmp::blockdev::{BlockDriver, Blockdev};
+use super::qmp::machine::{NetdevAdd, Properties, RemoveFd};
 use super::run_dir::{RunDir, io_error};
 use super::watch::Attached;
 use crate::error::HvError;
@@ -21,51 +24,60 @@ impl KvmHypervisor {
     pub(super) async fn open_image(
         &self,
         guest: &Attached,
-        mut image: Value,
+        mut image: Blockdev,
     ) -> Result<(), HvError> {
-        let file = if image["file"].is_object() { &mut image["file"] } else { &mut image };
-        let Some(path) = file["filename"].as_str().map(PathBuf::from) else {
-            if file["driver"] == "rbd" && !guest.record().isolation.is_none() {
+        let file = image.protocol_node();
+        let (BlockDriver::File { filename, .. } | BlockDriver::HostDevice { filename, .. }) =
+            &mut file.driver
+        else {
+            if matches!(file.driver, BlockDriver::Rbd { .. }) && !guest.record().isolation.is_none()
+            {
                 let why = "for a disk with access=userspace, because an isolated QEMU cannot read \
                            Ceph's keys; shut the instance down first";
                 return Err(HvError::NoHotplug { why: why.to_owned() });
             }
-            return guest.tell_slow("blockdev-add", Some(image)).await.map(drop);
+            return guest.execute_slow(BlockdevAdd(image)).await;
         };
+        let path = PathBuf::from(&*filename);
         // Since QEMU 9.1 the flags must be those that it would have used itself.
-        let flags = if file["cache"]["direct"] == true { nix::libc::O_DIRECT } else { 0 };
+        let flags =
+            if file.cache.is_some_and(|cache| cache.direct) { nix::libc::O_DIRECT } else { 0 };
         let open = move |_: &RunDir| {
             let opened =
                 std::fs::File::options().read(true).write(true).custom_flags(flags).open(&path);
             opened.map(OwnedFd::from).map_err(io_error("open", &path))
         };
         let set = guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
-        file["filename"] = json!(format!("/dev/fdset/{set}"));
-        let added = guest.tell_slow("blockdev-add", Some(image)).await;
+        *filename = format!("/dev/fdset/{set}");
+        let added = guest.execute_slow(BlockdevAdd(image)).await;
         // The image has a descriptor of its own. This one would keep the disk open for ever.
-        let removed = guest.tell("remove-fd", Some(json!({ "fdset-id": set }))).await;
-        added.and(removed).map(drop)
+        let removed = guest.execute(RemoveFd { fdset_id: set }).await;
+        added.and(removed)
     }
 
     /// Connects QEMU to a tap. It has the devices for that only during this command, and its user
     /// owns no other guest's tap.
-    pub(super) async fn open_tap(&self, guest: &Attached, backend: Value) -> Result<(), HvError> {
-        self.tell_with_devices(guest, &NETWORK_DEVICES, ("netdev_add", backend)).await
+    pub(super) async fn open_tap(
+        &self,
+        guest: &Attached,
+        backend: Properties,
+    ) -> Result<(), HvError> {
+        self.execute_with_devices(guest, &NETWORK_DEVICES, NetdevAdd(backend)).await
     }
 
     /// Lends QEMU those of these devices that the node has, for one command.
-    pub(super) async fn tell_with_devices(
+    pub(super) async fn execute_with_devices(
         &self,
         guest: &Attached,
         devices: &'static [&str],
-        (command, arguments): (&'static str, Value),
+        command: impl QmpCommand<Answer = ()>,
     ) -> Result<(), HvError> {
         let (isolation, dir) = (guest.record().isolation, self.dir(guest.instance()));
         if !isolation.is_jailed {
-            return guest.tell(command, Some(arguments)).await.map(drop);
+            return guest.execute(command).await;
         }
         self.on_disk(&dir, move |dir| lend_devices(dir, devices, isolation.user())).await?;
-        let told = guest.tell(command, Some(arguments)).await;
+        let told = guest.execute(command).await;
         told.and(self.on_disk(&dir, RunDir::empty_jail).await)
     }
 }

@@ -11,12 +11,12 @@ use std::path::Path;
 use gantry_host::Command;
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volume};
-use gantry_model::params::KvmParams;
-
-use serde_json::json;
+use gantry_model::params::{Firmware, KvmParams};
 
 use super::command_line::{DiskPath, LaunchPlan, invalid};
 use super::devices::{disk_node, placed_disks};
+use super::qmp::blockdev::Blockdev;
+use super::qmp::to_json;
 use super::run_dir::io_error;
 use crate::error::HvError;
 
@@ -69,16 +69,17 @@ pub(super) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Comm
     else {
         return command;
     };
-    let code = json!({
-        "driver": "file", "node-name": "firmware", "filename": files(params)[0], "read-only": true,
-    });
+    let code = Blockdev {
+        read_only: Some(true),
+        ..Blockdev::file(files(params)[0].as_ref()).named("firmware")
+    };
     if is_secure(params) {
         // Only the firmware's own code may then write to the variables.
         command = command.args(["-machine", "smm=on"]);
         command = command.args(["-global", "driver=cfi.pflash01,property=secure,value=on"]);
     }
     command
-        .args(["-blockdev", &code.to_string()])
+        .args(["-blockdev", &to_json(&code).to_string()])
         .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
 }
 

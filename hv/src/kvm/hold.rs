@@ -3,8 +3,9 @@
 use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;
 
-use super::agent::Agent;
+use super::agent::{Agent, GuestFsfreezeFreeze, GuestFsfreezeThaw};
 use super::hypervisor::KvmHypervisor;
+use super::qmp::machine::{Cont, QueryStatus, RunState, Stop};
 use super::watch::Attached;
 use crate::error::HvError;
 use crate::live_copy::{Freeze, HeldFor, Hold};
@@ -31,15 +32,15 @@ impl KvmHypervisor {
         }
         let mut agent = match Agent::connect(&self.dir(instance).guest_agent()).await {
             Ok(agent) => agent,
-            Err(why) => return Ok(Freeze::Failed(why)),
+            Err(error) => return Ok(Freeze::Failed(error.to_string())),
         };
         let note =
             async |guest: &Attached| self.remember(guest, |it| it.work.is_frozen = true).await;
         self.on_guest(instance, note).await?;
         Ok(agent
-            .execute("guest-fsfreeze-freeze")
+            .execute(GuestFsfreezeFreeze)
             .await
-            .map_or_else(Freeze::Failed, |()| Freeze::Frozen))
+            .map_or_else(|error| Freeze::Failed(error.to_string()), |()| Freeze::Frozen))
     }
 
     async fn thaw(&self, instance: InstanceUuid) -> Result<(), HvError> {
@@ -47,24 +48,24 @@ impl KvmHypervisor {
         for _ in 0..THAW_TRIES {
             match Agent::connect(&self.dir(instance).guest_agent()).await {
                 Ok(mut agent) => {
-                    let thawed = agent.execute("guest-fsfreeze-thaw").await;
-                    return thawed.map_err(|why| HvError::NotThawed { why });
+                    let thawed = agent.execute(GuestFsfreezeThaw).await;
+                    return thawed.map_err(|error| HvError::NotThawed { why: error.to_string() });
                 }
-                Err(reason) => why = reason,
+                Err(error) => why = error.to_string(),
             }
         }
         Err(HvError::NotThawed { why })
     }
 
     async fn pause(&self, guest: &Attached, reason: HeldFor) -> Result<(), HvError> {
-        let runs = guest.ask("query-status").await?["status"] == "running";
+        let runs = guest.execute(QueryStatus).await?.status == RunState::Running;
         self.remember(guest, |it| {
             it.work.is_held |= runs;
             it.work.is_switching = reason == HeldFor::Switch && !it.work.copies.is_empty();
         })
         .await?;
         // It also flushes the disks.
-        guest.execute_slow("stop").await?;
+        guest.execute_slow(Stop).await?;
         if reason == HeldFor::Switch { super::copy::catch_up(guest).await } else { Ok(()) }
     }
 
@@ -74,7 +75,7 @@ impl KvmHypervisor {
             return Err(HvError::Switching);
         }
         if guest.record().work.is_held {
-            guest.execute_slow("cont").await?;
+            guest.execute_slow(Cont).await?;
             self.remember(guest, |it| it.work.is_held = false).await?;
         }
         Ok(guest.record().work.is_frozen)

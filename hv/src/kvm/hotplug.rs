@@ -10,8 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::{GuestSpec, Nic, Volume};
-use gantry_model::params::KvmParams;
-use serde_json::{Map, Value, json};
+use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -21,6 +20,8 @@ use super::devices::{blockdev, disk_device, disk_slot, placed_disks};
 use super::firmware::is_store_of;
 use super::hypervisor::KvmHypervisor;
 use super::network::{Cable, netdev, nic_device, nic_slot, placed_nics};
+use super::qmp::block::BlockdevDel;
+use super::qmp::machine::{DeviceAdd, DeviceDel, NetdevDel, Properties, Property, QomList};
 use super::run_dir::GuestRecord;
 use super::start::disk_path;
 use super::watch::Attached;
@@ -137,26 +138,25 @@ fn id_of(new: &NewDevice) -> DeviceId {
 
 /// An option of the command line as arguments of QMP, which insists on types. `first` names the
 /// value before the first comma. No value of ours contains a comma.
-fn arguments(first: &str, option: &str) -> Value {
+fn arguments(first: &str, option: &str) -> Properties {
     let pair = |part: &str| {
         let (key, text) = part.split_once('=').unwrap_or((first, part));
         let value = match key {
-            "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => json!(text == "on"),
+            "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => Property::Flag(text == "on"),
             "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
-                json!(text.parse::<u32>().ok())
+                text.parse().map_or_else(|_| Property::Text(text.to_owned()), Property::Number)
             }
-            _ => json!(text),
+            _ => Property::Text(text.to_owned()),
         };
         (key.to_owned(), value)
     };
-    Value::Object(option.split(',').map(pair).collect::<Map<_, _>>())
+    option.split(',').map(pair).collect()
 }
 
 /// The names of the devices that QEMU has.
 pub(super) async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
-    let listed = guest.tell("qom-list", Some(json!({ "path": "/machine/peripheral" }))).await?;
-    let names = listed.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
-    Ok(names.map(str::to_owned).collect())
+    let listed = guest.execute(QomList { path: "/machine/peripheral" }).await?;
+    Ok(listed.into_iter().map(|property| property.name).collect())
 }
 
 impl KvmHypervisor {
@@ -214,7 +214,7 @@ impl KvmHypervisor {
         let backend = arguments("type", &netdev(params, nic, cable, place));
         self.open_tap(guest, backend).await?;
         let device = arguments("driver", &nic_device(params, nic, cable, place));
-        guest.tell("device_add", Some(device)).await.map(drop)
+        guest.execute(DeviceAdd(device)).await
     }
 
     /// Removes what is left of a device that the guest does not have.
@@ -229,9 +229,9 @@ impl KvmHypervisor {
                 spec.disks.retain(|disk| disk.uuid != id);
             }
             DeviceId::Nic(id) => {
-                let backend = json!({ "id": format!("net-{}", name_of(guest, device)) });
+                let backend = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
                 // QEMU has no list of them, and refuses only one that it does not have.
-                let _missing = guest.tell("netdev_del", Some(backend)).await;
+                let _missing = guest.execute(backend).await;
                 let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
                 self.taps().remove(&gone).await?;
             }
@@ -267,7 +267,7 @@ impl KvmHypervisor {
             if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
                 check_possible(&guest.record(), device)?;
                 // Some versions refuse while an earlier request is pending.
-                if let Err(error) = guest.tell("device_del", Some(json!({ "id": name }))).await {
+                if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
                     tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
                 }
                 asked = Some(Instant::now());
@@ -290,7 +290,7 @@ impl KvmHypervisor {
         let params = kvm_params(spec)?;
         self.open_image(guest, blockdev(params, disk, &disk_path(device)?, place)).await?;
         let device = arguments("driver", &disk_device(params, disk, place));
-        guest.tell("device_add", Some(device)).await.map(drop)
+        guest.execute(DeviceAdd(device)).await
     }
 }
 
@@ -298,13 +298,13 @@ impl KvmHypervisor {
 pub(super) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
     let begun = Instant::now();
     loop {
-        let nodes = guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await?;
-        if nodes.as_array().into_iter().flatten().all(|open| open["node-name"] != node) {
+        let nodes = guest.block_nodes().await?;
+        if !nodes.iter().any(|open| open.is_named(node)) {
             return Ok(());
         }
-        match guest.tell("blockdev-del", Some(json!({ "node-name": node }))).await {
+        match guest.execute(BlockdevDel { node_name: node }).await {
             Err(_) if begun.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
-            closed => return closed.map(drop),
+            closed => return closed,
         }
     }
 }

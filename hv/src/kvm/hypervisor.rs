@@ -17,6 +17,7 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
+use super::qmp::machine::{RunState, SystemReset};
 use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
 use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
@@ -248,7 +249,7 @@ impl KvmHypervisor {
         let answer = attached.run_state().await;
         let is_silent = answer.is_err();
         let state = match answer {
-            Ok(state) if state != "running" && self.is_arriving(attached).await? => {
+            Ok(state) if state != RunState::Running && self.is_arriving(attached).await? => {
                 GuestState::Arriving
             }
             Ok(state) => attached.state(&state).await,
@@ -415,7 +416,7 @@ impl KvmHypervisor {
             self.on_disk(&dir, move |dir| dir.mark_reset(&record))
         };
         note(false).await?;
-        attached.execute("system_reset").await?;
+        attached.execute(SystemReset).await?;
         note(true).await
     }
 

@@ -67,10 +67,12 @@ async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
 #[test]
 fn an_unknown_run_state_exists_and_may_execute() {
     use crate::kvm::watch::guest_state;
-    assert_eq!(guest_state("running"), GuestState::Running);
-    assert_eq!(guest_state("prelaunch"), GuestState::Paused);
-    assert_eq!(guest_state("guest-panicked"), GuestState::Shutdown);
-    assert_eq!(guest_state("a state of the future"), GuestState::Running);
+    let state_for =
+        |word: &str| guest_state(&serde_json::from_value(word.into()).expect("any word"));
+    assert_eq!(state_for("running"), GuestState::Running);
+    assert_eq!(state_for("prelaunch"), GuestState::Paused);
+    assert_eq!(state_for("guest-panicked"), GuestState::Shutdown);
+    assert_eq!(state_for("a state of the future"), GuestState::Running);
 }
 
 /// A guest of which the process table says that it runs.

@@ -12,7 +12,6 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::MiB;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::command_line::{LaunchPlan, invalid, kvm_params};
@@ -20,6 +19,11 @@ use super::hotplug::present;
 use super::hypervisor::KvmHypervisor;
 use super::probe::Accelerator;
 use super::processors;
+use super::qmp::machine::{
+    DeviceAdd, MemoryBackend, MemorySource, NumaPolicy, ObjectAdd, ObjectDel, Properties, Property,
+    QueryBalloon,
+};
+use super::qmp::to_json;
 use super::watch::Attached;
 use crate::capabilities::Balloon;
 use crate::error::HvError;
@@ -83,30 +87,30 @@ fn size(plan: &LaunchPlan<'_>) -> String {
 }
 
 /// A block of memory, as `-object` and `object-add` take it.
-fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> Value {
-    let mut backend = json!({ "qom-type": "memory-backend-ram", "id": id, "size": size.bytes() });
-    if !params.mem_path.is_empty() {
-        backend["qom-type"] = json!("memory-backend-file");
-        backend["mem-path"] = json!(params.mem_path);
-        backend["prealloc"] = json!(true);
-    }
-    if let Some(node) = host_node {
-        backend["host-nodes"] = json!([node]);
-        backend["policy"] = json!("bind");
-    }
-    backend
+fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> MemoryBackend {
+    let source = if params.mem_path.is_empty() {
+        MemorySource::Ram
+    } else {
+        MemorySource::File { mem_path: params.mem_path.clone(), prealloc: true }
+    };
+    let policy = host_node.map(|node| NumaPolicy::Bind(vec![node]));
+    MemoryBackend { id: id.to_owned(), size: size.bytes(), source, policy }
 }
 
 /// The memory and the device of a module. Modules go to the NUMA nodes in turn.
-fn dimm(params: &KvmParams, index: usize, size: MiB) -> (Value, Value) {
+fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBackend, Properties) {
     let nodes = host_nodes(params);
     let (id, node) = (format!("dimm{index}"), index % nodes.len().max(1));
     let memdev = format!("ram-{id}");
     let backend = backend(params, &memdev, size, nodes.get(node).copied());
-    (
-        backend,
-        json!({ "driver": "pc-dimm", "id": id, "memdev": memdev, "slot": index, "node": node }),
-    )
+    let device = [
+        ("driver", Property::Text("pc-dimm".to_owned())),
+        ("id", Property::Text(id)),
+        ("memdev", Property::Text(memdev)),
+        ("slot", Property::Number(index as u64)),
+        ("node", Property::Number(node as u64)),
+    ];
+    (backend, device.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
 /// Adds the memory, the NUMA nodes and the balloon.
@@ -128,20 +132,21 @@ pub(super) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Comman
         let [first, end] = [index, index + 1].map(|index| (n_cpus * index).div_ceil(n_nodes));
         let cpus = if first < end { format!(",cpus={first}-{}", end - 1) } else { String::new() };
         command = command
-            .args(["-object", &backend(params, &id, size, Some(host_node)).to_string()])
+            .args(["-object", &to_json(&backend(params, &id, size, Some(host_node))).to_string()])
             .args(["-numa", &format!("node,nodeid={index},memdev={id}{cpus}")]);
     }
     for (index, size) in spec.dimms.iter().enumerate() {
         let (backend, device) = dimm(params, index, *size);
-        command = command.args(["-object", &backend.to_string(), "-device", &device.to_string()]);
+        command = command
+            .args(["-object", &to_json(&backend).to_string()])
+            .args(["-device", &to_json(&device).to_string()]);
     }
     command.args(["-device", "virtio-balloon-pci,id=balloon0"])
 }
 
 /// The memory that the guest has not given to its balloon.
 pub(super) async fn used(guest: &Attached) -> Result<MiB, HvError> {
-    let bytes = guest.ask("query-balloon").await?["actual"].as_u64();
-    Ok(bytes.map_or_else(|| guest.record().spec.memory, MiB::whole))
+    Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
 }
 
 /// The memory that the guest was told to use.
@@ -151,7 +156,7 @@ pub(super) fn allowed(spec: &GuestSpec) -> MiB {
 
 /// Asks the guest to use this much.
 pub(super) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
-    guest.tell("balloon", Some(json!({ "value": memory.bytes() }))).await.map(drop)
+    guest.execute(super::qmp::machine::Balloon { value: memory.bytes() }).await
 }
 
 /// The guest with one more module.
@@ -189,10 +194,10 @@ impl KvmHypervisor {
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
         let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
         // QEMU refuses if an earlier attempt has not left one.
-        let _missing = guest.tell("object-del", Some(json!({ "id": backend["id"] }))).await;
+        let _missing = guest.execute(ObjectDel { id: &backend.id }).await;
         let add = async {
-            guest.tell_slow("object-add", Some(backend)).await?;
-            guest.tell_slow("device_add", Some(device)).await
+            guest.execute_slow(ObjectAdd(backend)).await?;
+            guest.execute_slow(DeviceAdd(device)).await
         };
         let added = add.await;
         added.and(self.forget_missing_dimm(guest).await)
@@ -201,8 +206,7 @@ impl KvmHypervisor {
     async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
         let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
         // Another node would not have this block, and refuse the guest.
-        let _missing =
-            guest.tell("object-del", Some(json!({ "id": format!("ram-dimm{index}") }))).await;
+        let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
         self.remember(guest, |record| {
             record.spec.dimms.truncate(index);
             record.spec.memory.0 -= size.0;

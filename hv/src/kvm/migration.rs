@@ -12,16 +12,20 @@ use gantry_model::facts::MovableGuest;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::node_calls::{CallOutcome, MigrationStage, Recovery};
 use gantry_model::objects::GuestSpec;
-use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
+use super::qmp::machine::{Cont, QomGet, QueryStatus, QueryVersion, RunState, Stop, VersionTriple};
+use super::qmp::migration::{
+    Capability, CapabilityStatus, Migrate, MigrateCancel, MigrateContinue, MigrateSetCapabilities,
+    MigrateSetParameters, MigrationInfo, MigrationStatus, QueryMigrate,
+};
 use crate::contract::Device;
 use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::movable::{is_same_machine, refuse_lossy};
-use crate::kvm::post_copy::{self, PASSES_MAX, is_switched};
+use crate::kvm::post_copy::{self, PASSES_MAX};
 use crate::kvm::qmp::QmpError;
 use crate::kvm::run_dir::{GuestRecord, RunDir};
 use crate::kvm::versions::fitting;
@@ -53,19 +57,14 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// The name of the connection in QEMU.
 pub(super) const CONNECTION: &str = "migration";
 
-/// What QEMU says of a migration.
-pub(super) struct Status {
-    pub(super) name: String,
-    why: String,
-    pub(super) progress: Progress,
-    /// How often it has begun to send the memory.
-    passes: u64,
-}
+impl MigrationInfo {
+    pub(super) fn progress(&self) -> Progress {
+        Progress { sent_bytes: self.ram.transferred, total_bytes: self.ram.total, is_behind: false }
+    }
 
-impl Status {
     /// Of a migration that has ended without success.
     pub(super) fn failure(&self, instance: InstanceUuid) -> HvError {
-        let why = match self.why.as_str() {
+        let why = match self.error_desc.as_deref().unwrap_or_default() {
             "" => "QEMU gives no reason; the other node may have refused the guest",
             why => why,
         };
@@ -84,12 +83,11 @@ impl KvmHypervisor {
         if !is_same_machine(&attached.record(), configured, &self.dir(instance))? {
             return Err(HvError::Changed { instance });
         }
-        let type_of = json!({ "path": "/machine", "property": "type" });
-        let machine = attached.tell("qom-get", Some(type_of)).await?;
-        let machine = machine.as_str().and_then(|name| name.strip_suffix("-machine"));
-        let version = attached.ask("query-version").await?;
-        let number = |part: &str| version["qemu"][part].as_u64().unwrap_or_default();
-        let version = format!("{}.{}.{}", number("major"), number("minor"), number("micro"));
+        let type_of = QomGet { path: "/machine", property: "type" };
+        let machine = attached.execute(type_of).await?;
+        let machine = machine.strip_suffix("-machine");
+        let VersionTriple { major, minor, micro } = attached.execute(QueryVersion).await?.qemu;
+        let version = format!("{major}.{minor}.{micro}");
         let spec = &attached.record().spec;
         let (fits, places, dimms) = (fitting(&version), spec.places.clone(), spec.dimms.clone());
         let (machine, cpu_level) = (machine.map(str::to_owned), spec.cpu_level);
@@ -149,9 +147,9 @@ impl KvmHypervisor {
         passage: &dyn Passage,
     ) -> Result<(), HvError> {
         let instance = departure.instance;
-        match self.run_state_of(instance).await?.as_str() {
-            "postmigrate" => return Ok(()),
-            "running" => {}
+        match self.run_state_of(instance).await? {
+            RunState::Postmigrate => return Ok(()),
+            RunState::Running => {}
             state => {
                 let why = format!("QEMU reports the state {state}");
                 return Err(HvError::NotSent { instance, why });
@@ -202,25 +200,23 @@ impl KvmHypervisor {
         }
         let wanted = [
             // QEMU then stops the guest, and waits before it gives up the disks.
-            ("pause-before-switchover", departure.with_disks),
-            ("auto-converge", departure.limits.throttles),
-            ("xbzrle", departure.limits.sends_differences),
-            ("postcopy-ram", departure.limits.post_copy),
+            (Capability::PauseBeforeSwitchover, departure.with_disks),
+            (Capability::AutoConverge, departure.limits.throttles),
+            (Capability::Xbzrle, departure.limits.sends_differences),
+            (Capability::PostcopyRam, departure.limits.post_copy),
         ];
         set_capabilities(attached, &wanted).await?;
-        let limits = json!({
-            "downtime-limit": departure.limits.downtime.0,
-            "max-bandwidth": departure.limits.bandwidth.bytes(),
-            // Pages that the guest waits for are sent regardless.
-            "max-postcopy-bandwidth": departure.limits.bandwidth.bytes(),
-        });
-        attached.tell("migrate-set-parameters", Some(limits)).await?;
+        let limits = MigrateSetParameters {
+            downtime_limit: departure.limits.downtime.0,
+            max_bandwidth: departure.limits.bandwidth.bytes(),
+            max_postcopy_bandwidth: departure.limits.bandwidth.bytes(),
+        };
+        attached.execute(limits).await?;
         if !departure.live {
-            attached.execute("stop").await?;
+            attached.execute(Stop).await?;
         }
         attached.give_file(CONNECTION, file.into()).await?;
-        let place = json!({ "uri": format!("fd:{CONNECTION}") });
-        attached.tell("migrate", Some(place)).await.map(|_| ())
+        attached.execute(Migrate { uri: &format!("fd:{CONNECTION}"), resume: false }).await
     }
 
     /// Waits until the guest is stopped and everything was written.
@@ -230,23 +226,23 @@ impl KvmHypervisor {
         loop {
             // A QEMU that does not answer makes no progress, so the same limits apply.
             let looked = self.migration_of(instance).await?;
-            if let Some((status, _)) = &looked {
+            if let Some((info, _)) = &looked {
                 // Also of one that is over before it was looked at the first time.
-                if status.progress != last {
-                    (last, moved_at) = (status.progress, Instant::now());
+                if info.progress() != last {
+                    (last, moved_at) = (info.progress(), Instant::now());
                     let is_behind = departure.limits.post_copy
                         && departure.patience.left() != Left::GivenUp
-                        && status.name == "active"
-                        && status.passes > PASSES_MAX;
+                        && info.status == MigrationStatus::Active
+                        && info.ram.dirty_sync_count > PASSES_MAX;
                     departure.progress.send_replace(Progress { is_behind, ..last });
                 }
-                if status.name == "pre-switchover" {
+                if info.status == MigrationStatus::PreSwitchover {
                     match self.on_guest(instance, switch_over).await {
                         Ok(()) => continue,
                         Err(error) => return self.break_off(error, instance).await,
                     }
                 }
-                if self.is_sent(instance, status).await? {
+                if self.is_sent(instance, info).await? {
                     return Ok(());
                 }
             }
@@ -258,7 +254,7 @@ impl KvmHypervisor {
                 return self.break_off(HvError::NotSent { instance, why }, instance).await;
             }
             match looked {
-                Some((status, changed)) if status.name != "completed" => {
+                Some((info, changed)) if info.status != MigrationStatus::Completed => {
                     departure.patience.wait(LOOK_PAUSE, changed.notified()).await;
                 }
                 _ => tokio::time::sleep(SETTLE_PAUSE).await,
@@ -267,10 +263,12 @@ impl KvmHypervisor {
     }
 
     /// False while the migration is under way; an error if it has failed.
-    async fn is_sent(&self, instance: InstanceUuid, status: &Status) -> Result<bool, HvError> {
-        match status.name.as_str() {
-            "completed" => Ok(self.run_state_of(instance).await? == "postmigrate"),
-            "cancelled" | "failed" => Err(status.failure(instance)),
+    async fn is_sent(&self, instance: InstanceUuid, info: &MigrationInfo) -> Result<bool, HvError> {
+        match &info.status {
+            MigrationStatus::Completed => {
+                Ok(self.run_state_of(instance).await? == RunState::Postmigrate)
+            }
+            MigrationStatus::Cancelled | MigrationStatus::Failed => Err(info.failure(instance)),
             // Other versions have other names for what is under way.
             _ => Ok(false),
         }
@@ -290,30 +288,21 @@ impl KvmHypervisor {
     pub(super) async fn migration_of(
         &self,
         instance: InstanceUuid,
-    ) -> Result<Option<(Status, std::sync::Arc<tokio::sync::Notify>)>, HvError> {
+    ) -> Result<Option<(MigrationInfo, std::sync::Arc<tokio::sync::Notify>)>, HvError> {
         let slot = self.slot(instance);
         let mut slot = slot.lock().await;
         let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
             return Err(HvError::NotRunning { instance });
         };
-        match attached.ask("query-migrate").await {
-            Ok(answer) => Ok(Some((status_of(&answer), attached.migration()))),
+        match attached.execute(QueryMigrate).await {
+            Ok(answer) => Ok(Some((answer, attached.migration()))),
             Err(HvError::Qmp { source: QmpError::TimedOut { .. }, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn ask_guest(
-        &self,
-        instance: InstanceUuid,
-        command: &'static str,
-    ) -> Result<Value, HvError> {
-        self.on_guest(instance, async |guest| guest.ask(command).await).await
-    }
-
-    async fn run_state_of(&self, instance: InstanceUuid) -> Result<String, HvError> {
-        let status = self.ask_guest(instance, "query-status").await?;
-        Ok(status["status"].as_str().unwrap_or_default().to_owned())
+    async fn run_state_of(&self, instance: InstanceUuid) -> Result<RunState, HvError> {
+        self.on_guest(instance, async |guest| Ok(guest.execute(QueryStatus).await?.status)).await
     }
 
     /// A guest that has not left executes again. QEMU sees to that itself, unless it was told to
@@ -321,13 +310,17 @@ impl KvmHypervisor {
     async fn continue_here(&self, instance: InstanceUuid) -> Result<(), HvError> {
         let begun = Instant::now();
         loop {
-            match self.run_state_of(instance).await?.as_str() {
+            match self.run_state_of(instance).await? {
                 // A guest that has ended or suspended itself does not react to `cont`.
-                "running" | "suspended" | "shutdown" | "guest-panicked" | "internal-error" => {
+                RunState::Running
+                | RunState::Suspended
+                | RunState::Shutdown
+                | RunState::GuestPanicked
+                | RunState::InternalError => {
                     return Ok(());
                 }
-                "finish-migrate" => settle(instance, begun).await?,
-                _ => return self.ask_guest(instance, "cont").await.map(|_| ()),
+                RunState::FinishMigrate => settle(instance, begun).await?,
+                _ => return self.on_guest(instance, async |guest| guest.execute(Cont).await).await,
             }
         }
     }
@@ -361,8 +354,10 @@ impl KvmHypervisor {
             return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
         }
         if !self.is_arriving(attached).await? {
-            let has_switched = is_switched(&post_copy::state(attached).await?);
-            if has_switched && attached.ask("query-status").await?["status"] == "finish-migrate" {
+            let has_switched = post_copy::state(attached).await?.is_post_copy();
+            if has_switched
+                && attached.execute(QueryStatus).await?.status == RunState::FinishMigrate
+            {
                 let why = "it has switched to post-copy, and cannot continue here".to_owned();
                 return Err(HvError::NotSent { instance, why });
             }
@@ -400,14 +395,13 @@ impl KvmHypervisor {
 
     /// Nothing of this guest is sent any more.
     async fn end_migration(&self, instance: InstanceUuid) -> Result<(), HvError> {
-        self.ask_guest(instance, "migrate_cancel").await?;
+        self.on_guest(instance, async |guest| guest.execute(MigrateCancel).await).await?;
         let begun = Instant::now();
         loop {
-            let status = self.migration_of(instance).await?.map(|(status, _)| status.name);
-            match status.as_deref() {
-                Some("" | "none" | "completed" | "cancelled" | "failed") => return Ok(()),
-                _ => settle(instance, begun).await?,
+            if self.migration_of(instance).await?.is_some_and(|(info, _)| info.status.is_idle()) {
+                return Ok(());
             }
+            settle(instance, begun).await?;
         }
     }
 
@@ -423,9 +417,10 @@ impl KvmHypervisor {
         let accept = match (intent, here) {
             (MigrationIntent::Accept(accept), _) => accept,
             (MigrationIntent::Migrate(call), Some(guest)) => {
-                let is_done = guest.run_state().await.is_ok_and(|state| state == "postmigrate")
-                    || (call.stage == MigrationStage::Switch
-                        && is_switched(&post_copy::state(guest).await?));
+                let is_done =
+                    guest.run_state().await.is_ok_and(|state| state == RunState::Postmigrate)
+                        || (call.stage == MigrationStage::Switch
+                            && post_copy::state(guest).await?.is_post_copy());
                 return Ok(if is_done { done() } else { Recovery::NotStarted });
             }
             // It may have ended here before it was sent, or after.
@@ -456,18 +451,22 @@ pub(super) async fn settle(instance: InstanceUuid, begun: Instant) -> Result<(),
 }
 
 /// Besides these, QEMU tells when a migration reaches another state.
-async fn set_capabilities(attached: &Attached, wanted: &[(&str, bool)]) -> Result<(), HvError> {
-    let all = wanted.iter().chain(&[("events", true)]);
-    let all: Vec<_> = all.map(|(name, on)| json!({ "capability": name, "state": on })).collect();
-    attached.tell("migrate-set-capabilities", Some(json!({ "capabilities": all }))).await.map(drop)
+async fn set_capabilities(
+    attached: &Attached,
+    wanted: &[(Capability, bool)],
+) -> Result<(), HvError> {
+    let all = wanted.iter().chain(&[(Capability::Events, true)]);
+    let capabilities =
+        all.map(|&(capability, state)| CapabilityStatus { capability, state }).collect();
+    attached.execute(MigrateSetCapabilities { capabilities }).await
 }
 
 /// The other node never gets the last part of the memory unless it has the disks.
 async fn switch_over(attached: &Attached) -> Result<(), HvError> {
     super::copy::finish(attached).await?;
-    attached.tell("migrate-continue", Some(json!({ "state": "pre-switchover" }))).await?;
+    attached.execute(MigrateContinue { state: MigrationStatus::PreSwitchover }).await?;
     let begun = Instant::now();
-    while attached.tell_slow("query-migrate", None).await?["status"] == "pre-switchover" {
+    while attached.execute_slow(QueryMigrate).await?.status == MigrationStatus::PreSwitchover {
         settle(attached.instance(), begun).await?;
     }
     Ok(())
@@ -478,12 +477,12 @@ pub(super) async fn until_loaded(attached: &Attached) -> Result<(), HvError> {
     let instance = attached.instance();
     let (changed, begun) = (attached.migration(), Instant::now());
     loop {
-        let status = attached.ask("query-status").await?;
-        if status["status"] != "inmigrate" {
+        let info = attached.execute(QueryStatus).await?;
+        if info.status != RunState::Inmigrate {
             return Ok(());
         }
         let state = post_copy::state(attached).await?;
-        let (limit, what) = match state == "active" || is_switched(&state) {
+        let (limit, what) = match state == MigrationStatus::Active || state.is_post_copy() {
             true => (LOAD_TIME_MAX, "not all of its memory arrived"),
             false => (CONNECT_TIME_MAX, "its memory was not sent"),
         };
@@ -499,15 +498,6 @@ fn not_arrived(instance: InstanceUuid, last_words: String) -> HvError {
     let why =
         if last_words.is_empty() { "QEMU has ended without a message".into() } else { last_words };
     HvError::NotArrived { instance, why }
-}
-
-pub(super) fn status_of(answer: &Value) -> Status {
-    let text = |field: &str| answer[field].as_str().unwrap_or_default().to_owned();
-    let bytes = |field: &str| answer["ram"][field].as_u64().unwrap_or_default();
-    let (sent_bytes, total_bytes) = (bytes("transferred"), bytes("total"));
-    let progress = Progress { sent_bytes, total_bytes, is_behind: false };
-    let passes = bytes("dirty-sync-count");
-    Status { name: text("status"), why: text("error-desc"), progress, passes }
 }
 
 impl LiveMigration for KvmHypervisor {

@@ -12,15 +12,19 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use serde_json::{Value, json};
 
 use super::copy::{end_job, failure, is_in_use, job, node_of};
 use super::devices::placed_disks;
 use super::hotplug::close_image;
 use super::hypervisor::KvmHypervisor;
+use super::qmp::block::{
+    BlockdevAdd, BlockdevCreate, BlockdevMirror, CreateOptions, JobCancel, JobComplete, JobStatus,
+    MirrorSyncMode,
+};
+use super::qmp::blockdev::{BlockDriver, Blockdev, SocketAddress};
 use super::resize::virtual_size;
 use super::run_dir::{RunDir, io_error};
-use super::views::{node, nodes, redirect};
+use super::views::{node, redirect};
 use super::watch::Attached;
 use crate::error::HvError;
 use crate::migration::Progress;
@@ -60,24 +64,26 @@ impl KvmHypervisor {
             return Ok(());
         }
         // An earlier attempt may have left any of them.
-        end_job(guest, &file, ("job-cancel", json!({ "id": file }))).await?;
+        end_job(guest, &file, JobCancel { id: &file }).await?;
         close_layers(guest, disk).await?;
         let missing = || HvError::NoSuchDisk { instance: guest.instance(), disk };
-        let bytes = virtual_size(&nodes(guest).await?, &own).ok_or_else(missing)?;
+        let bytes = virtual_size(&guest.block_nodes().await?, &own).ok_or_else(missing)?;
         self.add_scratch(guest, (scratch, &file), 0).await?;
-        let options = json!({ "driver": "qcow2", "file": file, "size": bytes });
-        let create = ("blockdev-create", json!({ "job-id": file, "options": options }));
+        let options = CreateOptions::Qcow2 { file: &file, size: bytes };
+        let create = BlockdevCreate { job_id: &file, options };
         if let Some(said) = end_job(guest, &file, create).await? {
             return Err(failure(format!("QEMU could not create an overlay: {said}")));
         }
         let [_, socket] = self.socket(guest, disk)?;
-        let backup = json!({
-            "driver": "nbd", "node-name": lent, "server": { "type": "unix", "path": socket },
-            "read-only": true, "reconnect-delay": RECONNECT_SECONDS,
-        });
-        guest.tell_slow("blockdev-add", Some(backup)).await?;
-        let overlay = json!({ "driver": "qcow2", "node-name": top, "file": file, "backing": lent });
-        guest.tell_slow("blockdev-add", Some(overlay)).await?;
+        let nbd = BlockDriver::Nbd {
+            server: SocketAddress::Unix { path: socket.display().to_string() },
+            export: None,
+            reconnect_delay: RECONNECT_SECONDS,
+        };
+        let backup = Blockdev { read_only: Some(true), ..Blockdev::new(nbd).named(&lent) };
+        guest.execute_slow(BlockdevAdd(backup)).await?;
+        let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: lent }).named(&top);
+        guest.execute_slow(BlockdevAdd(overlay)).await?;
         redirect(guest, &own, &top).await?.then_some(()).ok_or_else(missing)
     }
 }
@@ -95,19 +101,25 @@ async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvE
     let said = match job(guest, &name).await? {
         None if is_in_use(guest, &own).await? => None,
         None => {
-            let mirror = json!({
-                "job-id": name, "device": top, "target": own, "sync": "top", "auto-dismiss": false,
-            });
-            guest.tell_slow("blockdev-mirror", Some(mirror)).await?;
+            let mirror = BlockdevMirror {
+                job_id: &name,
+                device: &top,
+                target: &own,
+                sync: MirrorSyncMode::Top,
+                auto_dismiss: false,
+            };
+            guest.execute_slow(mirror).await?;
             return Ok(Some(Progress::default()));
         }
-        Some(job) if job["status"] == "ready" || job["status"] == "concluded" => {
-            end_job(guest, &name, ("job-complete", json!({ "id": name }))).await?
+        Some(job) if job.status == JobStatus::Ready || job.status == JobStatus::Concluded => {
+            end_job(guest, &name, JobComplete { id: &name }).await?
         }
         Some(job) => {
-            let bytes = |key: &str| job.get(key).and_then(Value::as_u64).unwrap_or_default();
-            let (sent_bytes, total_bytes) = (bytes("current-progress"), bytes("total-progress"));
-            return Ok(Some(Progress { sent_bytes, total_bytes, is_behind: false }));
+            return Ok(Some(Progress {
+                sent_bytes: job.current_progress,
+                total_bytes: job.total_progress,
+                is_behind: false,
+            }));
         }
     };
     if !is_in_use(guest, &own).await? {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gantry_host::{Command, CommandError, may_execute};
 use gantry_model::params::{CpuMask, CpuSet, KvmParams};
-use serde_json::Value;
 
+use super::qmp::machine::{CpuInfoFast, QueryCpusFast};
 use super::watch::Attached;
 use crate::error::HvError;
 use crate::kvm::hypervisor::KvmHypervisor;
@@ -28,7 +28,7 @@ impl KvmHypervisor {
                 if sets.iter().all(|set| *set == CpuSet::All) {
                     return Ok(());
                 }
-                let threads = cpu_threads(&attached.ask("query-cpus-fast").await?);
+                let threads = cpu_threads(attached.execute(QueryCpusFast).await?);
                 for (cpu_idx, set) in sets.iter().enumerate() {
                     if let Some(thread) = threads.get(cpu_idx) {
                         self.bind(attached, set, *thread, false).await?;
@@ -68,19 +68,9 @@ impl KvmHypervisor {
 }
 
 /// The threads of the virtual CPUs, by index, as `query-cpus-fast` tells them.
-fn cpu_threads(answer: &Value) -> Vec<u32> {
-    let number = |cpu: &Value, field: &str| cpu.get(field).and_then(Value::as_u64);
-    let mut threads: Vec<(u64, u32)> = answer
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|cpu| {
-            let thread = u32::try_from(number(cpu, "thread-id")?).ok()?;
-            Some((number(cpu, "cpu-index")?, thread))
-        })
-        .collect();
-    threads.sort_unstable();
-    threads.into_iter().map(|(_, thread)| thread).collect()
+fn cpu_threads(mut cpus: Vec<CpuInfoFast>) -> Vec<u32> {
+    cpus.sort_by_key(|cpu| cpu.cpu_index);
+    cpus.iter().map(|cpu| cpu.thread_id).collect()
 }
 
 #[cfg(test)]
@@ -93,9 +83,7 @@ mod tests {
         let answer = json!([
             {"cpu-index": 1, "thread-id": 71, "qom-path": "/x"},
             {"cpu-index": 0, "thread-id": 70},
-            {"cpu-index": 2},
         ]);
-        assert_eq!(cpu_threads(&answer), [70, 71]);
-        assert_eq!(cpu_threads(&Value::Null), Vec::<u32>::new());
+        assert_eq!(cpu_threads(serde_json::from_value(answer).expect("valid")), [70, 71]);
     }
 }

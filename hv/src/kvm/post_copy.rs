@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use serde_json::json;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
 use super::command_line::kvm_params;
 use super::hypervisor::KvmHypervisor;
-use super::migration::{CONNECTION, LOOK_PAUSE, settle, status_of};
+use super::migration::{CONNECTION, LOOK_PAUSE, settle};
+use super::qmp::migration::{
+    Capability, CapabilityStatus, Migrate, MigratePause, MigrateRecover, MigrateSetCapabilities,
+    MigrateStartPostcopy, MigrationStatus, QueryMigrate,
+};
 use super::run_dir::io_error;
 use super::watch::Attached;
 use crate::error::HvError;
@@ -37,22 +40,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// while the master is away, and that time says nothing about the other node.
 const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
 
-const PAUSED: &str = "postcopy-paused";
-
-/// Whether a migration in this state has switched, and has not ended.
-pub(super) fn is_switched(state: &str) -> bool {
-    state.starts_with("postcopy-")
-}
-
 /// The state of the guest's migration.
-pub(super) async fn state(guest: &Attached) -> Result<String, HvError> {
-    Ok(status_of(&guest.ask("query-migrate").await?).name)
+pub(super) async fn state(guest: &Attached) -> Result<MigrationStatus, HvError> {
+    Ok(guest.execute(QueryMigrate).await?.status)
 }
 
 /// A machine must not change while a part of its memory is on another node.
 pub(super) async fn refuse_hotplug(guest: &Attached) -> Result<(), HvError> {
     let why = "during a migration; `gnt-instance migrate --cleanup` finishes it".to_owned();
-    if is_switched(&state(guest).await?) { Err(HvError::NoHotplug { why }) } else { Ok(()) }
+    if state(guest).await?.is_post_copy() { Err(HvError::NoHotplug { why }) } else { Ok(()) }
 }
 
 async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError> {
@@ -64,16 +60,16 @@ async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError
 async fn switch(guest: &Attached) -> Result<(), HvError> {
     let (instance, begun) = (guest.instance(), Instant::now());
     let unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
-    if state(guest).await? == "active" {
-        guest.execute_slow("migrate-start-postcopy").await.map_err(unknown)?;
+    if state(guest).await? == MigrationStatus::Active {
+        guest.execute_slow(MigrateStartPostcopy).await.map_err(unknown)?;
     }
     loop {
         // QEMU flushes the disks meanwhile.
-        let status = status_of(&guest.tell_slow("query-migrate", None).await.map_err(unknown)?);
-        match status.name.as_str() {
-            "completed" => return Ok(()),
-            name if is_switched(name) => return Ok(()),
-            "" | "none" | "cancelled" | "failed" => return Err(status.failure(instance)),
+        let info = guest.execute_slow(QueryMigrate).await.map_err(unknown)?;
+        match &info.status {
+            MigrationStatus::Completed => return Ok(()),
+            state if state.is_post_copy() => return Ok(()),
+            state if state.is_idle() => return Err(info.failure(instance)),
             _ => settle(instance, begun).await.map_err(unknown)?,
         }
     }
@@ -86,22 +82,22 @@ async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvEr
     }
     let begun = Instant::now();
     loop {
-        match state(guest).await?.as_str() {
-            PAUSED => break,
-            name if is_switched(name) => {
+        match state(guest).await? {
+            MigrationStatus::PostcopyPaused => break,
+            state if state.is_post_copy() => {
                 // It has not noticed that its connection is dead. It refuses if it just has.
-                let _either = guest.execute("migrate-pause").await;
+                let _either = guest.execute(MigratePause).await;
                 settle(instance, begun).await?;
             }
-            name => {
-                let why = format!("it does not wait for memory; QEMU reports the state {name:?}");
+            state => {
+                let why = format!("it does not wait for memory; QEMU reports the state {state}");
                 return Err(HvError::NotArrived { instance, why });
             }
         }
     }
     let (ours, theirs) = UnixStream::pair().map_err(io_error("create", CONNECTION.as_ref()))?;
     let uri = connect(guest, theirs).await?;
-    guest.tell("migrate-recover", Some(json!({ "uri": uri }))).await?;
+    guest.execute(MigrateRecover { uri: &uri }).await?;
     Ok(ours)
 }
 
@@ -112,10 +108,10 @@ impl KvmHypervisor {
         if !params.has_post_copy() {
             return Ok(());
         }
-        let wanted = json!({ "capabilities": [{ "capability": "postcopy-ram", "state": true }] });
+        let wanted = CapabilityStatus { capability: Capability::PostcopyRam, state: true };
         // QEMU opens the device for its check, and keeps it open.
-        let command = ("migrate-set-capabilities", wanted);
-        self.tell_with_devices(guest, &["dev/userfaultfd"], command).await.map_err(|error| {
+        let command = MigrateSetCapabilities { capabilities: vec![wanted] };
+        self.execute_with_devices(guest, &["dev/userfaultfd"], command).await.map_err(|error| {
             let reason = format!(
                 "QEMU cannot use post-copy on this node ({}). An isolated QEMU needs version 8.0 \
                  and Linux 6.1, or `sysctl vm.unprivileged_userfaultfd=1`",
@@ -132,8 +128,8 @@ impl KvmHypervisor {
     ) -> Result<(), HvError> {
         let socket = passage.open().await?;
         self.on_guest(instance, async |guest| {
-            let again = json!({ "uri": connect(guest, socket).await?, "resume": true });
-            guest.tell("migrate", Some(again)).await.map(drop)
+            let again = Migrate { uri: &connect(guest, socket).await?, resume: true };
+            guest.execute(again).await
         })
         .await
     }
@@ -149,23 +145,23 @@ impl KvmHypervisor {
         while stalled < STALLED_MAX {
             stalled +=
                 std::mem::replace(&mut looked_at, Instant::now()).elapsed().min(LOOK_TIME_MAX);
-            let Some((status, changed)) = self.migration_of(instance).await? else { continue };
-            match status.name.as_str() {
-                "completed" => return Ok(()),
-                PAUSED => {
+            let Some((info, changed)) = self.migration_of(instance).await? else { continue };
+            match &info.status {
+                MigrationStatus::Completed => return Ok(()),
+                MigrationStatus::PostcopyPaused => {
                     if let Err(error) = self.continue_with(instance, passage).await {
                         why = error.to_string();
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                name if is_switched(name) => {
-                    let before = departure.progress.send_replace(status.progress);
-                    if name == "postcopy-active" && before != status.progress {
+                state if state.is_post_copy() => {
+                    let before = departure.progress.send_replace(info.progress());
+                    if *state == MigrationStatus::PostcopyActive && before != info.progress() {
                         stalled = Duration::ZERO;
                     }
                     let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
                 }
-                _ => return Err(status.failure(instance)),
+                _ => return Err(info.failure(instance)),
             }
         }
         Err(HvError::RestNotSent { why })
@@ -185,7 +181,7 @@ impl PostCopy for KvmHypervisor {
         Box::pin(async move {
             match self.on_guest(instance, state).await {
                 Err(HvError::NotRunning { .. }) => Ok(false),
-                state => Ok(is_switched(&state?)),
+                state => Ok(state?.is_post_copy()),
             }
         })
     }

@@ -8,10 +8,12 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::MiB;
-use serde_json::{Value, json};
 
 use super::command_line::{check, kvm_params};
 use super::hypervisor::KvmHypervisor;
+use super::qmp::machine::{
+    DeviceAdd, HotpluggableCpu, Properties, Property, QueryHotpluggableCpus,
+};
 use super::watch::Attached;
 use crate::capabilities::Enlarge;
 use crate::error::HvError;
@@ -67,16 +69,15 @@ pub(super) fn smp(spec: &GuestSpec, params: &KvmParams) -> String {
 }
 
 /// The places for CPUs, lowest first. Those in use have a `qom-path`.
-async fn places(guest: &Attached) -> Result<Vec<Value>, HvError> {
-    let mut all =
-        guest.ask("query-hotpluggable-cpus").await?.as_array().cloned().unwrap_or_default();
+async fn places(guest: &Attached) -> Result<Vec<HotpluggableCpu>, HvError> {
+    let mut all = guest.execute(QueryHotpluggableCpus).await?;
     let levels = ["socket-id", "die-id", "module-id", "core-id", "thread-id"];
-    all.sort_by_key(|place| levels.map(|level| place["props"][level].as_u64()));
+    all.sort_by_key(|place| levels.map(|level| place.props.get(level).copied()));
     Ok(all)
 }
 
-fn is_free(place: &Value) -> bool {
-    place["qom-path"].is_null()
+fn is_free(place: &HotpluggableCpu) -> bool {
+    place.qom_path.is_none()
 }
 
 async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
@@ -90,10 +91,11 @@ async fn add(guest: &Attached, total: u32) -> Result<(), HvError> {
     check(&GuestSpec { vcpus: total, ..spec.clone() })?;
     super::post_copy::refuse_hotplug(guest).await?;
     for (index, place) in (0..total).zip(places(guest).await?).filter(|(_, place)| is_free(place)) {
-        let mut device = place["props"].clone();
-        device["driver"] = place["type"].clone();
-        device["id"] = json!(format!("cpu{index}"));
-        guest.tell("device_add", Some(device)).await?;
+        let mut device: Properties =
+            place.props.into_iter().map(|(name, id)| (name, Property::Number(id))).collect();
+        device.insert("driver".to_owned(), Property::Text(place.driver));
+        device.insert("id".to_owned(), Property::Text(format!("cpu{index}")));
+        guest.execute(DeviceAdd(device)).await?;
     }
     Ok(())
 }

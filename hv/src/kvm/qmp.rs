@@ -4,6 +4,12 @@
 //! Tolerant: unknown fields, events and versions pass. Strict: a line that is too long, or not
 //! JSON, ends the connection with an error that every waiting request gets.
 
+pub(crate) mod block;
+pub(crate) mod blockdev;
+mod command;
+pub(crate) mod machine;
+pub(crate) mod migration;
+
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -16,6 +22,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
+
+pub(crate) use self::command::{QmpCommand, commands, to_json};
+use self::machine::{QmpCapabilities, QueryStatus, RunState};
 
 /// Longest line taken. The longest answer that we ask for has under 10 KiB (`query-qmp-schema`
 /// would have 200 KiB). Lower would cut such; higher lets a QEMU gone mad take that much of our
@@ -71,18 +80,43 @@ pub enum QmpError {
 
 /// Something that happened in QEMU.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QmpEvent {
-    /// Its name, such as `SHUTDOWN`.
-    pub name: String,
-    /// What it says; null if nothing.
-    pub data: Value,
+pub enum QmpEvent {
+    /// The guest has inflated or deflated its balloon.
+    BalloonChange,
+    /// A migration has reached another state.
+    Migration,
+    /// The machine was reset, by the guest or by a command.
+    Reset,
+    /// The virtual CPUs have started.
+    Resume,
+    /// The machine has powered off.
+    Shutdown {
+        /// False if the node has caused it, for example with a signal.
+        guest: bool,
+    },
+    /// A SPICE client has authenticated one of its channels.
+    SpiceInitialized,
+    /// The virtual CPUs have stopped.
+    Stop,
+    /// A VNC client has authenticated.
+    VncInitialized,
+    /// Any other event, with its name.
+    Other(String),
 }
 
 impl QmpEvent {
-    /// A field of its data that is true.
-    #[must_use]
-    pub fn flag(&self, field: &str) -> bool {
-        self.data.get(field).and_then(Value::as_bool).unwrap_or(false)
+    fn parse(name: &str, data: &Value) -> Self {
+        match name {
+            "BALLOON_CHANGE" => Self::BalloonChange,
+            "MIGRATION" => Self::Migration,
+            "RESET" => Self::Reset,
+            "RESUME" => Self::Resume,
+            "SHUTDOWN" => Self::Shutdown { guest: data["guest"] == true },
+            "SPICE_INITIALIZED" => Self::SpiceInitialized,
+            "STOP" => Self::Stop,
+            "VNC_INITIALIZED" => Self::VncInitialized,
+            _ => Self::Other(name.to_owned()),
+        }
     }
 }
 
@@ -139,15 +173,15 @@ impl QmpClient {
         let task = Task { wire, requests, events, pending: BTreeMap::new(), next_id: 1 };
         let client = Self { requests: request_sender, ended: Arc::clone(&ended) };
         tokio::spawn(task.run(ended));
-        client.execute("qmp_capabilities", None, timeout).await?;
+        client.execute(QmpCapabilities, None, timeout).await?;
         Ok((client, event_receiver))
     }
 
-    /// Executes a command and gives what it returns.
+    /// Executes any command by its name, and returns its answer as JSON.
     ///
     /// # Errors
     /// When QEMU refuses, the time passes or the connection ends.
-    pub async fn execute(
+    pub async fn execute_raw(
         &self,
         command: &'static str,
         arguments: Option<Value>,
@@ -156,29 +190,18 @@ impl QmpClient {
         self.send(command, arguments, None, timeout).await
     }
 
-    /// Gives QEMU an open file under this name.
-    ///
-    /// # Errors
-    /// As [`QmpClient::execute`].
-    pub async fn give_file(
+    /// Executes a command. `file` is for the commands that take a descriptor.
+    pub(crate) async fn execute<C: QmpCommand>(
         &self,
-        name: &str,
-        file: OwnedFd,
+        command: C,
+        file: Option<OwnedFd>,
         timeout: Duration,
-    ) -> Result<(), QmpError> {
-        let arguments = json!({ "fdname": name });
-        self.send("getfd", Some(arguments), Some(file), timeout).await.map(|_| ())
-    }
-
-    /// Gives QEMU an open file, which it knows as `/dev/fdset/<the number that this returns>`.
-    ///
-    /// # Errors
-    /// As [`QmpClient::execute`].
-    pub async fn add_file(&self, file: OwnedFd, timeout: Duration) -> Result<u64, QmpError> {
-        let added = self.send("add-fd", None, Some(file), timeout).await?;
-        added["fdset-id"]
-            .as_u64()
-            .ok_or_else(|| QmpError::Garbage { reason: "add-fd without a set".into() })
+    ) -> Result<C::Answer, QmpError> {
+        let arguments = command.arguments();
+        let answer = self.send(C::NAME, arguments, file, timeout).await?;
+        C::parse(answer).map_err(|error| QmpError::Garbage {
+            reason: format!("the answer to {}: {error}", C::NAME),
+        })
     }
 
     async fn send(
@@ -202,17 +225,8 @@ impl QmpClient {
             .unwrap_or(Err(QmpError::TimedOut { what, timeout }))
     }
 
-    /// What QEMU says of its virtual machine: `running`, `paused`, `prelaunch`, …
-    ///
-    /// # Errors
-    /// As [`QmpClient::execute`].
-    pub async fn run_state(&self, timeout: Duration) -> Result<String, QmpError> {
-        let status = self.execute("query-status", None, timeout).await?;
-        status
-            .get("status")
-            .and_then(Value::as_str)
-            .map(str::to_owned)
-            .ok_or_else(|| QmpError::Garbage { reason: "query-status without a status".into() })
+    pub(crate) async fn run_state(&self, timeout: Duration) -> Result<RunState, QmpError> {
+        Ok(self.execute(QueryStatus, None, timeout).await?.status)
     }
 
     fn why_ended(&self) -> QmpError {
@@ -356,7 +370,7 @@ impl Task {
 
     async fn take(&mut self, mut line: Value) -> Result<(), QmpError> {
         if let Some(name) = line.get("event").and_then(Value::as_str) {
-            let event = QmpEvent { name: name.to_owned(), data: line["data"].take() };
+            let event = QmpEvent::parse(name, &line["data"]);
             let _nobody_listens = self.events.send(event).await;
             return Ok(());
         }

@@ -55,8 +55,8 @@ async fn answers_find_their_requests_in_any_order() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (one, two, ()) = tokio::join!(
-        client.execute("one", Some(json!({"a": 1})), TIMEOUT),
-        client.execute("two", None, TIMEOUT),
+        client.execute_raw("one", Some(json!({"a": 1})), TIMEOUT),
+        client.execute_raw("two", None, TIMEOUT),
         async {
             let (first, second) = (hear(&mut socket).await, hear(&mut socket).await);
             assert_eq!((&first["execute"], &first["arguments"]["a"]), (&json!("one"), &json!(1)));
@@ -74,7 +74,7 @@ async fn answers_find_their_requests_in_any_order() {
 async fn events_between_answers_and_things_unknown_pass() {
     let server = Server::new();
     let (client, mut events, mut socket) = server.connected().await;
-    let (answer, ()) = tokio::join!(client.execute("stop", None, TIMEOUT), async {
+    let (answer, ()) = tokio::join!(client.execute_raw("stop", None, TIMEOUT), async {
         let request = hear(&mut socket).await;
         say(&mut socket, r#"{"event": "SHUTDOWN", "data": {"guest": true}, "x": 1}"#).await;
         say(&mut socket, r#"{"telemetry": 5}"#).await;
@@ -83,14 +83,26 @@ async fn events_between_answers_and_things_unknown_pass() {
     });
     answer.expect("answered");
     let event = events.recv().await.expect("event");
-    assert!(event.name == "SHUTDOWN" && event.flag("guest") && !event.flag("host"));
+    assert_eq!(event, QmpEvent::Shutdown { guest: true });
+}
+
+#[tokio::test]
+async fn an_answer_without_a_required_field_is_an_error() {
+    let server = Server::new();
+    let (client, _events, mut socket) = server.connected().await;
+    let (answer, ()) = tokio::join!(client.run_state(TIMEOUT), async {
+        let id = hear(&mut socket).await["id"].clone();
+        say(&mut socket, &json!({"return": {"running": true}, "id": id}).to_string()).await;
+    });
+    let text = answer.expect_err("incomplete").to_string();
+    assert_eq!(text, "not valid QMP: the answer to query-status: missing field `status`");
 }
 
 #[tokio::test]
 async fn a_refusal_says_what_qemu_says() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
-    let (answer, ()) = tokio::join!(client.execute("nope", None, TIMEOUT), async {
+    let (answer, ()) = tokio::join!(client.execute_raw("nope", None, TIMEOUT), async {
         let id = hear(&mut socket).await["id"].clone();
         let error = json!({"class": "CommandNotFound", "desc": "no nope"});
         say(&mut socket, &json!({"error": error, "id": id}).to_string()).await;
@@ -104,15 +116,15 @@ async fn garbage_ends_the_connection_with_its_reason_for_all() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let (one, two, ()) = tokio::join!(
-        client.execute("one", None, TIMEOUT),
-        client.execute("two", None, TIMEOUT),
+        client.execute_raw("one", None, TIMEOUT),
+        client.execute_raw("two", None, TIMEOUT),
         async {
             hear(&mut socket).await;
             hear(&mut socket).await;
             say(&mut socket, "\u{1}\u{2}{{{").await;
         }
     );
-    for answer in [one, two, client.execute("later", None, TIMEOUT).await] {
+    for answer in [one, two, client.execute_raw("later", None, TIMEOUT).await] {
         assert!(matches!(answer, Err(QmpError::Garbage { .. })), "{answer:?}");
     }
 }
@@ -122,8 +134,10 @@ async fn a_line_without_end_is_refused_at_its_limit() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
     let endless = vec![b'x'; LINE_BYTES_MAX + crate::quiet::READ_BYTES + 1];
-    let (answer, _cut) =
-        tokio::join!(client.execute("one", None, TIMEOUT), socket.get_mut().write_all(&endless));
+    let (answer, _cut) = tokio::join!(
+        client.execute_raw("one", None, TIMEOUT),
+        socket.get_mut().write_all(&endless)
+    );
     assert!(matches!(answer, Err(QmpError::Garbage { .. })), "{answer:?}");
 }
 
@@ -144,7 +158,7 @@ async fn silence_is_an_error_in_time() {
     let error = QmpClient::connect(&server.path, short).await.expect_err("nobody greets");
     assert!(matches!(error, QmpError::TimedOut { .. }), "{error}");
     let (client, _events, _socket) = server.connected_after_silence().await;
-    let answer = client.execute("one", None, short).await;
+    let answer = client.execute_raw("one", None, short).await;
     assert!(matches!(answer, Err(QmpError::TimedOut { .. })), "{answer:?}");
 }
 
@@ -164,7 +178,7 @@ async fn the_end_of_qemu_reaches_requests_and_events() {
     let (client, mut events, socket) = server.connected().await;
     drop(socket);
     assert_eq!(events.recv().await, None);
-    let answer = client.execute("one", None, TIMEOUT).await;
+    let answer = client.execute_raw("one", None, TIMEOUT).await;
     assert!(matches!(answer, Err(QmpError::Closed { .. })), "{answer:?}");
 }
 

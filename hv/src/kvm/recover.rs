@@ -4,6 +4,7 @@ use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
 
+use super::qmp::machine::RunState;
 use crate::contract::GuestIntent;
 use crate::epoch::{other_epoch, unknown, without_guest};
 use crate::error::HvError;
@@ -33,10 +34,12 @@ impl KvmHypervisor {
                 return Ok(other_epoch(spec.epoch, epoch));
             }
             let notes = running.record().notes.clone();
-            match running.run_state().await.as_deref() {
-                Ok("prelaunch") if !start.paused => {}
+            match running.run_state().await {
+                Ok(RunState::Prelaunch) if !start.paused => {}
                 // It was to go on, and has not.
-                Ok("paused" | "io-error") if !start.paused => return Ok(Recovery::NotStarted),
+                Ok(RunState::Paused | RunState::IoError) if !start.paused => {
+                    return Ok(Recovery::NotStarted);
+                }
                 _ => return Ok(Recovery::Done(CallOutcome::with_notes(notes))),
             }
             // Half a start: QEMU is there, the guest has not begun. Whether it still may begin is

@@ -4,19 +4,16 @@ use std::cmp::Ordering;
 
 use futures_util::future::BoxFuture;
 use gantry_model::objects::Volume;
-use serde_json::{Value, json};
 
+use super::qmp::block::{BlockDeviceInfo, BlockResize, QueryNamedBlockNodes};
 use crate::capabilities::DiskResize;
 use crate::error::HvError;
 use crate::kvm::command_line::kvm_params;
 use crate::kvm::copy::node_of;
 use crate::kvm::firmware::is_store;
 use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::qmp::QmpError;
+use crate::kvm::qmp::{QmpCommand, QmpError};
 use crate::kvm::watch::Attached;
-
-/// QEMU's list of images, which names the size that the guest sees.
-const QUERY: &str = "query-named-block-nodes";
 
 impl DiskResize for KvmHypervisor {
     fn resize_disk<'a>(
@@ -38,24 +35,20 @@ async fn resize(guest: &Attached, disk: &Volume, bytes: u64) -> Result<(), HvErr
     }
     let (instance, disk) = (disk.instance, disk.uuid);
     let node = node_of(&guest.record(), disk)?;
-    let nodes = guest.tell(QUERY, Some(json!({ "flat": true }))).await?;
+    let nodes = guest.block_nodes().await?;
     let seen_bytes = virtual_size(&nodes, &node).ok_or_else(|| HvError::Qmp {
         instance,
-        command: QUERY.to_owned(),
+        command: QueryNamedBlockNodes::NAME.to_owned(),
         source: QmpError::Garbage { reason: format!("no size of {node}") },
     })?;
     match bytes.cmp(&seen_bytes) {
         Ordering::Equal => Ok(()),
         // QEMU would cut the image without a warning.
         Ordering::Less => Err(HvError::WouldShrink { instance, disk, seen_bytes, bytes }),
-        Ordering::Greater => {
-            let arguments = json!({ "node-name": node, "size": bytes });
-            guest.tell("block_resize", Some(arguments)).await.map(|_| ())
-        }
+        Ordering::Greater => guest.execute(BlockResize { node_name: &node, size: bytes }).await,
     }
 }
 
-pub(super) fn virtual_size(nodes: &Value, name: &str) -> Option<u64> {
-    let node = nodes.as_array()?.iter().find(|node| node["node-name"] == name)?;
-    node["image"]["virtual-size"].as_u64()
+pub(super) fn virtual_size(nodes: &[BlockDeviceInfo], name: &str) -> Option<u64> {
+    Some(nodes.iter().find(|node| node.is_named(name))?.image.virtual_size)
 }

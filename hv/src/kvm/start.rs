@@ -6,12 +6,13 @@ use std::time::Duration;
 use gantry_host::{CommandError, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
-use gantry_model::params::KvmParams;
+use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
 
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
 use super::display::warn_if_open;
+use super::qmp::machine::{Cont, RunState};
 use crate::contract::{Device, Started};
 use crate::error::HvError;
 use crate::kvm::command_line::{DiskPath, LaunchPlan, check, command, invalid, kvm_params};
@@ -143,7 +144,8 @@ impl KvmHypervisor {
             return Err(HvError::Switching);
         }
         // Also one that somebody has stopped, or QEMU because a disk was full.
-        let is_stopped = |state: String| matches!(&*state, "prelaunch" | "paused" | "io-error");
+        let is_stopped =
+            |state| matches!(state, RunState::Prelaunch | RunState::Paused | RunState::IoError);
         if !paused && running.run_state().await.is_ok_and(is_stopped) {
             let dir = self.dir(instance);
             let started = self.begin(&dir, running, false).await?;
@@ -228,7 +230,7 @@ impl KvmHypervisor {
         let process: ProcessIdentity = attached.process().clone();
         self.on_disk(dir, move |dir| dir.mark_executing(&process)).await?;
         if !paused {
-            attached.execute("cont").await?;
+            attached.execute(Cont).await?;
         }
         let instance = attached.instance();
         match self.report(attached).await? {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use gantry_model::ids::InstanceUuid;
 use tokio::time::Instant;
 
+use super::qmp::machine::{RunState, SystemPowerdown};
 use crate::contract::StoppedBy;
 use crate::error::HvError;
 use crate::kvm::command_line::kvm_params;
@@ -61,15 +62,15 @@ impl KvmHypervisor {
     async fn ask(&self, attached: &Attached) -> bool {
         let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
         let state = attached.run_state().await;
-        if state.as_ref().is_ok_and(|state| state == "shutdown") {
+        if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
             // The guest is off. Only a QEMU that was told to stay needs the signal.
             return attached.process().terminate().is_ok();
         }
-        if !acpi || state.is_ok_and(|state| state != "running") {
+        if !acpi || state.is_ok_and(|state| state != RunState::Running) {
             return false;
         }
         attached.note_asked();
-        if let Err(error) = attached.execute("system_powerdown").await {
+        if let Err(error) = attached.execute(SystemPowerdown).await {
             let instance = &attached.record().spec.name;
             tracing::warn!(%instance, %error, "could not press a guest's power button");
         }

@@ -12,11 +12,16 @@
 use futures_util::future::BoxFuture;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::objects::DiskMode;
-use serde_json::{Value, json};
 
 use super::copy::node_of;
 use super::hotplug::close_image;
 use super::hypervisor::KvmHypervisor;
+use super::qmp::block::{
+    BlockDeviceInfo, BlockDirtyBitmapAdd, BlockDirtyBitmapMerge, BlockDirtyBitmapRemove,
+    BlockExportAdd, BlockdevAdd, NbdServerStop, QueryBlock,
+};
+use super::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, DirtyBitmap, Discard, OnCbwError};
+use super::qmp::machine::{QomSet, QueryVersion};
 use super::resize::virtual_size;
 use super::run_dir::{RunDir, io_error};
 use super::watch::Attached;
@@ -47,32 +52,25 @@ pub(super) fn node(role: &str, disk: DiskUuid) -> String {
     format!("{role}-{:.25}", disk.0.simple().to_string())
 }
 
-pub(super) async fn nodes(guest: &Attached) -> Result<Value, HvError> {
-    guest.tell("query-named-block-nodes", Some(json!({ "flat": true }))).await
-}
-
-fn bitmaps_of<'a>(nodes: &'a Value, node: &str) -> Vec<&'a str> {
-    let own = nodes.as_array().into_iter().flatten().filter(|it| it["node-name"] == node);
-    let all = own.filter_map(|it| it["dirty-bitmaps"].as_array()).flatten();
-    all.filter_map(|bitmap| bitmap["name"].as_str()).collect()
+fn bitmaps_of<'a>(nodes: &'a [BlockDeviceInfo], name: &str) -> Vec<&'a str> {
+    let own = nodes.iter().filter(|node| node.is_named(name));
+    own.flat_map(|node| &node.dirty_bitmaps).filter_map(|bitmap| bitmap.name.as_deref()).collect()
 }
 
 async fn remove_bitmap(guest: &Attached, node: &str, name: &str) -> Result<(), HvError> {
-    let bitmap = json!({ "node": node, "name": name });
-    guest.tell("block-dirty-bitmap-remove", Some(bitmap)).await.map(drop)
+    guest.execute(BlockDirtyBitmapRemove { node, name }).await
 }
 
 /// Gives the device that uses one node another one. False if there is no such device.
 pub(super) async fn redirect(guest: &Attached, from: &str, to: &str) -> Result<bool, HvError> {
-    let devices = guest.tell_slow("query-block", None).await?;
-    let mut all = devices.as_array().into_iter().flatten();
-    let Some(device) = all.find(|it| it["inserted"]["node-name"] == from) else { return Ok(false) };
-    let path = match device["qdev"].as_str().unwrap_or_default() {
+    let devices = guest.execute_slow(QueryBlock).await?;
+    let Some(device) = devices.iter().find(|device| device.uses(from)) else { return Ok(false) };
+    let path = match device.qdev.as_deref().unwrap_or_default() {
         path if path.starts_with('/') => path.to_owned(),
         id => format!("/machine/peripheral/{id}"),
     };
-    let change = json!({ "path": path, "property": "drive", "value": to });
-    guest.tell_slow("qom-set", Some(change)).await.map(|_| true)
+    let change = QomSet { path: &path, property: "drive", value: to };
+    guest.execute_slow(change).await.map(|()| true)
 }
 
 /// Sets the new mark. Returns whether there is a bitmap of the changes.
@@ -89,15 +87,14 @@ async fn mark(
         remove_bitmap(guest, disk, old).await?;
     }
     let add = async |name: &str, disabled: bool| {
-        let new =
-            json!({ "node": disk, "name": name, "granularity": GRANULARITY, "disabled": disabled });
-        guest.tell_slow("block-dirty-bitmap-add", Some(new)).await
+        let new = BlockDirtyBitmapAdd { node: disk, name, granularity: GRANULARITY, disabled };
+        guest.execute_slow(new).await
     };
     add(&name(request.mark), false).await?;
     let Some(since) = since else { return Ok(false) };
     add(CHANGES, true).await?;
-    let merge = json!({ "node": disk, "target": CHANGES, "bitmaps": [since] });
-    guest.tell_slow("block-dirty-bitmap-merge", Some(merge)).await.map(|_| true)
+    let merge = BlockDirtyBitmapMerge { node: disk, target: CHANGES, bitmaps: vec![since] };
+    guest.execute_slow(merge).await.map(|()| true)
 }
 
 impl KvmHypervisor {
@@ -120,10 +117,11 @@ impl KvmHypervisor {
             file.and_then(|file| file.set_len(bytes)).map_err(io_error("create", &own))
         };
         self.on_disk(&dir, create).await?;
-        let image = json!({
-            "driver": "file", "node-name": name, "filename": path, "discard": "unmap",
-            "cache": { "no-flush": true },
-        });
+        let image = Blockdev {
+            discard: Some(Discard::Unmap),
+            cache: Some(CacheOptions { direct: false, no_flush: true }),
+            ..Blockdev::file(path).named(name)
+        };
         let (opened, own) = (self.open_image(guest, image).await, path.to_owned());
         let remove = move |_: &RunDir| std::fs::remove_file(&own).map_err(io_error("remove", &own));
         opened.and(self.on_disk(&dir, remove).await)
@@ -135,35 +133,44 @@ impl KvmHypervisor {
         request: &ViewRequest<'_>,
         ViewedDisk { disk, since }: &ViewedDisk,
     ) -> Result<bool, HvError> {
-        let (record, all) = (guest.record(), nodes(guest).await?);
+        let (record, all) = (guest.record(), guest.block_nodes().await?);
         let own = node_of(&record, *disk)?;
         let [guard, view, scratch] = ["guard", "view", "old"].map(|role| node(role, *disk));
-        let mut export = json!({ "type": "nbd", "id": view, "node-name": own, "name": disk });
+        let export = BlockExportAdd {
+            id: &view,
+            node_name: &own,
+            name: disk.to_string(),
+            writable: false,
+            bitmaps: Vec::new(),
+        };
         // The guest cannot change it, and no bitmap would show what others do.
         if record.spec.disks.iter().any(|it| it.uuid == *disk && it.mode == DiskMode::Ro) {
-            return guest.tell_slow("block-export-add", Some(export)).await.map(|_| false);
+            return guest.execute_slow(export).await.map(|()| false);
         }
         let missing = || HvError::NoSuchDisk { instance: record.spec.instance, disk: *disk };
         let bytes = virtual_size(&all, &own).ok_or_else(missing)?;
         let since = since.as_ref().filter(|(_, length)| *length == bytes).map(|it| it.0.as_str());
         let has_changes = mark(guest, request, (&own, bitmaps_of(&all, &own)), since).await?;
         self.add_scratch(guest, (request.scratch, &scratch), bytes).await?;
-        let mut filter = json!({
-            "driver": "copy-before-write", "node-name": guard, "file": own, "target": scratch,
-            "on-cbw-error": "break-snapshot", "cbw-timeout": SCRATCH_SECONDS, "discard": "unmap",
-        });
-        if has_changes {
-            filter["bitmap"] = json!({ "node": own, "name": CHANGES });
-            export["bitmaps"] = json!([filter["bitmap"]]);
-        }
-        guest.tell_slow("blockdev-add", Some(filter)).await?;
+        let bitmap =
+            has_changes.then(|| DirtyBitmap { node: own.clone(), name: CHANGES.to_owned() });
+        let driver = BlockDriver::CopyBeforeWrite {
+            file: own.clone(),
+            target: scratch,
+            on_cbw_error: OnCbwError::BreakSnapshot,
+            cbw_timeout: SCRATCH_SECONDS,
+            bitmap: bitmap.clone(),
+        };
+        let filter =
+            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(driver).named(&guard) };
+        guest.execute_slow(BlockdevAdd(filter)).await?;
         if !redirect(guest, &own, &guard).await? {
             return Err(missing());
         }
-        let access = json!({ "driver": "snapshot-access", "node-name": view, "file": guard });
-        guest.tell_slow("blockdev-add", Some(access)).await?;
-        export["node-name"] = json!(view);
-        guest.tell_slow("block-export-add", Some(export)).await.map(|_| has_changes)
+        let access = Blockdev::new(BlockDriver::SnapshotAccess { file: guard }).named(&view);
+        guest.execute_slow(BlockdevAdd(access)).await?;
+        let export = BlockExportAdd { node_name: &view, bitmaps: Vec::from_iter(bitmap), ..export };
+        guest.execute_slow(export).await.map(|()| has_changes)
     }
 
     /// Whatever views would hinder calls this first: the job of a backup may have been lost while
@@ -174,7 +181,7 @@ impl KvmHypervisor {
             return Ok(());
         }
         // If it fails for another reason than that there is none, the views cannot be closed.
-        let _not_running = guest.execute_slow("nbd-server-stop").await;
+        let _not_running = guest.execute_slow(NbdServerStop).await;
         for disk in record.spec.disks.iter().filter(|disk| disk.firmware.is_none()) {
             let own = node_of(&record, disk.uuid)?;
             let [guard, view, scratch] = ["guard", "view", "old"].map(|role| node(role, disk.uuid));
@@ -182,7 +189,7 @@ impl KvmHypervisor {
             redirect(guest, &guard, &own).await?;
             close_image(guest, &guard).await?;
             close_image(guest, &scratch).await?;
-            if bitmaps_of(&nodes(guest).await?, &own).contains(&CHANGES) {
+            if bitmaps_of(&guest.block_nodes().await?, &own).contains(&CHANGES) {
                 remove_bitmap(guest, &own, CHANGES).await?;
             }
         }
@@ -198,11 +205,11 @@ impl Views for KvmHypervisor {
     ) -> BoxFuture<'a, Result<OpenViews, HvError>> {
         Box::pin(self.on_guest(instance, async move |guest| {
             self.remember(guest, |record| record.work.is_viewed = true).await?;
-            let major = guest.ask("query-version").await?["qemu"]["major"].as_u64();
+            let major = guest.execute(QueryVersion).await?.qemu.major;
             let mut views = OpenViews {
                 socket: self.serve_nbd(guest).await?,
                 bitmaps: Vec::new(),
-                piece_bytes: (major < Some(FIRST_SOUND_VERSION)).then_some(CLUSTER_BYTES),
+                piece_bytes: (major < FIRST_SOUND_VERSION).then_some(CLUSTER_BYTES),
             };
             for disk in request.disks {
                 let has_changes = self.open_view(guest, request, disk).await?;

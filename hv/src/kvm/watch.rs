@@ -9,18 +9,20 @@ use std::time::Duration;
 use gantry_host::{Blocking, CommandRunner, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::report::{GuestReport, GuestState};
-use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::AbortHandle;
 
+use super::qmp::QmpCommand;
+use super::qmp::block::{BlockDeviceInfo, QueryNamedBlockNodes};
+use super::qmp::machine::{AddFd, DisplayProtocol, Getfd, RunState};
 use crate::console::{Console, ConsoleHub};
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
 use crate::kvm::command_line::kvm_params;
 use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
-use crate::kvm::post_copy::{self, is_switched};
+use crate::kvm::post_copy;
 use crate::kvm::qmp::{QmpClient, QmpError, QmpEvent};
 use crate::kvm::run_dir::{GuestRecord, RunDir};
 use crate::kvm::scope::remove_around;
@@ -100,15 +102,19 @@ impl KvmHypervisor {
             }
         };
         let state = match &monitor {
-            Some((client, _)) => client.run_state(MONITOR_TIME_MAX).await.unwrap_or_default(),
-            None => String::new(),
+            Some((client, _)) => client.run_state(MONITOR_TIME_MAX).await.ok(),
+            None => None,
         };
         let name = &record.spec.name;
-        tracing::info!(instance = %name, pid = process.pid, state, "adopted a running guest");
+        tracing::info!(instance = %name, pid = process.pid, ?state, "adopted a running guest");
         let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
         // One that waits for its memory is in another state before it has begun.
-        let began = state != "prelaunch" && (was_begun || !record.incoming);
-        let change = if state == "running" { GuestChange::Started } else { GuestChange::Stopped };
+        let began = state != Some(RunState::Prelaunch) && (was_begun || !record.incoming);
+        let change = if state == Some(RunState::Running) {
+            GuestChange::Started
+        } else {
+            GuestChange::Stopped
+        };
         let epoch = record.spec.epoch;
         let attached = self.attach(dir, record, process, monitor, None, began);
         if began {
@@ -206,73 +212,48 @@ impl Attached {
         self.shared.has_ticket.store(true, Ordering::Relaxed);
     }
 
-    pub(super) async fn run_state(&self) -> Result<String, QmpError> {
+    pub(super) async fn run_state(&self) -> Result<RunState, QmpError> {
         self.monitor()?.run_state(MONITOR_TIME_MAX).await
     }
 
-    pub(super) async fn execute(&self, command: &'static str) -> Result<(), HvError> {
-        self.tell(command, None).await.map(|_| ())
+    pub(super) async fn execute<C: QmpCommand>(&self, command: C) -> Result<C::Answer, HvError> {
+        self.send(command, None, MONITOR_TIME_MAX).await
     }
 
-    /// The same for a command that waits for the disks.
-    pub(super) async fn execute_slow(&self, command: &'static str) -> Result<(), HvError> {
-        self.tell_slow(command, None).await.map(drop)
-    }
-
-    /// The same with arguments and an answer.
-    pub(super) async fn tell_slow(
+    /// With a longer timeout, for a command that waits for the disks.
+    pub(super) async fn execute_slow<C: QmpCommand>(
         &self,
-        command: &'static str,
-        arguments: Option<Value>,
-    ) -> Result<Value, HvError> {
-        self.tell_within(FLUSH_TIME_MAX, command, arguments).await
-    }
-
-    /// Asks its monitor.
-    pub(super) async fn ask(&self, command: &'static str) -> Result<Value, HvError> {
-        self.tell(command, None).await
-    }
-
-    /// Tells its monitor something with arguments.
-    pub(super) async fn tell(
-        &self,
-        command: &'static str,
-        arguments: Option<Value>,
-    ) -> Result<Value, HvError> {
-        self.tell_within(MONITOR_TIME_MAX, command, arguments).await
-    }
-
-    async fn tell_within(
-        &self,
-        limit: Duration,
-        command: &'static str,
-        arguments: Option<Value>,
-    ) -> Result<Value, HvError> {
-        let executed = async { self.monitor()?.execute(command, arguments, limit).await };
-        executed.await.map_err(|source| {
-            let command = command.to_owned();
-            HvError::Qmp { instance: self.instance(), command, source }
-        })
+        command: C,
+    ) -> Result<C::Answer, HvError> {
+        self.send(command, None, FLUSH_TIME_MAX).await
     }
 
     /// Gives QEMU an open file under this name.
     pub(super) async fn give_file(&self, name: &str, file: OwnedFd) -> Result<(), HvError> {
-        let given = async { self.monitor()?.give_file(name, file, MONITOR_TIME_MAX).await };
-        given.await.map_err(|source| HvError::Qmp {
-            instance: self.instance(),
-            command: "getfd".to_owned(),
-            source,
-        })
+        self.send(Getfd { fdname: name }, Some(file), MONITOR_TIME_MAX).await
     }
 
-    /// Gives QEMU an open file, and returns the number of its set.
+    /// Gives QEMU an open file, which it knows as `/dev/fdset/N`. Returns N.
     pub(super) async fn add_file(&self, file: OwnedFd) -> Result<u64, HvError> {
-        let added = async { self.monitor()?.add_file(file, MONITOR_TIME_MAX).await };
-        added.await.map_err(|source| HvError::Qmp {
+        Ok(self.send(AddFd, Some(file), MONITOR_TIME_MAX).await?.fdset_id)
+    }
+
+    pub(super) async fn block_nodes(&self) -> Result<Vec<BlockDeviceInfo>, HvError> {
+        self.execute(QueryNamedBlockNodes { flat: true }).await
+    }
+
+    async fn send<C: QmpCommand>(
+        &self,
+        command: C,
+        file: Option<OwnedFd>,
+        timeout: Duration,
+    ) -> Result<C::Answer, HvError> {
+        let failed = |source| HvError::Qmp {
             instance: self.instance(),
-            command: "add-fd".to_owned(),
+            command: C::NAME.to_owned(),
             source,
-        })
+        };
+        self.monitor().map_err(failed)?.execute(command, file, timeout).await.map_err(failed)
     }
 
     /// Told when its migration reaches another state.
@@ -376,7 +357,7 @@ impl Watcher {
         }
     }
 
-    fn viewer_connected(&self, protocol: &'static str) {
+    fn viewer_connected(&self, protocol: DisplayProtocol) {
         let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // Only once: each further connection would extend the time of a SPICE password.
         if self.shared.has_ticket.swap(false, Ordering::Relaxed)
@@ -387,29 +368,29 @@ impl Watcher {
     }
 
     fn take(&mut self, event: &QmpEvent) {
-        if event.name == "RESUME" {
+        if *event == QmpEvent::Resume {
             self.correct_clock();
         }
-        let change = match event.name.as_str() {
-            "RESUME" if !self.began => {
+        let change = match event {
+            QmpEvent::Resume if !self.began => {
                 self.began = true;
                 GuestChange::Started
             }
-            "RESUME" => GuestChange::Resumed,
+            QmpEvent::Resume => GuestChange::Resumed,
             // A shutdown stops the processor too; it has been told.
-            "STOP" if self.shut_down => return,
-            "STOP" => GuestChange::Stopped,
-            "RESET" => GuestChange::Reset,
-            "BALLOON_CHANGE" => GuestChange::Resized,
-            "VNC_INITIALIZED" => return self.viewer_connected("vnc"),
-            "SPICE_INITIALIZED" => return self.viewer_connected("spice"),
-            "SHUTDOWN" => {
+            QmpEvent::Stop if self.shut_down => return,
+            QmpEvent::Stop => GuestChange::Stopped,
+            QmpEvent::Reset => GuestChange::Reset,
+            QmpEvent::BalloonChange => GuestChange::Resized,
+            QmpEvent::VncInitialized => return self.viewer_connected(DisplayProtocol::Vnc),
+            QmpEvent::SpiceInitialized => return self.viewer_connected(DisplayProtocol::Spice),
+            QmpEvent::Shutdown { guest } => {
                 self.shut_down = true;
                 let requested = self.shared.asked.load(Ordering::Relaxed);
-                GuestChange::Shutdown { guest: event.flag("guest"), requested }
+                GuestChange::Shutdown { guest: *guest, requested }
             }
-            "MIGRATION" => return self.shared.migration.notify_one(),
-            name => {
+            QmpEvent::Migration => return self.shared.migration.notify_one(),
+            QmpEvent::Other(name) => {
                 tracing::debug!(instance = %self.shared.dir.instance(), name, "event of a guest");
                 return;
             }
@@ -465,22 +446,32 @@ impl Watcher {
 }
 
 impl Attached {
-    /// What the guest does, given QEMU's word for it.
-    pub(super) async fn state(&self, run_state: &str) -> GuestState {
-        let is_leaving = run_state == "finish-migrate"
-            && post_copy::state(self).await.is_ok_and(|state| is_switched(&state));
+    pub(super) async fn state(&self, run_state: &RunState) -> GuestState {
+        let is_leaving = *run_state == RunState::FinishMigrate
+            && post_copy::state(self).await.is_ok_and(|state| state.is_post_copy());
         if is_leaving { GuestState::Leaving } else { guest_state(run_state) }
     }
 }
 
-/// QEMU's words for what a virtual machine does. An unknown one exists and may execute.
-pub(super) fn guest_state(run_state: &str) -> GuestState {
+/// A guest in an unknown state exists, and may be running.
+pub(super) fn guest_state(run_state: &RunState) -> GuestState {
     match run_state {
-        "shutdown" | "guest-panicked" | "internal-error" => GuestState::Shutdown,
-        "debug" | "inmigrate" | "io-error" | "paused" | "prelaunch" | "finish-migrate"
-        | "restore-vm" | "save-vm" | "suspended" | "watchdog" | "colo" => GuestState::Paused,
-        "postmigrate" => GuestState::Moved,
-        _ => GuestState::Running,
+        RunState::Shutdown | RunState::GuestPanicked | RunState::InternalError => {
+            GuestState::Shutdown
+        }
+        RunState::Debug
+        | RunState::Inmigrate
+        | RunState::IoError
+        | RunState::Paused
+        | RunState::Prelaunch
+        | RunState::FinishMigrate
+        | RunState::RestoreVm
+        | RunState::SaveVm
+        | RunState::Suspended
+        | RunState::Watchdog
+        | RunState::Colo => GuestState::Paused,
+        RunState::Postmigrate => GuestState::Moved,
+        RunState::Running | RunState::Other(_) => GuestState::Running,
     }
 }
 

@@ -13,7 +13,7 @@ use gantry_hv::kvm::{QmpClient, RunDir};
 use gantry_hv::{Device, NewDevice};
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{GuestSpec, Volume};
-use gantry_model::params::KvmParams;
+use gantry_model::params::{KvmParams, SecurityModel};
 use serde_json::json;
 
 use crate::kvm_bench::KvmBench;
@@ -50,7 +50,7 @@ async fn readable<'a>(bench: &KvmBench, spec: &GuestSpec, files: &[&'a Path]) ->
     let mut found = Vec::new();
     for (n, file) in files.iter().enumerate() {
         let secret = json!({ "qom-type": "secret", "id": format!("s{n}"), "file": file });
-        if monitor.execute("object-add", Some(secret), PATIENCE).await.is_ok() {
+        if monitor.execute_raw("object-add", Some(secret), PATIENCE).await.is_ok() {
             found.push(*file);
         }
     }
@@ -102,15 +102,15 @@ async fn each_model_reaches_only_the_files_that_it_is_meant_to() {
     std::fs::write(&private, "of another guest").expect("written");
     std::fs::set_permissions(&private, PermissionsExt::from_mode(0o600)).expect("set");
     let cases: [(_, _, _, &[&Path]); 5] = [
-        ("none", "", false, &[public, &private]),
-        ("user", "nobody", false, &[public]),
-        ("user", "nobody", true, &[]),
-        ("none", "", true, &[]),
-        ("auto", "", false, &[]),
+        (SecurityModel::None, "", false, &[public, &private]),
+        (SecurityModel::User, "nobody", false, &[public]),
+        (SecurityModel::User, "nobody", true, &[]),
+        (SecurityModel::None, "", true, &[]),
+        (SecurityModel::Auto, "", false, &[]),
     ];
     for (model, user, use_chroot, expected) in cases {
         let change = |it: &mut KvmParams| {
-            it.security_model = model.into();
+            it.security_model = model;
             it.security_domain = user.into();
             it.use_chroot = use_chroot;
         };
