@@ -175,6 +175,15 @@ impl Round<'_> {
         self.pair.node(self.primary).run(crate::drbd::STATE).matches(crate::drbd::IN_SYNC)
     }
 
+    /// Without a warning of a loss, every write is still expected.
+    fn force_failover(&mut self) {
+        let forced = self.attempt(1, FORCED_FAILOVER);
+        self.primary = self.pair.primary();
+        if forced.succeeded() && forced.matches("loses") {
+            self.keep_only(self.primary);
+        }
+    }
+
     fn follow(&mut self, advice: &str) {
         if advice.contains("bring the device back") {
             for node in [2, 3] {
@@ -186,7 +195,12 @@ impl Round<'_> {
         }
         for command in commands(advice) {
             if !command.contains("resolve-split-brain") {
-                self.attempt(1, &command);
+                let output = self.attempt(1, &command);
+                if !output.succeeded()
+                    && output.matches("`gnt-instance failover --ignore-consistency")
+                {
+                    self.force_failover();
+                }
                 continue;
             }
             let kept = self.rng.usize(2..=3);
