@@ -107,6 +107,8 @@ impl Pair {
 
     pub(super) fn power_on(&mut self, node: usize) {
         self.machines[node - 1].power_on();
+        // Fake guests are kept in a file, and would outlive the power cut.
+        self.node(node).run("rm -r /var/lib/gantry/fake/guests");
         self.node(node).start_daemon();
     }
 

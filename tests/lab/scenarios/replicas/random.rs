@@ -128,13 +128,7 @@ impl Round<'_> {
         }
         self.pair.reconnect(node);
         if self.offline.take_if(|offline| *offline == node).is_some() {
-            let online = self.attempt(1, &format!("gantry node modify -f --offline no lab{node}"));
-            // A fake guest outlives a power cut, so it may be the only one of its instance.
-            if !online.succeeded() {
-                online.assert_matches("gnt-instance shutdown web1");
-                self.attempt(1, "gantry instance shutdown web1");
-                self.pair.set_offline(node, false);
-            }
+            self.pair.set_offline(node, false);
         }
         self.pair.wait_for_node(node);
     }
