@@ -280,7 +280,8 @@ choices! {
 }
 
 impl DiskType {
-    /// Whether the guest's SCSI commands go straight to a device of the node.
+    /// Whether the guest's SCSI commands go straight to a device of the node. They bypass QEMU's
+    /// dirty bitmaps and filters.
     #[must_use]
     pub fn is_passthrough(self) -> bool {
         matches!(self, Self::ScsiBlock | Self::ScsiGeneric)

@@ -39,7 +39,7 @@ fn of_running(
 ) -> Result<(BackupSource, Vec<Volume>), Fault> {
     let (kind, name) = (instance.hypervisor(), &instance.name);
     let hvparams = guest::cluster(state)?.hvparams_of(instance);
-    let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if super::passes_scsi(kvm));
+    let is_passed = matches!(&hvparams, HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough());
     if kind == HypervisorKind::Kvm && !is_passed {
         return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
     }

@@ -25,11 +25,6 @@ use gantry_model::steps::{Act, Step};
 use super::node::asked::Asked;
 use super::{guest, wrong_input};
 
-/// SCSI commands that QEMU passes on write past its bitmaps and filters.
-pub(super) fn passes_scsi(kvm: &gantry_model::params::KvmParams) -> bool {
-    kvm.disk_type.is_passthrough()
-}
-
 /// The level of deflate that Ganeti's tool of this name uses.
 pub(super) fn compression(tool: &String, state: &ClusterState) -> Result<u8, Fault> {
     let allowed = &guest::cluster(state)?.settings.compression_tools;

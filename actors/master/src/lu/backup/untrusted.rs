@@ -9,7 +9,7 @@ use gantry_model::exports::{ExportConfig, FoundExport};
 use gantry_model::images::image_of;
 use gantry_model::objects::{Cluster, NicMode, OrDefault};
 use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::params::{CLUSTER_ONLY, DiskType, HvOverrides, HypervisorKind};
 
 use super::config::read;
 use crate::lu::instance::OS_IMAGE;
@@ -66,7 +66,7 @@ pub(crate) fn harmless_private(config: &ExportConfig) -> Vec<String> {
 
 fn stays_in_guest(name: &str, value: &str) -> bool {
     // With these, the guest sends commands to a device of the node.
-    let is_passthrough = ["scsi-block", "scsi-generic"].contains(&value);
+    let is_passthrough = DiskType::from_word(value).is_some_and(DiskType::is_passthrough);
     GUEST_TEXTS.contains(&name)
         || (GUEST_WORDS.contains(&name) && is_word(value) && !is_passthrough)
         || (HARMLESS_IF_EMPTY.contains(&name) && value.is_empty())

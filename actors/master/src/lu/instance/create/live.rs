@@ -14,7 +14,6 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
 
 use super::{Plan, begin_first_run};
-use crate::lu::backup::passes_scsi;
 use crate::lu::repository::Task;
 use crate::lu::{guest, wrong_input};
 
@@ -31,7 +30,7 @@ pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
     };
     let problem = match &plan.spec.hvparams {
         _ if !plan.instance.disks.iter().any(is_lent) => "no disks",
-        HvParams::Kvm(kvm) if passes_scsi(kvm) => "SCSI passthrough",
+        HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",
         HvParams::Kvm(kvm) if kvm.security_model == SecurityModel::User && !kvm.use_chroot => {
             "security_model=user without use_chroot"
         }
