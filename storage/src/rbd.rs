@@ -100,25 +100,31 @@ fn status(error: &CommandError) -> Option<i32> {
 /// The size in bytes of the image behind a disk of another storage.
 pub(crate) async fn size_of(
     runner: &dyn CommandRunner,
-    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
+    image: &RbdImage,
 ) -> Result<u64, StorageError> {
-    let image = Image { runner, pool, namespace, name, user };
-    let conf = (!conf.is_empty()).then(|| format!("--conf={conf}"));
-    let info = image.read::<Info>(image.on_it(&["info"]).args(conf)).await;
-    Ok(info.map_err(image.failed("look for"))?.size)
+    let info: Info = query_external(runner, image, "info", "look for").await?;
+    Ok(info.size)
 }
 
 /// Whether the image behind a disk of another storage has no data from `offset` bytes on.
 pub(crate) async fn is_unallocated(
     runner: &dyn CommandRunner,
-    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
+    image: &RbdImage,
     offset: u64,
 ) -> Result<bool, StorageError> {
+    let extents: Vec<Change> = query_external(runner, image, "diff", "list the extents of").await?;
+    Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
+}
+
+async fn query_external<T: DeserializeOwned>(
+    runner: &dyn CommandRunner,
+    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
+    subcommand: &str,
+    attempt: &'static str,
+) -> Result<T, StorageError> {
     let image = Image { runner, pool, namespace, name, user };
     let conf = (!conf.is_empty()).then(|| format!("--conf={conf}"));
-    let extents = image.read::<Vec<Change>>(image.on_it(&["diff"]).args(conf)).await;
-    let extents = extents.map_err(image.failed("list the extents of"))?;
-    Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
+    image.read(image.on_it(&[subcommand]).args(conf)).await.map_err(image.failed(attempt))
 }
 
 impl Image<'_> {
