@@ -34,8 +34,8 @@ impl KvmHypervisor {
         params: &KvmParams,
     ) -> Result<(), HvError> {
         // Since Debian 13 these are in a package of their own.
-        let (has_qxl, has_spice) =
-            (params.vga == Some(GraphicsCard::Qxl), !params.spice_bind.is_empty());
+        let has_qxl = params.vga == Some(GraphicsCard::Qxl);
+        let has_spice = !params.spice_bind.is_empty();
         let cpu = cpu_type(spec, params);
         if params.machine_version.is_empty() && cpu.is_empty() && !has_qxl && !has_spice {
             return Ok(());

@@ -133,7 +133,8 @@ impl KvmHypervisor {
         request: &ViewRequest<'_>,
         ViewedDisk { disk, since }: &ViewedDisk,
     ) -> Result<bool, HvError> {
-        let (record, all) = (guest.record(), guest.block_nodes().await?);
+        let record = guest.record();
+        let all = guest.block_nodes().await?;
         let own = node_of(&record, *disk)?;
         let [guard, view, scratch] = ["guard", "view", "old"].map(|role| node(role, *disk));
         let export = BlockExportAdd {
