@@ -50,7 +50,7 @@ const SEPARATOR: u8 = 0xff;
 commands! {
     "guest-fsfreeze-freeze": GuestFsfreezeFreeze;
     "guest-fsfreeze-thaw": GuestFsfreezeThaw;
-    "guest-get-time": GuestGetTime => u64;
+    "guest-get-time": GuestGetTime => i64;
     "guest-network-get-interfaces": GuestNetworkGetInterfaces => Vec<Value>;
     "guest-set-time": GuestSetTime;
     "guest-sync-delimited": GuestSyncDelimited;
@@ -171,10 +171,10 @@ async fn briefly<T>(
 /// Sets the guest's clock to the node's, if they differ.
 pub(super) async fn correct_clock(socket: PathBuf) {
     let correct = async |mut agent: Agent| {
-        let theirs = agent.execute(GuestGetTime).await?;
+        let theirs = u64::try_from(agent.execute(GuestGetTime).await?);
         #[expect(clippy::disallowed_methods, reason = "a real guest needs the machine's real time")]
         let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX {
+        if theirs.is_ok_and(|theirs| Duration::from_nanos(theirs).abs_diff(ours) <= DRIFT_MAX) {
             return Ok(());
         }
         let time = u64::try_from(ours.as_nanos()).unwrap_or_default();

@@ -86,4 +86,11 @@ mod tests {
         ]);
         assert_eq!(cpu_threads(serde_json::from_value(answer).expect("valid")), [70, 71]);
     }
+
+    #[test]
+    fn an_answer_without_thread_ids_is_refused() {
+        for answer in [json!([{"cpu-index": 2}]), json!(null)] {
+            assert!(serde_json::from_value::<Vec<CpuInfoFast>>(answer).is_err());
+        }
+    }
 }

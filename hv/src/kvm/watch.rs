@@ -106,7 +106,12 @@ impl KvmHypervisor {
             None => None,
         };
         let name = &record.spec.name;
-        tracing::info!(instance = %name, pid = process.pid, ?state, "adopted a running guest");
+        tracing::info!(
+            instance = %name,
+            pid = process.pid,
+            state = state.as_ref().map(RunState::to_string).unwrap_or_default(),
+            "adopted a running guest"
+        );
         let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
         // One that waits for its memory is in another state before it has begun.
         let began = state != Some(RunState::Prelaunch) && (was_begun || !record.incoming);
