@@ -21,6 +21,7 @@ mod busy;
 pub mod conformance;
 mod content;
 mod contract;
+mod direct_io;
 mod discard;
 mod diskless;
 mod drbd;

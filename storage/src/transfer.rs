@@ -20,6 +20,8 @@ use gantry_host::{BulkWriter, progress, sparse};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
+use crate::direct_io::{AlignedBuffer, DirectFile};
+
 /// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
 const PIECE_BYTES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 24;
@@ -92,46 +94,14 @@ impl PartReader {
 
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// What direct I/O wants offsets, lengths and addresses to be multiples of, on all usual disks.
-const BLOCK_BYTES: usize = 4096;
-
-/// Room for one piece, at an address that suits direct I/O.
-struct Piece(Vec<u8>);
-
-impl Piece {
-    fn first(&mut self, length: u64) -> &mut [u8] {
-        let start = self.0.as_ptr().align_offset(BLOCK_BYTES);
-        &mut self.0[start..][..length as usize]
-    }
-}
-
-/// A disk that is written and read past the page cache where possible. That saves a quarter of the
-/// processor time of a copy, and leaves the cache to the guests.
-struct Target {
-    cached: File,
-    direct: Option<File>,
-}
-
-impl Target {
-    fn at(&self, part: &Range<u64>, mut io: impl FnMut(&File) -> io::Result<()>) -> io::Result<()> {
-        let is_aligned = (part.start | part.end).is_multiple_of(BLOCK_BYTES as u64);
-        match self.direct.as_ref().filter(|_| is_aligned).map(&mut io) {
-            // Its blocks are larger than usual.
-            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => io(&self.cached),
-            Some(done) => done,
-            None => io(&self.cached),
-        }
-    }
-}
-
 /// Writes frames to the same part of another disk.
 pub struct PartWriter {
-    target: Target,
+    target: DirectFile,
     rest: Range<u64>,
     is_blank: bool,
     /// What has come of the header of a frame, and of its data.
     head: Vec<u8>,
-    piece: Piece,
+    piece: AlignedBuffer,
     n_filled: usize,
     written: Vec<Range<u64>>,
     /// From the last frame.
@@ -141,13 +111,12 @@ pub struct PartWriter {
 impl PartWriter {
     /// `is_blank` says that the part reads as zeros already.
     pub fn open(device: &Path, part: Range<u64>, is_blank: bool) -> io::Result<Self> {
-        let cached = File::options().read(true).write(true).open(device)?;
         Ok(Self {
-            target: Target { cached, direct: sparse::open_direct(device)? },
+            target: DirectFile::open(device, File::options().read(true).write(true))?,
             rest: part,
             is_blank,
             head: Vec::new(),
-            piece: Piece(vec![0; PIECE_BYTES as usize + BLOCK_BYTES]),
+            piece: AlignedBuffer::new(PIECE_BYTES),
             n_filled: 0,
             written: Vec::new(),
             sum: None,

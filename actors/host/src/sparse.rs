@@ -2,7 +2,7 @@
 //!
 //! These block their thread.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 
@@ -75,9 +75,9 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
 ///
 /// # Errors
 /// When it cannot be opened at all.
-pub fn open_direct(path: &std::path::Path) -> io::Result<Option<File>> {
+pub fn open_direct(path: &std::path::Path, options: &OpenOptions) -> io::Result<Option<File>> {
     use std::os::unix::fs::OpenOptionsExt;
-    match File::options().read(true).write(true).custom_flags(nix::libc::O_DIRECT).open(path) {
+    match options.clone().custom_flags(nix::libc::O_DIRECT).open(path) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(None),
         opened => opened.map(Some),
     }
