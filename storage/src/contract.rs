@@ -233,6 +233,25 @@ pub trait Storage: Send + Sync + 'static {
         self.attach(disk)
     }
 
+    /// Lets the node read a disk that is attached for a guest, without disturbing that guest.
+    ///
+    /// # Errors
+    /// As [`Storage::attach`].
+    fn attach_reader<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Device, StorageError>> {
+        self.attach(disk)
+    }
+
+    /// Undoes [`Storage::attach_reader`]. The guest keeps the disk.
+    ///
+    /// # Errors
+    /// When a device that was made for reading is still open.
+    fn detach_reader<'a>(&'a self, _disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Whether zeros that are written to a disk take space that an untouched part does not take.
     fn allocates_on_demand(&self) -> bool {
         false

@@ -253,15 +253,26 @@ impl Scripts<'_> {
         crate::rbd::size_of(&*self.storage.runner, &self.image(Some(uri))?).await
     }
 
+    async fn existing(&self) -> Result<Attached, StorageError> {
+        let place = self.disk.location.to_string();
+        self.device().await?.ok_or(StorageError::NotFound { disk: self.disk.uuid, place })
+    }
+
+    /// Of a volume that is open already.
+    async fn device_or_image(&self) -> Result<Device, StorageError> {
+        let attached = self.existing().await?;
+        match attached.path {
+            Some(path) => Ok(Device::Path(path)),
+            None => self.image(attached.uri.as_deref()).map(Device::Rbd),
+        }
+    }
+
     /// Opens the volume, and returns what `choose` makes of it.
     async fn open(
         &self,
         choose: impl FnOnce(Attached) -> Result<Device, StorageError>,
     ) -> Result<Device, StorageError> {
-        let Some(attached) = self.device().await? else {
-            let (disk, place) = (self.disk.uuid, self.disk.location.to_string());
-            return Err(StorageError::NotFound { disk, place });
-        };
+        let attached = self.existing().await?;
         self.mark(Some(true)).await?;
         check_holds(self.disk, Some(attached.found.size_bytes))?;
         let device = choose(attached)?;
@@ -401,6 +412,27 @@ impl Storage for ExtStorage {
         Box::pin(async {
             let scripts = self.scripts(disk).await?;
             scripts.open(|it| scripts.image(it.uri.as_deref()).map(Device::Rbd)).await
+        })
+    }
+
+    fn attach_reader<'a>(
+        &'a self,
+        disk: &'a Volume,
+    ) -> BoxFuture<'a, Result<Device, StorageError>> {
+        Box::pin(async {
+            match self.scripts(disk).await?.device_or_image().await? {
+                Device::Rbd(image) => crate::rbd::map_read_only(&*self.runner, &image).await,
+                device => Ok(device),
+            }
+        })
+    }
+
+    fn detach_reader<'a>(&'a self, disk: &'a Volume) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async {
+            match self.scripts(disk).await?.device_or_image().await? {
+                Device::Rbd(image) => crate::rbd::unmap(&*self.runner, &image).await,
+                _ => Ok(()),
+            }
         })
     }
 

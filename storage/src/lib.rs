@@ -18,6 +18,7 @@
 mod allowed_paths;
 mod blockdev;
 mod busy;
+mod checksums;
 pub mod conformance;
 mod content;
 mod contract;
@@ -48,6 +49,7 @@ mod transfer;
 
 pub use allowed_paths::AllowedPaths;
 pub use blockdev::BlockdevStorage;
+pub use checksums::{CHECKSUM_BLOCK_BYTES, block_checksums};
 pub use content::Content;
 pub use contract::{Allocated, Capabilities, DiskIntent, Found, Providers, Records, Room, Storage};
 pub use diskless::DisklessStorage;

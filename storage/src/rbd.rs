@@ -65,6 +65,8 @@ struct Image<'a> {
     namespace: &'a str,
     name: &'a str,
     user: &'a str,
+    /// Empty for Ceph's default.
+    conf: &'a str,
 }
 
 #[derive(Deserialize)]
@@ -102,7 +104,7 @@ pub(crate) async fn size_of(
     runner: &dyn CommandRunner,
     image: &RbdImage,
 ) -> Result<u64, StorageError> {
-    let info: Info = query_external(runner, image, "info", "look for").await?;
+    let info: Info = Image::external(runner, image).query("info", "look for").await?;
     Ok(info.size)
 }
 
@@ -112,25 +114,46 @@ pub(crate) async fn is_unallocated(
     image: &RbdImage,
     offset: u64,
 ) -> Result<bool, StorageError> {
-    let extents: Vec<Change> = query_external(runner, image, "diff", "list the extents of").await?;
+    let image = Image::external(runner, image);
+    let extents: Vec<Change> = image.query("diff", "list the extents of").await?;
     Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
 }
 
-async fn query_external<T: DeserializeOwned>(
+/// Gives an image that a hypervisor uses by itself a device. Through a writable one, each read
+/// would take the image's exclusive lock from the guest.
+pub(crate) async fn map_read_only(
     runner: &dyn CommandRunner,
-    RbdImage { pool, namespace, name, user, conf }: &RbdImage,
-    subcommand: &str,
-    attempt: &'static str,
-) -> Result<T, StorageError> {
-    let image = Image { runner, pool, namespace, name, user };
-    let conf = (!conf.is_empty()).then(|| format!("--conf={conf}"));
-    image.read(image.on_it(&[subcommand]).args(conf)).await.map_err(image.failed(attempt))
+    image: &RbdImage,
+) -> Result<Device, StorageError> {
+    Image::external(runner, image).map(None, &["--read-only"]).await.map(Device::Path)
 }
 
-impl Image<'_> {
+/// Undoes [`map_read_only`].
+pub(crate) async fn unmap(
+    runner: &dyn CommandRunner,
+    image: &RbdImage,
+) -> Result<(), StorageError> {
+    Image::external(runner, image).unmap().await
+}
+
+impl<'a> Image<'a> {
+    fn external(runner: &'a dyn CommandRunner, image: &'a RbdImage) -> Self {
+        let RbdImage { pool, namespace, name, user, conf } = image;
+        Self { runner, pool, namespace, name, user, conf }
+    }
+
+    async fn query<T: DeserializeOwned>(
+        &self,
+        subcommand: &str,
+        attempt: &'static str,
+    ) -> Result<T, StorageError> {
+        self.read(self.on_it(&[subcommand])).await.map_err(self.failed(attempt))
+    }
+
     fn command(&self, words: &[&str]) -> Command {
-        let user = Some(format!("--id={}", self.user)).filter(|_| !self.user.is_empty());
-        Command::new(RBD).args(user).args(PATIENCE).args(words).timeout(TIME)
+        let user = (!self.user.is_empty()).then(|| format!("--id={}", self.user));
+        let conf = (!self.conf.is_empty()).then(|| format!("--conf={}", self.conf));
+        Command::new(RBD).args(user).args(conf).args(PATIENCE).args(words).timeout(TIME)
     }
 
     /// Each value is part of its option, so that none is taken for another option.
@@ -199,7 +222,7 @@ impl Image<'_> {
     }
 
     /// Mapping an image again would make a second device.
-    async fn device(&self, snapshot: Option<&str>) -> Result<PathBuf, StorageError> {
+    async fn map(&self, snapshot: Option<&str>, flags: &[&str]) -> Result<PathBuf, StorageError> {
         let is_it = |it: &Mapping| it.snap == snapshot.unwrap_or("-");
         if let Some(found) = self.mappings().await?.into_iter().find(is_it) {
             return Ok(found.device);
@@ -207,6 +230,7 @@ impl Image<'_> {
         // With a client of its own, it can be blocklisted without the node's other images.
         let map = self
             .on_it(&["device", "map", "--options=noshare"])
+            .args(flags)
             .args(snapshot.map(|it| format!("--snap={it}")));
         Ok(self.runner.run(map).await.map_err(self.failed("map"))?.text().trim().into())
     }
@@ -249,7 +273,7 @@ impl RbdStorage {
         if disk.size.0 == 0 {
             return Err(StorageError::BadSize { size: disk.size });
         }
-        Ok(Image { runner: &*self.0, pool, namespace, name, user })
+        Ok(Image { runner: &*self.0, pool, namespace, name, user, conf: "" })
     }
 }
 
@@ -327,7 +351,7 @@ impl Storage for RbdStorage {
         Box::pin(async {
             let image = self.image(disk)?;
             check_holds(disk, image.size().await?)?;
-            image.device(None).await.map(Device::Path)
+            image.map(None, &[]).await.map(Device::Path)
         })
     }
 
@@ -344,6 +368,22 @@ impl Storage for RbdStorage {
             check_holds(disk, self.image(disk)?.size().await?)?;
             Ok(Device::Rbd(RbdImage { pool, namespace, name, user, conf: String::new() }))
         })
+    }
+
+    fn attach_reader<'a>(&'a self, disk: &'a Volume) -> Done<'a, Device> {
+        Box::pin(async {
+            match self.attach_for_guest(disk).await? {
+                Device::Rbd(image) => map_read_only(&*self.0, &image).await,
+                device => Ok(device),
+            }
+        })
+    }
+
+    fn detach_reader<'a>(&'a self, disk: &'a Volume) -> Done<'a> {
+        match disk.location {
+            DiskLocation::Rbd { userspace: true, .. } => self.detach(disk),
+            _ => Box::pin(async { Ok(()) }),
+        }
     }
 
     fn allocates_on_demand(&self) -> bool {
@@ -465,7 +505,7 @@ impl Marks for RbdStorage {
     }
 
     fn open_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a, PathBuf> {
-        Box::pin(async { self.image(disk)?.device(Some(&snapshot_of(name))).await })
+        Box::pin(async { self.image(disk)?.map(Some(&snapshot_of(name)), &[]).await })
     }
 
     fn close_mark<'a>(&'a self, disk: &'a Volume, name: &'a str) -> Done<'a> {
