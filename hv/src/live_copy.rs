@@ -48,6 +48,9 @@ pub trait LiveCopy: Send + Sync {
     /// `None` once all copies are current. Fails if one has failed, or if there are none.
     fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>>;
 
+    /// How many bytes of a disk the guest sees. Only those are copied.
+    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64>;
+
     /// Ends the copies of a guest that is held. If this succeeds, they are complete and flushed.
     fn finish(&self, instance: InstanceUuid) -> Done<'_>;
 
@@ -83,6 +86,9 @@ pub enum Freeze {
 pub enum HeldFor {
     /// Its agent freezes the file systems first, if it has one.
     Snapshot,
+    /// Its disks are about to be compared with their copies. The hold fails unless those are
+    /// complete.
+    Comparison,
     /// It is about to switch to the copies of its disks. The hold fails unless they are complete.
     Switch,
 }

@@ -106,7 +106,9 @@ impl Act {
             NodeCall::InstanceMigrate(migrate) if migrate.stage == MigrationStage::Send => {
                 Some((*node, migrate.instance))
             }
-            NodeCall::InstanceCopyDisks(copy) if matches!(copy.stage, CopyStage::Run { .. }) => {
+            NodeCall::InstanceCopyDisks(copy)
+                if matches!(copy.stage, CopyStage::Run { .. } | CopyStage::Verify { .. }) =>
+            {
                 Some((*node, copy.instance))
             }
             NodeCall::InstanceRunOsScript(it) if it.script != crate::os::OsScript::Rename => {

@@ -7,17 +7,19 @@
 //! Deliberately absent: whether the guest may execute here. That is for the master to say.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gantry_hv::{Endpoint, HvError, Passage};
 use gantry_link::{BulkError, BulkStream, Peer};
-use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
+use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch};
 use gantry_model::params::HypervisorKind;
 use gantry_runtime::BulkKind;
 use gantry_wire::{Access, ErrorChain};
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 
+use crate::calls::ChecksumRequest;
 use crate::env::NodeEnv;
 use crate::tunnel::{Tunnels, post_copy, tunnel};
 
@@ -66,8 +68,17 @@ pub(crate) struct Arrival {
     pub(crate) hypervisor: HypervisorKind,
     /// `None` if the guest executes already, and only lacks memory.
     pub(crate) endpoint: Option<Endpoint>,
-    /// Where its disks are written, if they come too.
-    pub(crate) disks: Option<Endpoint>,
+    /// If its disks come too.
+    pub(crate) disks: Option<IncomingDisks>,
+}
+
+/// The copies of the disks of a guest that is awaited.
+#[derive(Clone, Debug)]
+pub(crate) struct IncomingDisks {
+    /// Where they are written.
+    pub(crate) endpoint: Endpoint,
+    /// Where they are read back.
+    pub(crate) devices: BTreeMap<DiskUuid, PathBuf>,
 }
 
 /// At most one per guest.
@@ -94,11 +105,17 @@ impl Arrivals {
         })
     }
 
-    /// Where this peer may write the disks of this guest.
-    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<Endpoint, String> {
+    /// The disks of this guest, if this peer may write them.
+    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<IncomingDisks, String> {
         self.check(from, coming)?;
         let found = self.with(|awaited| awaited.get(&coming.instance)?.disks.clone());
         found.ok_or_else(|| format!("instance {} is expected without disks", coming.instance))
+    }
+
+    /// The device whose checksums this peer may ask for.
+    pub(crate) fn device(&self, from: &Peer, request: &ChecksumRequest) -> Result<PathBuf, String> {
+        let device = self.disks(from, &request.coming)?.devices.remove(&request.disk);
+        device.ok_or_else(|| format!("disk {} is not expected from that node", request.disk))
     }
 
     /// An endpoint takes only one stream.

@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
 use crate::arrivals::{Coming, GuestMemory, receive};
 use crate::calls::{
-    DiskPart, DumpFile, ImageCopy, receive_disk, send_part, serve_dump, serve_image,
+    ChecksumRequest, DiskPart, DumpFile, ImageCopy, receive_disk, send_checksums, send_part,
+    serve_dump, serve_image,
 };
 use crate::checkup::neighbors::Probe;
 use crate::config::NodeConfig;
@@ -149,6 +150,7 @@ impl NodeSide {
         self.serve_images()?;
         self.serve_abroad()?;
         self.receive_disks()?;
+        self.serve_checksums()?;
         self.receive_pages()?;
         self.answer_probes()?;
         if let Some(link) = self.system.link() {
@@ -175,8 +177,26 @@ impl NodeSide {
             },
             move |peer, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
-                let Ok(endpoint) = env.arrivals.disks(peer, &coming) else { return };
-                receive_disk(&env, endpoint, stream);
+                let Ok(disks) = env.arrivals.disks(peer, &coming) else { return };
+                receive_disk(&env, disks.endpoint, stream);
+            },
+        )
+    }
+
+    fn serve_checksums(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<ChecksumRequest>(
+            move |peer, request| match check.upgrade() {
+                Some(env) => env.arrivals.device(peer, request).map(drop),
+                None => Err("the node is shutting down".to_owned()),
+            },
+            move |peer, request, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Ok(device) = env.arrivals.device(peer, &request) else { return };
+                let send = send_checksums(env, device, request, stream);
+                // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
             },
         )
     }

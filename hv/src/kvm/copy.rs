@@ -343,6 +343,14 @@ impl LiveCopy for KvmHypervisor {
         Box::pin(self.on_guest(instance, progress))
     }
 
+    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            let node = node_of(&guest.record(), disk)?;
+            let length = virtual_size(&guest.block_nodes().await?, &node);
+            length.ok_or(HvError::NoSuchDisk { instance, disk })
+        }))
+    }
+
     fn finish(&self, instance: InstanceUuid) -> Done<'_> {
         Box::pin(self.on_guest(instance, finish))
     }

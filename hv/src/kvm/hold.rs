@@ -66,7 +66,10 @@ impl KvmHypervisor {
         .await?;
         // It also flushes the disks.
         guest.execute_slow(Stop).await?;
-        if reason == HeldFor::Switch { super::copy::catch_up(guest).await } else { Ok(()) }
+        match reason {
+            HeldFor::Comparison | HeldFor::Switch => super::copy::catch_up(guest).await,
+            HeldFor::Snapshot => Ok(()),
+        }
     }
 
     /// Returns whether the file systems have to be thawed.
@@ -91,7 +94,7 @@ impl Hold for KvmHypervisor {
         Box::pin(async move {
             let frozen = match reason {
                 HeldFor::Snapshot => self.freeze(instance).await?,
-                HeldFor::Switch => Freeze::NotTried,
+                HeldFor::Comparison | HeldFor::Switch => Freeze::NotTried,
             };
             self.on_guest(instance, async |guest| self.pause(guest, reason).await).await?;
             Ok(frozen)

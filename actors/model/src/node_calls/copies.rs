@@ -46,6 +46,16 @@ pub struct InstanceCopyDisks {
     pub stage: CopyStage,
 }
 
+impl InstanceCopyDisks {
+    pub(super) fn volumes_mut(&mut self) -> Vec<&mut Volume> {
+        let copies = self.disks.iter_mut().map(|(_, copy)| copy);
+        match &mut self.stage {
+            CopyStage::Verify { originals, .. } => copies.chain(originals).collect(),
+            _ => copies.collect(),
+        }
+    }
+}
+
 /// How far a copy of disks in use is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -56,6 +66,17 @@ pub enum CopyStage {
     Run {
         /// `None` if the copies are on the same node.
         to: Option<Receiver>,
+        report_after: Millis,
+    },
+    /// The copies are read back, and the call fails if they differ from their originals. The guest
+    /// may pause briefly. After `report_after` the call answers with the next `offset`.
+    Verify {
+        /// `None` if the copies are on the same node.
+        to: Option<Receiver>,
+        /// In the order of the copies.
+        originals: Vec<Volume>,
+        /// How many bytes of all disks together are verified already.
+        offset: u64,
         report_after: Millis,
     },
     /// The guest pauses. The call fails unless the copies have all that it has written.

@@ -125,7 +125,7 @@ impl NodeCall {
                 others.chain([&mut call.disk]).collect()
             }
             Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
-            Self::InstanceCopyDisks(call) => call.disks.iter_mut().map(|it| &mut it.1).collect(),
+            Self::InstanceCopyDisks(call) => call.volumes_mut(),
             Self::InstanceHotplug(call) => match &mut call.change {
                 Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
                 Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),

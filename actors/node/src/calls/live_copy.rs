@@ -18,8 +18,9 @@ use gantry_wire::ErrorChain;
 use tokio::net::UnixStream;
 
 use super::instance::{attach, fault, hypervisor};
+use super::live_verify::Verifier;
 use super::migration::part_of;
-use super::{CallHandler, disk};
+use super::{CallHandler, disk, dump};
 use crate::arrivals::{Coming, GuestDisk};
 use crate::env::NodeEnv;
 use crate::tunnel::{Failure, Tunnels, tunnel};
@@ -28,6 +29,7 @@ use crate::tunnel::{Failure, Tunnels, tunnel};
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 const ATTEMPTED: &str = "copy the disks of the running guest";
+const VERIFY: &str = "verify the copies of the disks";
 
 /// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
@@ -150,6 +152,15 @@ impl CallHandler for InstanceCopyDisks {
                     let patience = env.stops.patience(instance, (*report_after).into());
                     if let Some(progress) = await_copies(hypervisor, instance, patience).await? {
                         return Ok(Self::outcome(part_of(progress)));
+                    }
+                }
+                CopyStage::Verify { to, originals, offset, report_after } => {
+                    let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
+                    let disks = originals.iter().zip(self.disks.iter().map(|(_, copy)| copy));
+                    let patience = env.stops.patience(instance, (*report_after).into());
+                    let next = verifier.verify(disks, *offset, patience).await;
+                    if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
+                        return Ok(Self::outcome(next));
                     }
                 }
                 CopyStage::Hold => {

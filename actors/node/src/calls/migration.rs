@@ -2,7 +2,8 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_hv::{Endpoint, HvError, Hypervisor, MigrationIntent, Progress};
+use gantry_host::Device;
+use gantry_hv::{HvError, Hypervisor, MigrationIntent, Progress};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
     Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
@@ -15,7 +16,7 @@ use gantry_storage::StorageError;
 
 use super::instance::{attach_all, detach_all, fault, hypervisor, refuse_second};
 use super::{CallHandler, disk, mirror};
-use crate::arrivals::Arrival;
+use crate::arrivals::{Arrival, IncomingDisks};
 use crate::env::NodeEnv;
 use crate::tunnel::{Tunnels, post_copy};
 
@@ -47,8 +48,17 @@ async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Resul
     Ok(())
 }
 
-async fn export(hypervisor: &dyn Hypervisor, spec: &GuestSpec) -> Result<Endpoint, HvError> {
-    hypervisor.copies()?.export(spec.instance).await
+async fn export(
+    hypervisor: &dyn Hypervisor,
+    spec: &GuestSpec,
+    devices: Vec<Device>,
+) -> Result<IncomingDisks, HvError> {
+    let endpoint = hypervisor.copies()?.export(spec.instance).await?;
+    let paths = spec.disks.iter().zip(devices).filter_map(|(disk, device)| match device {
+        Device::Path(path) => Some((disk.uuid, path)),
+        Device::Rbd(_) | Device::Record => None,
+    });
+    Ok(IncomingDisks { endpoint, devices: paths.collect() })
 }
 
 impl CallHandler for InstanceAccept {
@@ -67,7 +77,8 @@ impl CallHandler for InstanceAccept {
             // If this fails, the rollback removes the guest.
             let disks = match self.with_disks && accepted.is_ok() {
                 true => {
-                    Some(export(&*hypervisor, spec).await.map_err(|it| fault(&it, &attempted))?)
+                    let exported = export(&*hypervisor, spec, disks).await;
+                    Some(exported.map_err(|error| fault(&error, &attempted))?)
                 }
                 false => None,
             };

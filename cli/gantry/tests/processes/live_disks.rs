@@ -1,6 +1,11 @@
 //! Snapshots, conversions and moves of a guest that keeps writing, also when a daemon dies on the
 //! way. The guest (`hv/guest/writer.S`) checks every block before it overwrites it.
 
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
 use crate::console;
 use crate::rig::{Cluster, Finished, Launch, eventually, require_qemu};
 
@@ -8,6 +13,8 @@ const WRITER: &[u8] = include_bytes!("../../../../hv/guest/writer.img");
 
 /// The guest has checked all its blocks after this many writes.
 const BLOCKS: u64 = 256;
+
+const SECOND_DISK_BYTES: u64 = 8 << 20;
 
 const MOVE: &str = "instance move -f --live -n node3.t web1.t";
 const CONVERT: &str = "instance modify -f -t sharedfile web1.t";
@@ -20,7 +27,7 @@ fn run(cluster: &Cluster, line: &str) -> Finished {
 fn with_writer() -> Cluster {
     require_qemu();
     let cluster = Cluster::of(3);
-    let image = std::path::Path::new(&cluster.image()).with_file_name("writer.img");
+    let image = Path::new(&cluster.image()).with_file_name("writer.img");
     std::fs::write(&image, WRITER).expect("the image");
     let add = "instance add -n node2.t --no-nics -t file --disk 0:size=4M --disk 1:size=8M";
     let guest = format!("-H kvm -B memory=32 --image {}", image.display());
@@ -56,17 +63,42 @@ fn assert_writes(cluster: &Cluster) -> u64 {
     last
 }
 
+fn is_second_disk(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.len() == SECOND_DISK_BYTES)
+}
+
+/// The file into which a node is copying the second disk.
+fn attached_copy(cluster: &Cluster, node: usize, originals: &BTreeSet<PathBuf>) -> PathBuf {
+    let links = cluster.nodes[node - 1].state_dir.join("run/instance-disks").read_dir();
+    links
+        .expect("disks are attached")
+        .filter_map(|link| link.ok()?.path().read_link().ok())
+        .find(|path| is_second_disk(path) && !originals.contains(path))
+        .expect("the copy is attached")
+}
+
 fn listed(cluster: &Cluster, field: &str) -> String {
     run(cluster, &format!("instance list --no-headers -o {field}")).success().trim().to_owned()
 }
 
 /// Runs a command while the daemon of a node dies once, and returns how it has ended.
-fn crash(cluster: &mut Cluster, line: &str, (node, call, at): (usize, &str, &str)) -> Finished {
+fn crash(cluster: &mut Cluster, line: &str, point: (usize, &str, &str)) -> Finished {
+    crash_and(cluster, line, point, |_| {})
+}
+
+/// The same, and does something while the daemon is down.
+fn crash_and(
+    cluster: &mut Cluster,
+    line: &str,
+    (node, call, at): (usize, &str, &str),
+    meanwhile: impl FnOnce(&Cluster),
+) -> Finished {
     cluster.stop(node);
     cluster.start_as(node, &Launch::crash_at(call, at));
     cluster.wait_for_reports();
     let client = cluster.spawn(1, &line.split(' ').collect::<Vec<_>>());
     assert_eq!(cluster.wait_end(node).signal(), Some(9));
+    meanwhile(cluster);
     cluster.start(node);
     client.finish()
 }
@@ -129,6 +161,46 @@ fn a_conversion_continues_after_a_crash_of_the_daemon() {
     let mut cluster = with_writer();
     crash(&mut cluster, CONVERT, (2, "instance.copy-disks", "after-effect")).success();
     assert_eq!(listed(&cluster, "disk_template"), "sharedfile");
+    assert_writes(&cluster);
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
+    let mut cluster = with_writer();
+    let originals = cluster.disk_files();
+    let damage = |cluster: &Cluster| {
+        let copy = OpenOptions::new().write(true).open(attached_copy(cluster, 2, &originals));
+        copy.and_then(|file| file.write_all_at(&[1], SECOND_DISK_BYTES - 1)).expect("written");
+    };
+    let point = (2, "instance.copy-disks", "after-record");
+    let said = crash_and(&mut cluster, CONVERT, point, damage);
+    let last_block = SECOND_DISK_BYTES - 4096;
+    let expected = format!("the copy of disk 1 differs from the original at byte {last_block}");
+    assert!(said.failure(1).contains(&expected), "{}", said.failure(1));
+    assert_eq!(cluster.disk_files(), originals);
+    assert_writes(&cluster);
+}
+
+#[test]
+#[ignore = "needs QEMU"]
+fn a_guest_stays_if_the_new_node_does_not_store_what_it_is_sent() {
+    let mut cluster = with_writer();
+    let originals = cluster.disk_files();
+    let second_disk = originals.iter().find(|path| is_second_disk(path)).expect("exists");
+    let second_disk = OpenOptions::new().write(true).open(second_disk);
+    second_disk.and_then(|file| file.write_all_at(b"data", 1 << 20)).expect("written");
+    // QEMU has opened the copy already, so all its writes succeed and are lost.
+    let replace = |cluster: &Cluster| {
+        let copy = attached_copy(cluster, 3, &originals);
+        std::fs::remove_file(&copy).expect("removed");
+        File::create(copy).and_then(|file| file.set_len(SECOND_DISK_BYTES)).expect("created");
+    };
+    let point = (2, "instance.copy-disks", "before-intent");
+    let said = crash_and(&mut cluster, MOVE, point, replace);
+    let expected = "the copy of disk 1 differs from the original at byte 1048576";
+    assert!(said.failure(1).contains(expected), "{}", said.failure(1));
+    assert_eq!((cluster.disk_files(), cluster.qemus(3).len()), (originals, 0));
     assert_writes(&cluster);
 }
 

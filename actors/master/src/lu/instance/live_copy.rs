@@ -34,18 +34,49 @@ impl Copies<'_> {
         )
     }
 
-    /// The steps until the copies are current.
+    /// The steps until the copies are current and verified.
     pub(super) fn run(self, to: Option<&Receiver>, done: &[StepRecord]) -> Vec<Step> {
-        let step = |n_reports| {
+        let copy = |n_reports| {
             let stage = CopyStage::Run { to: to.cloned(), report_after: report_after(n_reports) };
             Step::new("copy the disks of the running guest", self.call(stage))
         };
-        let first = step(0).says("* copying the disks while the guest runs");
-        let reports = done.iter().filter_map(StepRecord::answer::<InstanceCopyDisks>);
-        let next = |(n, part): (usize, &u64)| {
-            step(n + 1).says(format!("* disk copy progress: {}.{:02} %", part / 100, part % 100))
+        let first = copy(0).says("* copying the disks while the guest runs");
+        let mut steps = vec![first.undone_by(self.call(CopyStage::Abandon))];
+        for part in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
+            steps.push(copy(steps.len()).says(format!("* disk copy progress: {}", percent(part))));
+        }
+
+        let verify = |n_reports, offset| {
+            let stage = CopyStage::Verify {
+                to: to.cloned(),
+                originals: self.old.volumes(self.old.primary),
+                offset,
+                report_after: report_after(n_reports),
+            };
+            Step::new("verify the copies of the disks", self.call(stage))
         };
-        let first = first.undone_by(self.call(CopyStage::Abandon));
-        std::iter::once(first).chain(reports.enumerate().map(next)).collect()
+        steps.push(verify(steps.len(), 0).says("* comparing the copies with the originals"));
+        let total_bytes: u64 = self.new.disks.iter().map(|disk| disk.size.bytes()).sum();
+        for offset in reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
+            let part = offset.saturating_mul(10_000) / total_bytes.max(1);
+            let progress = format!("* comparison progress: {}", percent(part));
+            steps.push(verify(steps.len(), offset).says(progress));
+        }
+        steps
     }
+}
+
+/// The answers of the unfinished calls of one stage.
+fn reports(done: &[StepRecord], is_stage: fn(&CopyStage) -> bool) -> impl Iterator<Item = u64> {
+    done.iter()
+        .filter(move |record| {
+            record.call::<InstanceCopyDisks>().is_some_and(|call| is_stage(&call.stage))
+        })
+        .filter_map(StepRecord::answer::<InstanceCopyDisks>)
+        .copied()
+}
+
+/// `part` is in hundredths of a percent.
+fn percent(part: u64) -> String {
+    format!("{}.{:02} %", part / 100, part % 100)
 }
