@@ -1,11 +1,12 @@
 //! What several units on instances share: finding one, its guest's description, its locks.
 
+mod admission;
+
 use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
-use gantry_engine::memory;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+pub(super) use self::admission::{can_run, fits_on_node, has_memory};
 use super::{firmware, first_stage, last_stage, need, one_stage};
 use crate::lu::mirror::Replicas;
 
@@ -399,60 +401,6 @@ pub(super) fn stop_stray(instance: &Instance, stray: &Stray, timeout: Millis) ->
     };
     let name = format!("stop instance {} on node {}", instance.name, stray.name);
     Step::new(name, Act::call(stray.node, stop))
-}
-
-/// The node has all the memory of the guest; returns what is left then.
-pub(super) fn has_memory(
-    state: &ClusterState,
-    facts: &Facts,
-    node: &Node,
-    spec: &GuestSpec,
-) -> Result<MiB, Fault> {
-    Ok(MiB(free_memory(state, facts, node, spec, spec.memory)?.0 - spec.memory.0))
-}
-
-/// What the node has for the guest, if that is at least `least`.
-pub(super) fn free_memory(
-    state: &ClusterState,
-    facts: &Facts,
-    node: &Node,
-    spec: &GuestSpec,
-    least: MiB,
-) -> Result<MiB, Fault> {
-    let info = need(facts, node, &Question::node())?;
-    let free = memory::free_for(state, node.uuid, info, (spec.instance, spec.memory));
-    // The directory may also be a tmpfs, so either kind of memory will do.
-    let free = match &spec.hvparams {
-        HvParams::Kvm(params) if !params.mem_path.is_empty() => free.max(info.memory_huge_free),
-        _ => free,
-    };
-    if free >= least {
-        return Ok(free);
-    }
-    let text = format!(
-        "not enough memory on node {} for instance {}: needed {}, free {free}; memory reserved \
-         for other instances does not count as free",
-        node.name, spec.name, least
-    );
-    Err(Fault::new(FaultCode::InsufficientResources, text))
-}
-
-/// The node can run the guest with at least `least` memory. Returns the guest's balloon: the free
-/// memory, if that is less than the guest could use (row S58).
-pub(super) fn can_run(
-    state: &ClusterState,
-    facts: &Facts,
-    node: &Node,
-    spec: &GuestSpec,
-    least: MiB,
-) -> Result<Option<MiB>, Fault> {
-    if let Some(instance) = state.instances.get(&spec.instance) {
-        super::disk_damage::check_intact(instance)?;
-        firmware::check(instance, &spec.hvparams)?;
-    }
-    let free = free_memory(state, facts, node, spec, least.min(spec.memory))?;
-    need(facts, node, &Question::can_run(spec.clone()))?;
-    Ok(Some(free).filter(|free| *free < spec.memory))
 }
 
 /// A parameter that cannot be as it is wanted.

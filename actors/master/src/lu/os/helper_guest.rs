@@ -92,7 +92,9 @@ impl Helper {
             need(facts, node, &question)?;
         }
         let own = guest::spec(state, instance, spec.epoch)?;
-        spec.balloon = guest::can_run(state, facts, node, &own, memory::least(state, instance))?;
+        let least = memory::least(state, instance);
+        // An installation may be what repairs the disks.
+        spec.balloon = guest::fits_on_node(state, facts, node, &own, least)?;
         (spec.nics, spec.metadata) = (Vec::new(), None);
         Ok(helper)
     }
