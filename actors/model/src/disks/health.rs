@@ -43,6 +43,7 @@ impl DiskTrouble {
             Self::StandAlone => "standalone",
             Self::Syncing { .. } => "syncing",
             Self::Damaged(DiskDamage::PartlyRestored) => "partly-restored",
+            Self::Damaged(DiskDamage::PartlyInstalled) => "partly-installed",
             Self::Damaged(DiskDamage::Lost) => "lost",
             Self::PoolFull { .. } => "pool-full",
         }
@@ -95,6 +96,11 @@ impl DiskTrouble {
             Self::Damaged(DiskDamage::PartlyRestored) => {
                 "a restore has overwritten only a part of it; repeat that `gantry backup \
                  restore-disks` with the same options"
+                    .to_owned()
+            }
+            Self::Damaged(DiskDamage::PartlyInstalled) => {
+                "its reinstallation has not finished; repeat that `gnt-instance reinstall` with \
+                 the same options, or restore a backup"
                     .to_owned()
             }
             Self::Damaged(DiskDamage::Lost) => format!(

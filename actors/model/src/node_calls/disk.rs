@@ -41,8 +41,6 @@ pub struct DiskWriteImage {
     pub disk: Volume,
     /// Absolute path of the image on that node.
     pub image: String,
-    /// Whether the disk is wiped first, once a download has succeeded. Only for downloads.
-    pub wipes: bool,
 }
 
 /// Overwrites a part of a disk with zeros and flushes it (D59).

@@ -6,7 +6,7 @@ use super::{CallTarget, disk};
 use crate::ids::{ImageUuid, InstanceUuid, NodeUuid};
 use crate::images::{ImageContent, ImageSource};
 use crate::objects::Volume;
-use crate::units::Millis;
+use crate::units::{MiB, Millis};
 
 /// Makes, uses or removes the node's copy of an image. Each action can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -24,6 +24,9 @@ pub enum ImageAction {
     /// Downloads what is not on the node. If that takes longer than `report_after`, it answers
     /// [`ImageAnswer::Downloading`], and the same call, as another step, waits for the rest.
     Download { source: ImageSource, report_after: Millis },
+    /// Downloads and converts an image for the next [`DiskWriteImage`](super::DiskWriteImage) of
+    /// the disk whose id the image has. That call removes it.
+    Prefetch { url: String, instance: InstanceUuid, size_max: MiB },
     /// Verifies the image and converts it.
     Store { source: ImageSource },
     /// Makes it of a disk that no guest uses.
@@ -58,7 +61,9 @@ impl NodeImage {
     pub(crate) fn copies_for(&self) -> Option<InstanceUuid> {
         match &self.action {
             ImageAction::Capture { disk } => Some(disk.instance),
-            ImageAction::Fetch { instance, .. } => Some(*instance),
+            ImageAction::Fetch { instance, .. } | ImageAction::Prefetch { instance, .. } => {
+                Some(*instance)
+            }
             _ => None,
         }
     }

@@ -123,6 +123,8 @@ pub struct Disk {
 pub enum DiskDamage {
     /// A restore has begun to overwrite it, and has not finished.
     PartlyRestored,
+    /// A reinstallation has begun to overwrite it, and has not finished.
+    PartlyInstalled,
     /// Its volume was removed together with a failed device.
     Lost,
 }

@@ -270,16 +270,8 @@ impl CallHandler for DiskWriteImage {
             let storage = storage_of(env, &self.disk, &attempted)?;
             if is_download(&self.image) {
                 let (disk, image) = (&self.disk, (ImageUuid(self.disk.uuid.0), &*self.image));
-                let write = async |raw: PathBuf| {
-                    let path = raw.clone();
-                    let image_bytes =
-                        super::transfer::on_thread(env, move || path.metadata()).await?.len();
-                    // One that is too large is refused next, with the disk untouched.
-                    if self.wipes && image_bytes <= disk.size.bytes() {
-                        env.content.wipe(&*storage, disk, MiB(0), disk.size).await?;
-                    }
-                    Ok(env.content.write_raw(&*storage, disk, raw).await?)
-                };
+                let write =
+                    async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
                 let written = super::images::with_raw(env, image, disk.instance, write).await;
                 written.map_err(|error| super::dump::failed(&error, &attempted))?;
                 return Ok(CallOutcome::default());

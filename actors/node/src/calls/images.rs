@@ -3,6 +3,7 @@
 //! Every node may read every copy, because it may have to install an instance from it.
 
 use std::fs::File;
+use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -31,6 +32,9 @@ use crate::images::ImageFiles;
 
 /// The file that becomes the first copy of an image.
 const NEW: &str = "new";
+
+/// An image that waits to be written to one disk.
+const PREFETCHED: &str = "prefetched";
 
 /// What a compressed file contains, if that still has to be converted.
 const INNER: &str = "inner";
@@ -109,10 +113,29 @@ pub(super) async fn with_raw<T>(
     instance: InstanceUuid,
     work: impl AsyncFnOnce(std::path::PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
+    let files = ImageFiles::of(&env.state_dir, image);
+    let done = async {
+        let prefetched = files.path(PREFETCHED);
+        if on_thread(env, move || prefetched.try_exists()).await? {
+            return work(files.path(PREFETCHED)).await;
+        }
+        make_raw(env, (image, place), instance).await?;
+        work(files.path(NEW)).await
+    };
+    let done = done.await;
+    let removed = on_thread(env, move || files.remove(true)).await;
+    done.and_then(|done| removed.map(|()| done))
+}
+
+/// Writes the file [`NEW`].
+async fn make_raw(
+    env: &NodeEnv,
+    (image, place): (ImageUuid, &str),
+    instance: InstanceUuid,
+) -> Result<(), Failure> {
     let (checksum, checksums, signature, keyring) = Default::default();
     let source = ImageSource { image: place.to_owned(), checksum, checksums, signature, keyring };
-    let (files, mut patience) =
-        (ImageFiles::of(&env.state_dir, image), env.stops.patience(instance, DUMP_TIME));
+    let mut patience = env.stops.patience(instance, DUMP_TIME);
     let make = async {
         let mut reporter = crate::remarks::Reporter::new(&env.remarks, instance);
         while let Some(line) = download::wait(env, image, &source, SPACE_PAUSE).await? {
@@ -123,7 +146,7 @@ pub(super) async fn with_raw<T>(
             // curl ends a download that stalls.
             gantry_host::progress::made();
         }
-        store(env, files.clone(), &source).await.map(drop)
+        store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
     };
     let made = tokio::select! {
         biased;
@@ -131,12 +154,34 @@ pub(super) async fn with_raw<T>(
         Err(full) = watch_space(env, image) => Err(full),
     };
     env.downloads.end(image);
-    let done = match made {
-        Ok(()) => work(files.path(NEW)).await,
-        Err(error) => Err(error),
+    made
+}
+
+/// Writes the file [`PREFETCHED`], or leaves no file of the image.
+async fn prefetch(
+    env: &NodeEnv,
+    (image, url): (ImageUuid, &str),
+    instance: InstanceUuid,
+    size_max: MiB,
+) -> Result<(), Failure> {
+    let files = ImageFiles::of(&env.state_dir, image);
+    let [new, prefetched] = [NEW, PREFETCHED].map(|part| files.path(part));
+    let keep = move || {
+        let size = MiB(new.metadata()?.len().div_ceil(MiB(1).bytes()));
+        if size > size_max {
+            return Err(io::Error::other(format!("it has {size}, but disk 0 only {size_max}")));
+        }
+        durable::rename(&new, &prefetched)
     };
-    let removed = on_thread(env, move || files.remove(true)).await;
-    done.and_then(|done| removed.map(|()| done))
+    let fetched = async {
+        make_raw(env, (image, url), instance).await?;
+        on_thread(env, keep).await
+    };
+    let fetched = fetched.await;
+    if fetched.is_err() {
+        on_thread(env, move || files.remove(true)).await?;
+    }
+    fetched
 }
 
 async fn capture(env: &NodeEnv, files: ImageFiles, disk: &Volume) -> Result<CallOutcome, Failure> {
@@ -226,6 +271,10 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
                 None => CallOutcome::default(),
             })
         }
+        ImageAction::Prefetch { url, instance, size_max } => {
+            prefetch(env, (image, url), *instance, *size_max).await?;
+            Ok(CallOutcome::default())
+        }
         ImageAction::Store { source } => {
             first_copy(env, files.clone(), store(env, files, source)).await
         }
@@ -251,15 +300,20 @@ impl CallHandler for NodeImage {
     fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
         async move {
             let (attempted, disk) = match &self.action {
-                ImageAction::Download { .. } => ("download the image", None),
+                ImageAction::Download { .. } | ImageAction::Prefetch { .. } => {
+                    ("download the image", None)
+                }
                 ImageAction::Store { .. } => ("verify and store the image", None),
                 ImageAction::Capture { disk } => ("make an image of disk 0", Some(disk)),
                 ImageAction::Fetch { .. } => ("get the image from another node", None),
                 ImageAction::Write { disk } => ("write the image to disk 0", Some(disk)),
                 ImageAction::Remove => ("remove the image", None),
             };
-            let takes_space =
-                !matches!(self.action, ImageAction::Write { .. } | ImageAction::Remove);
+            // A prefetch watches the space itself, and cleans up.
+            let takes_space = !matches!(
+                self.action,
+                ImageAction::Write { .. } | ImageAction::Prefetch { .. } | ImageAction::Remove
+            );
             if let Some(disk) = disk {
                 storage_of(env, disk, attempted)?;
                 refuse_in_use(env, disk, attempted).await?;

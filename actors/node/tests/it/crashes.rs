@@ -48,7 +48,7 @@ async fn with_disk_and_guest(bench: &Bench, node: &Node) {
 /// An empty disk, and another one with an image.
 async fn with_original(bench: &Bench, node: &Node, from: &Volume) {
     let image = bench.image().display().to_string();
-    let write = DiskWriteImage { disk: from.clone(), image, wipes: false };
+    let write = DiskWriteImage { disk: from.clone(), image };
     let calls: [NodeCall; 3] = [new_disk(&disk(bench)).into(), new_disk(from).into(), write.into()];
     for (op_idx, call) in (0..).zip(calls) {
         let mut message = message(0, call);
@@ -91,7 +91,7 @@ async fn prepare(bench: &Bench, call: &NodeCall) {
         NodeCall::DiskWipe(_) => {
             node.done(&message(0, new_disk(&disk(bench)))).await;
             let image = bench.image().display().to_string();
-            let write = message(0, DiskWriteImage { disk: disk(bench), image, wipes: false });
+            let write = message(0, DiskWriteImage { disk: disk(bench), image });
             node.done(&CallNode { step: other_step(), ..write }).await;
         }
         NodeCall::InstanceStop(_) | NodeCall::InstanceReboot(_) | NodeCall::InstanceCapture(_) => {

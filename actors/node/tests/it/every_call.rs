@@ -48,7 +48,7 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
     let calls: Vec<NodeCall> = vec![
         new_disk(&disk(bench)).into(),
         DiskRemove { disk: disk(bench) }.into(),
-        DiskWriteImage { disk: disk(bench), image: image.clone(), wipes: false }.into(),
+        DiskWriteImage { disk: disk(bench), image: image.clone() }.into(),
         DiskWipe { disk: disk(bench), offset: MiB(0), size: MiB(1) }.into(),
         DiskGrow { disk: grown(bench) }.into(),
         rename(bench).into(),

@@ -138,7 +138,7 @@ async fn a_real_guest_outlives_its_agent() {
     let agent = Agent::with_kvm(path, 1, &leader).await;
     agent.done(1, new_disk(&disk)).await;
     let image = image.to_string_lossy().into_owned();
-    agent.done(2, DiskWriteImage { disk: disk.clone(), image, wipes: false }).await;
+    agent.done(2, DiskWriteImage { disk: disk.clone(), image }).await;
     agent.done(3, InstanceStart { spec: guest(disk.clone()), paused: false }).await;
     let mut offset = 0;
     agent.read_until(&mut offset, &format!("{TINY_GUEST_UP}1")).await;

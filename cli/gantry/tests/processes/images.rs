@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 
 use crate::backup::{content, disk_of, run};
-use crate::rig::{Cluster, eventually};
+use crate::rig::{Cluster, Finished, eventually};
 
 const ADD: &str = "instance add -t file -s 4M --no-start -H fake --no-nics";
 
@@ -237,4 +237,36 @@ fn turning_cloud_init_on_later_warns_and_a_copy_without_the_image_lacks_it() {
     let modified = run(&cluster, "instance modify -O user=ann web1.t");
     assert!(modified.success().contains("new ssh host keys"), "{modified}");
     run(&cluster, "instance add --like web1.t --no-install web2.t").success();
+}
+
+/// Reinstalls an instance whose disk ends in `old`, from a server that sends only this much.
+fn reinstall_from_server(n_bytes: usize) -> (Cluster, Finished) {
+    let (cluster, server) = (Cluster::of_one(), Server::new());
+    run(&cluster, &format!("{ADD} --no-install web1.t")).success();
+    write_at(&disk_of(&cluster, "web1.t"), b"old", (4 << 20) - 3);
+    let image = format!("os-image={}", server.url());
+    let client = cluster.spawn(1, &["instance", "reinstall", "-f", "-O", &image, "web1.t"]);
+    server.send(n_bytes);
+    // A second download would fail.
+    drop(server);
+    let finished = client.finish();
+    assert_eq!(stored(&cluster, 1), [] as [PathBuf; 0]);
+    (cluster, finished)
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn a_reinstallation_downloads_its_image_once_and_wipes_the_rest() {
+    let (cluster, finished) = reinstall_from_server(image().len());
+    finished.success();
+    assert!(content(&cluster, "web1.t") == [image(), vec![0; 1 << 20]].concat());
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn a_reinstallation_whose_download_fails_leaves_the_disk_usable() {
+    let (cluster, finished) = reinstall_from_server(1000);
+    finished.failure(1);
+    assert!(content(&cluster, "web1.t").ends_with(b"old"));
+    run(&cluster, "instance startup web1.t").success();
 }

@@ -296,3 +296,23 @@ fn a_reinstall_removes_parameters_on_request() {
     let again = run(&cluster, "instance reinstall -f -O key=default,word=default web1.t");
     assert!(again.success().contains("told ."), "{again}");
 }
+
+#[test]
+fn a_disk_whose_reinstallation_has_failed_is_neither_started_nor_exported() {
+    let cluster = Cluster::of_one();
+    define(&cluster, 1, "");
+    add(&cluster, "-o tiny+big").success();
+    define(&cluster, 1, "exit 1");
+    run(&cluster, "instance reinstall -f web1.t").failure(1);
+
+    assert_eq!(
+        cluster.line("instance list --no-headers -o disk_health").trim(),
+        "partly-installed"
+    );
+    for command in ["instance startup web1.t", "backup export --raw -n node1.t web1.t"] {
+        assert!(run(&cluster, command).failure(1).contains("gnt-instance reinstall"), "{command}");
+    }
+    define(&cluster, 1, "");
+    run(&cluster, "instance reinstall -f web1.t").success();
+    run(&cluster, "instance startup web1.t").success();
+}

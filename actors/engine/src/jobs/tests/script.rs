@@ -57,7 +57,7 @@ pub(super) fn create(index: u32) -> Step {
 
 /// Writes to a disk; nothing has to be taken back.
 pub(super) fn write(index: u32) -> Step {
-    let write = DiskWriteImage { disk: volume(index), image: "/image".into(), wipes: false };
+    let write = DiskWriteImage { disk: volume(index), image: "/image".into() };
     step(format!("write disk {index}"), call(write), None)
 }
 

@@ -80,7 +80,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         "DiskHealth",
         Text,
         "The first problem of a disk: failed, secondary-failed, only-copy-failed, outdated, \
-         disconnected, standalone, syncing, pool-full, partly-restored or lost; otherwise ok",
+         disconnected, standalone, syncing, pool-full, partly-restored, partly-installed or lost; \
+         otherwise ok",
         |state, l, i| {
             let Some(mut all) = troubles(state, l.picture, i) else { return Cell::NoData };
             text(all.find_map(|(_, trouble)| trouble).map_or("ok", DiskTrouble::as_str))

@@ -11,7 +11,6 @@ use gantry_model::node_calls::{DiskWriteImage, ImageAction, NodeImage};
 use gantry_model::objects::{Instance, Node, Volume};
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step};
-use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
 use super::OS_IMAGE;
@@ -71,25 +70,22 @@ impl Imaging {
         }
     }
 
+    /// Downloads an image of which the cluster keeps no copy, so that a failure of that comes
+    /// before the disk is touched.
+    pub(super) fn prefetch(&self, node: NodeUuid, disk: &Volume) -> Option<Step> {
+        let Self::File(url) = self else { return None };
+        let action = ImageAction::Prefetch {
+            url: url.clone(),
+            instance: disk.instance,
+            size_max: disk.size,
+        };
+        let call = NodeImage { image: ImageUuid(disk.uuid.0), action };
+        is_download(url).then(|| Step::new("download the image", Act::call(node, call)))
+    }
+
     pub(super) fn write(&self, node: NodeUuid, disk: Volume) -> Step {
-        self.write_step(node, disk, false)
-    }
-
-    /// The same for a disk that is wiped first, but only once the image is at hand.
-    pub(super) fn wipe_and_write(&self, node: NodeUuid, disk: Volume) -> Vec<Step> {
-        if matches!(self, Self::File(path) if is_download(path)) {
-            return vec![self.write_step(node, disk, true)];
-        }
-        let mut steps = super::create::wipe_parts(&disk, MiB(0), node);
-        steps.push(self.write(node, disk));
-        steps
-    }
-
-    fn write_step(&self, node: NodeUuid, disk: Volume, wipes: bool) -> Step {
         let act = match self {
-            Self::File(path) => {
-                Act::call(node, DiskWriteImage { disk, image: path.clone(), wipes })
-            }
+            Self::File(path) => Act::call(node, DiskWriteImage { disk, image: path.clone() }),
             Self::Stored(image, _) => {
                 let action = ImageAction::Write { disk: Box::new(disk) };
                 Act::call(node, NodeImage { image: *image, action })

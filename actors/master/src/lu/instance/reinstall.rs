@@ -12,16 +12,17 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::images::{image_of, is_download};
-use gantry_model::objects::{AdminState, Cluster, Disk, Instance, Node};
+use gantry_model::objects::{AdminState, Cluster, Disk, DiskDamage, Instance, Node};
 use gantry_model::opcodes::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceReinstall, PARAMETER_DEFAULT,
 };
 use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
 use gantry_model::steps::{Act, Step, StepRecord};
+use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 
-use super::create::wipe_disks;
+use super::create::{wipe_disks, wipe_parts};
 use super::imaging::Imaging;
 use super::osparams::{OS_IMAGE, OsParams, changed_private, check_new_image};
 use crate::lu::mirror::Replicas;
@@ -147,15 +148,22 @@ impl LogicalUnit for InstanceReinstall {
     /// The disk first: the configuration then says what is on it. Nothing brings back what was.
     fn steps(&self, plan: &Plan, _done: &[StepRecord]) -> Vec<Step> {
         let mut steps = Vec::from_iter(plan.scripts.as_ref().and_then(Scripts::verify));
+        let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
         if let Some(image) = &plan.image {
-            let disk = plan.instance.volume(&plan.disk, plan.instance.primary);
             steps.extend(image.preparations());
-            let mut writes = match plan.wiped.contains(&disk.uuid) {
-                true => image.wipe_and_write(plan.node.uuid, disk.clone()),
-                false => vec![image.write(plan.node.uuid, disk.clone())],
-            };
-            let last = writes.pop().map(|write| write.settles().says(beginning(self, plan)));
-            writes.extend(last);
+            steps.extend(image.prefetch(plan.node.uuid, &disk));
+        }
+        let mut overwritten = vec![disk.uuid];
+        overwritten.extend(plan.wiped.iter().filter(|uuid| **uuid != disk.uuid));
+        let record = |damage| disk_damage::record(plan.instance.uuid, overwritten.clone(), damage);
+        steps.push(record(Some(DiskDamage::PartlyInstalled)));
+        if let Some(image) = &plan.image {
+            let mut writes = Vec::new();
+            if plan.wiped.contains(&disk.uuid) {
+                writes.extend(wipe_parts(&disk, MiB(0), plan.node.uuid));
+            }
+            let write = image.write(plan.node.uuid, disk.clone());
+            writes.push(write.settles().says(beginning(self, plan)));
             steps.extend(Replicas::among(vec![disk], plan.node.uuid).written(writes));
         }
         let mut others = plan.instance.volumes(plan.node.uuid);
@@ -173,17 +181,12 @@ impl LogicalUnit for InstanceReinstall {
                 (os != plan.instance.os).then(|| format!("Changing OS scripts to '{os}'..."));
             let osparams_private = plan.private.clone();
             let change = InstanceChange::Os { os, osparams, osparams_private };
-            // The run of a helper guest has changed the serial.
-            let is_untouched = plan.scripts.as_ref().is_none_or(|it| it.helper.is_none());
-            let (instance, expected) =
-                (plan.instance.uuid, is_untouched.then_some(plan.instance.serial));
-            let act = Act::change(ConfigDelta::InstanceChange { instance, expected, change });
+            let instance = plan.instance.uuid;
+            // The steps before have changed the serial.
+            let act = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
             steps.push(Step::new("change the OS of the instance", act).says_if(says));
         }
-        steps.extend(disk_damage::clear(
-            &plan.instance,
-            &[&[plan.disk.uuid][..], &plan.wiped].concat(),
-        ));
+        steps.push(record(None));
         steps
     }
 }

@@ -184,7 +184,8 @@ fn attach(
     let old = &plan.old;
     if disk.damage.is_some() && old.admin_state == AdminState::Up {
         let text = format!(
-            "disk {} is lost or only partly restored, so only a stopped instance can attach it",
+            "disk {} is lost, partly restored or partly installed, so only a stopped instance can \
+             attach it",
             disk.uuid
         );
         return Err(wrong_state(text));

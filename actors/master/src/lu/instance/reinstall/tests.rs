@@ -31,7 +31,7 @@ fn the_image_is_on_the_first_disk_and_the_configuration_says_so() {
     let mut rig = Rig::with_instance();
     rig.run(reinstall());
     assert_eq!(rig.nodes.images, [instance().disks[0].uuid].into());
-    assert_eq!((rig.instance().os.as_str(), rig.instance().serial.0), ("debian", 2));
+    assert_eq!((rig.instance().os.as_str(), rig.instance().serial.0), ("debian", 4));
     let image = rig.instance().osparams.get("os-image").map(String::as_str);
     assert_eq!(image, Some("/images/new.raw"));
 }
@@ -44,7 +44,12 @@ fn what_is_not_given_stays_and_is_used_again() {
     let again = InstanceReinstall { os_type: None, osparams: BTreeMap::new(), ..reinstall() };
     assert_eq!(
         rig.step_names(again.clone()),
-        ["copy an image onto disk 0", "run the create script of OS debian"]
+        [
+            "mark disks as unusable",
+            "copy an image onto disk 0",
+            "run the create script of OS debian",
+            "mark disks as usable"
+        ]
     );
     assert_eq!(said(&rig, again.clone()), [IMAGING, RUNNING]);
     rig.run(again);
