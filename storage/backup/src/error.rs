@@ -45,15 +45,16 @@ pub enum BackupError {
     Unreadable(gantry_model::backups::BackupId, #[source] Box<Self>),
     /// The result of a verification, with one line for each backup.
     #[error(
-        "{}\nThe next backup of each instance repairs what its disks still contain; `gantry backup \
-         forget` removes a backup",
+        "{}\nTo restore an instance, choose an intact backup from `gantry backup catalog INSTANCE` \
+         with --backup. Make a new backup only if its disks are good: that repairs the blocks \
+         that they still contain, and lets older backups expire",
         .0.join("\n")
     )]
     Unsound(Vec<String>),
     /// A prune has ended, but has kept expired backups. With its summary and the damage.
     #[error(
-        "{}\nOlder backups of these instances were kept; make a new backup of each, or remove \
-         the damaged ones with `gantry backup forget`"
+        "{}\nOlder backups of these instances were kept. Make a new backup of each whose disks \
+         are good, or remove the damaged ones with `gantry backup forget`"
     , .0.join("\n"))]
     Spared(Vec<String>),
     /// The target of a restore cannot hold the backup.

@@ -87,7 +87,7 @@ impl Archive {
         Ok(doomed)
     }
 
-    /// The backups that a [`Prune`] would remove now.
+    /// The backups that a [`Prune`] would remove now, unless it finds new damage.
     ///
     /// # Errors
     /// When an id is ambiguous, or the repository is out of reach.
@@ -96,7 +96,17 @@ impl Archive {
         victims: &Victims,
         keep: Retention,
     ) -> Result<Vec<BackupId>, BackupError> {
-        Ok(self.doomed(victims, keep)?.into_iter().map(|entry| entry.id).collect())
+        let mut doomed = self.doomed(victims, keep)?;
+        if *victims == Victims::Expired {
+            let mut spared = HashSet::new();
+            for entry in self.entries(None)? {
+                if doomed.binary_search(&entry).is_err() && self.is_damaged(&entry)? {
+                    spared.insert((entry.owner, entry.series));
+                }
+            }
+            doomed.retain(|entry| !spared.contains(&(entry.owner.clone(), entry.series)));
+        }
+        Ok(doomed.into_iter().map(|entry| entry.id).collect())
     }
 }
 

@@ -368,6 +368,16 @@ fn a_good_backup_does_not_expire_in_favour_of_one_with_a_bad_blob() {
 }
 
 #[test]
+fn the_plan_of_a_prune_keeps_what_known_damage_keeps() {
+    let bench = with_bad_latest(|archive, name| archive.store.remove(name));
+    let keep = Retention { last: 1, ..Retention::default() };
+    let planned = || bench.open().victims(&Victims::Expired, keep).expect("listed");
+    assert_eq!(planned(), [BackupId(1)]);
+    bench.verify().expect_err("the latest is damaged");
+    assert_eq!(planned(), []);
+}
+
+#[test]
 fn the_next_good_backup_lets_the_others_expire() {
     let bench = with_bad_latest(|archive, name| archive.store.remove(name));
     bench.keep_last().expect_err("the latest is damaged");
