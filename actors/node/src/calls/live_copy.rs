@@ -29,7 +29,7 @@ use crate::tunnel::{Failure, Tunnels, tunnel};
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 const ATTEMPTED: &str = "copy the disks of the running guest";
-const VERIFY: &str = "verify the copies of the disks";
+const VERIFY: &str = "read the disks and their copies";
 
 /// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
 pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {

@@ -17,7 +17,7 @@ use gantry_hv::{HeldFor, Hypervisor, Left, Patience};
 use gantry_link::BulkStream;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::node_calls::Receiver;
-use gantry_model::objects::Volume;
+use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_runtime::BulkKind;
 use gantry_storage::{CHECKSUM_BLOCK_BYTES, StorageError, block_checksums};
 use gantry_wire::{Access, ErrorChain};
@@ -46,10 +46,10 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, thiserror::Error)]
 enum VerifyError {
     #[error(
-        "the copy of disk {index} differs from the original at byte {offset}, so the guest keeps \
-         its old disks; check the storage of {copy}"
+        "the copy of disk {index} differs from the original in the block at byte {offset}, so the \
+         guest keeps its old disks; check the {template} storage of {node}"
     )]
-    Mismatch { index: u32, offset: u64, copy: String },
+    Mismatch { index: u32, offset: u64, template: DiskTemplate, node: &'static str },
     #[error("the other node could not read its copy; its log says why")]
     IncompleteAnswer,
     #[error("the disks could not be read within {} s", PAUSE_TIMEOUT.as_secs())]
@@ -298,8 +298,13 @@ impl<'a> DiskPair<'a> {
         for differences in pending {
             let reading = self.read(span(differences)).await?;
             if let Some(&Difference { offset, .. }) = reading.differences().first() {
-                let copy = self.copy.location.to_string();
-                return Err(VerifyError::Mismatch { index: self.copy.index, offset, copy }.into());
+                let mismatch = VerifyError::Mismatch {
+                    index: self.copy.index,
+                    offset,
+                    template: self.copy.template(),
+                    node: if self.guest.to.is_some() { "the new node" } else { "this node" },
+                };
+                return Err(mismatch.into());
             }
         }
         Ok(())

@@ -176,7 +176,8 @@ fn a_guest_keeps_its_template_if_one_byte_of_a_copy_is_wrong() {
     let point = (2, "instance.copy-disks", "after-record");
     let said = crash_and(&mut cluster, CONVERT, point, damage);
     let last_block = SECOND_DISK_BYTES - 4096;
-    let expected = format!("the copy of disk 1 differs from the original at byte {last_block}");
+    let expected =
+        format!("the copy of disk 1 differs from the original in the block at byte {last_block}");
     assert!(said.failure(1).contains(&expected), "{}", said.failure(1));
     assert_eq!(cluster.disk_files(), originals);
     assert_writes(&cluster);
@@ -198,7 +199,7 @@ fn a_guest_stays_if_the_new_node_does_not_store_what_it_is_sent() {
     };
     let point = (2, "instance.copy-disks", "before-intent");
     let said = crash_and(&mut cluster, MOVE, point, replace);
-    let expected = "the copy of disk 1 differs from the original at byte 1048576";
+    let expected = "the copy of disk 1 differs from the original in the block at byte 1048576";
     assert!(said.failure(1).contains(expected), "{}", said.failure(1));
     assert_eq!((cluster.disk_files(), cluster.qemus(3).len()), (originals, 0));
     assert_writes(&cluster);
