@@ -99,8 +99,8 @@ impl DiskTrouble {
                     .to_owned()
             }
             Self::Damaged(DiskDamage::PartlyInstalled) => {
-                "its reinstallation has not finished; repeat that `gnt-instance reinstall` with \
-                 the same options, or restore a backup"
+                "a reinstallation that has failed may have overwritten it; run `gnt-instance \
+                 reinstall` again, restore a backup, or revert to a snapshot"
                     .to_owned()
             }
             Self::Damaged(DiskDamage::Lost) => format!(

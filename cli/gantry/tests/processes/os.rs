@@ -302,8 +302,11 @@ fn a_disk_whose_reinstallation_has_failed_is_neither_started_nor_exported() {
     let cluster = Cluster::of_one();
     define(&cluster, 1, "");
     add(&cluster, "-o tiny+big").success();
+    cluster.line("instance modify --no-hotplug --disk add:size=1M web1.t");
     define(&cluster, 1, "exit 1");
     run(&cluster, "instance reinstall -f web1.t").failure(1);
+    // The script could have written to both disks.
+    assert_eq!(cluster.line("instance info web1.t").matches("reinstallation").count(), 2);
 
     assert_eq!(
         cluster.line("instance list --no-headers -o disk_health").trim(),

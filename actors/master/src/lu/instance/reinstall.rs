@@ -48,6 +48,30 @@ pub struct Plan {
     wiped: Vec<DiskUuid>,
 }
 
+impl Plan {
+    /// The disks that get a new content, and those that `is_included` adds.
+    fn replaced_and(&self, is_included: impl Fn(&Disk) -> bool) -> Vec<DiskUuid> {
+        let is_replaced =
+            |disk: &Disk| disk.uuid == self.disk.uuid || self.wiped.contains(&disk.uuid);
+        let disks = self.instance.disks.iter();
+        disks.filter(|disk| is_replaced(disk) || is_included(disk)).map(|disk| disk.uuid).collect()
+    }
+
+    /// A script may write to any disk.
+    fn mark_unusable(&self) -> Step {
+        let disks = self.replaced_and(|disk| self.scripts.is_some() && disk.damage.is_none());
+        disk_damage::record(self.instance.uuid, disks, Some(DiskDamage::PartlyInstalled))
+    }
+
+    /// Also the disks that an earlier attempt has marked: their data may be intact, and nobody
+    /// should have to wipe them to start the new system.
+    fn mark_usable(&self) -> Step {
+        let disks = self
+            .replaced_and(|disk| matches!(disk.damage, None | Some(DiskDamage::PartlyInstalled)));
+        disk_damage::record(self.instance.uuid, disks, None)
+    }
+}
+
 impl LogicalUnit for InstanceReinstall {
     type Plan = Plan;
 
@@ -153,10 +177,7 @@ impl LogicalUnit for InstanceReinstall {
             steps.extend(image.preparations());
             steps.extend(image.prefetch(plan.node.uuid, &disk));
         }
-        let mut overwritten = vec![disk.uuid];
-        overwritten.extend(plan.wiped.iter().filter(|uuid| **uuid != disk.uuid));
-        let record = |damage| disk_damage::record(plan.instance.uuid, overwritten.clone(), damage);
-        steps.push(record(Some(DiskDamage::PartlyInstalled)));
+        steps.push(plan.mark_unusable());
         if let Some(image) = &plan.image {
             let mut writes = Vec::new();
             if plan.wiped.contains(&disk.uuid) {
@@ -186,7 +207,7 @@ impl LogicalUnit for InstanceReinstall {
             let act = Act::change(ConfigDelta::InstanceChange { instance, expected: None, change });
             steps.push(Step::new("change the OS of the instance", act).says_if(says));
         }
-        steps.push(record(None));
+        steps.push(plan.mark_usable());
         steps
     }
 }
