@@ -170,8 +170,6 @@ impl Machine {
             self.wait_for_ssh();
         }
         self.run(MOUNT_PROGRAMS);
-        // For bash's process substitution.
-        self.run("ln -sfT /proc/self/fd /dev/fd");
     }
 
     fn wait_for_ssh(&mut self) -> bool {
