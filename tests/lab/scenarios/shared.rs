@@ -139,6 +139,9 @@ fn a_guest_runs_from_the_uri_of_a_provider() {
     lab.wait_for_guest_boot(1);
     lab.run("gantry instance grow-disk web1 0 5M");
     lab.run("cat /srv/volumes/name").assert_is("root");
+    lab.run("gantry cluster modify --enabled-disk-templates ext,file");
+    lab.run("gantry instance modify -t file web1").assert_matches("comparing the copies");
+    lab.run("rbd device list").assert_is("");
     lab.remove_guest();
 }
 

@@ -156,9 +156,10 @@ impl CallHandler for InstanceCopyDisks {
                 }
                 CopyStage::Verify { to, originals, offset, report_after } => {
                     let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
-                    let disks = originals.iter().zip(self.disks.iter().map(|(_, copy)| copy));
+                    let copies = self.disks.iter().map(|(_, copy)| copy);
+                    let disks: Vec<_> = originals.iter().zip(copies).collect();
                     let patience = env.stops.patience(instance, (*report_after).into());
-                    let next = verifier.verify(disks, *offset, patience).await;
+                    let next = verifier.verify(&disks, *offset, patience).await;
                     if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
                         return Ok(Self::outcome(next));
                     }

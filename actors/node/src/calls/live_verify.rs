@@ -170,7 +170,21 @@ impl Verifier<'_> {
     /// on. Returns where to continue if the time is over first.
     pub(super) async fn verify(
         self,
-        disks: impl Iterator<Item = (&Volume, &Volume)>,
+        disks: &[(&Volume, &Volume)],
+        offset: u64,
+        patience: Patience,
+    ) -> Result<Option<u64>, Failure> {
+        let compared = self.compare(disks, offset, patience).await;
+        // All of them, because an attempt that was interrupted may have attached others.
+        let detached = self.detach(disks).await;
+        let next = compared?;
+        detached?;
+        Ok(next)
+    }
+
+    async fn compare(
+        self,
+        disks: &[(&Volume, &Volume)],
         offset: u64,
         mut patience: Patience,
     ) -> Result<Option<u64>, Failure> {
@@ -181,14 +195,8 @@ impl Verifier<'_> {
             let length = self.hypervisor.copies()?.length(self.instance, original.uuid).await?;
             let rest = offset.saturating_sub(disk_start)..length;
             if !rest.is_empty() {
-                let compare = async {
-                    DiskPair::open(self, original, copy).await?.compare(rest, &mut patience).await
-                };
-                let compared = compare.await;
-                let detached = self.detach(original, copy).await;
-                let next = compared?;
-                detached?;
-                if let Some(next) = next {
+                let pair = DiskPair::open(self, original, copy).await?;
+                if let Some(next) = pair.compare(rest, &mut patience).await? {
                     return Ok(Some(disk_start + next));
                 }
             }
@@ -204,10 +212,12 @@ impl Verifier<'_> {
         }
     }
 
-    async fn detach(self, original: &Volume, copy: &Volume) -> Result<(), StorageError> {
-        let local_copy = self.to.is_none().then_some(copy);
-        for disk in [original].into_iter().chain(local_copy) {
-            self.env.storage.get(disk.template())?.detach_reader(disk).await?;
+    async fn detach(self, disks: &[(&Volume, &Volume)]) -> Result<(), StorageError> {
+        for (original, copy) in disks {
+            self.env.storage.get(original.template())?.detach_reader(original).await?;
+            if self.to.is_none() {
+                self.env.storage.get(copy.template())?.detach_reader(copy).await?;
+            }
         }
         Ok(())
     }
