@@ -135,10 +135,12 @@ impl CallHandler for DiskActivate {
             if self.active {
                 let device = storage.attach(disk).await.map_err(refused)?;
                 disk_links::add(env, disk, &device, None).await;
-                return Ok(match device {
+                let outcome = match device {
                     Device::Path(path) => Self::outcome(path.display().to_string()),
                     Device::Record | Device::Rbd(_) => CallOutcome::default(),
-                });
+                };
+                let warnings = note_clients(env, std::slice::from_ref(disk)).await;
+                return Ok(CallOutcome { warnings, ..outcome });
             }
             refuse_in_use(env, disk, &attempted).await?;
             disk_links::remove(env, disk).await;
@@ -183,7 +185,7 @@ impl CallHandler for DiskFence {
     }
 }
 
-/// For a later [`DiskFence`], once a guest has opened these disks. Returns warnings.
+/// For a later [`DiskFence`], once a guest or an operator can write to these disks. Returns warnings.
 pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut warnings = Vec::new();
     for disk in disks {

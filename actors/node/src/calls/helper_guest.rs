@@ -152,6 +152,9 @@ async fn boot(
     let disks: Vec<_> = [Device::Path(image)].into_iter().chain(disks).collect();
     let events = hypervisor.events();
     hypervisor.start(&spec, &disks).await?;
+    for warning in super::disk::note_clients(env, &call.spec.disks).await {
+        tracing::warn!(instance = %spec.instance, warning, "a helper guest cannot be fenced");
+    }
     if let Some(answers) = &answers {
         metadata::serve(env, &spec, Arc::clone(answers)).await?;
     }

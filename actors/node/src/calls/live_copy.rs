@@ -153,6 +153,11 @@ impl CallHandler for InstanceCopyDisks {
                     if let Some(progress) = await_copies(hypervisor, instance, patience).await? {
                         return Ok(Self::outcome(part_of(progress)));
                     }
+                    if to.is_none() {
+                        let copies = Vec::from_iter(self.disks.iter().map(|(_, to)| to.clone()));
+                        let warnings = disk::note_clients(env, &copies).await;
+                        return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+                    }
                 }
                 CopyStage::Verify { to, originals, offset, report_after } => {
                     let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
