@@ -47,6 +47,8 @@ const ROLLBACK_SIGN: Duration = Duration::from_secs(30);
 /// How often a busy image is tried again, and the wait between. udev opens new devices, and Ceph
 /// keeps the watch of a client that has died for 30 seconds.
 const BUSY_TRIES: u32 = 40;
+/// An unmap only waits for udev. Higher delays the refusal of a device that is mounted.
+const UNMAP_TRIES: u32 = 10;
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Its exit statuses are error numbers.
@@ -186,8 +188,17 @@ impl<'a> Image<'a> {
     }
 
     async fn change(&self, attempt: &'static str, command: Command) -> Result<(), StorageError> {
+        self.change_within(BUSY_TRIES, attempt, command).await
+    }
+
+    async fn change_within(
+        &self,
+        n_retries: u32,
+        attempt: &'static str,
+        command: Command,
+    ) -> Result<(), StorageError> {
         let mut outcome = self.runner.run(command.clone()).await;
-        for _ in 0..BUSY_TRIES {
+        for _ in 0..n_retries {
             if outcome.as_ref().err().and_then(status) != Some(BUSY) {
                 break;
             }
@@ -253,7 +264,8 @@ impl<'a> Image<'a> {
 
     async fn unmap_if(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), StorageError> {
         for it in self.mappings().await?.into_iter().filter(|it| is_meant(&it.snap)) {
-            self.change("unmap", self.command(&["device", "unmap"]).arg(it.device)).await?;
+            let unmap = self.command(&["device", "unmap"]).arg(it.device);
+            self.change_within(UNMAP_TRIES, "unmap", unmap).await?;
         }
         Ok(())
     }
