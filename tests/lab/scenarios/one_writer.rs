@@ -26,6 +26,40 @@ fn write_to(master: &Machine, instance: &str) -> String {
 
 #[test]
 #[ignore = "needs the lab"]
+fn an_old_node_that_keeps_an_image_open_is_refused_or_blocklisted() {
+    let [lab1, lab2] = crate::shared::cluster_with_ceph();
+    lab1.run("gantry cluster modify --enabled-hypervisors fake");
+    lab1.add_guest("-t rbd -n lab2 -s 4M --no-start");
+    let write = write_to(&lab1, "web1");
+    lab2.run("setsid -f sleep 1h </dev/rbd0 >/dev/null 2>&1");
+
+    lab1.refuses("gantry instance modify --new-primary lab1 web1", "in use");
+    lab2.run(&write);
+    lab1.run("gantry instance failover -f -n lab1 web1").assert_matches("blocklisted");
+    lab2.refuses(&write, "error");
+}
+
+/// Ceph forgets a client that is cut off, so a failover only knows those that were recorded.
+#[test]
+#[ignore = "needs the lab"]
+fn the_clients_of_a_conversion_and_of_an_activation_are_recorded() {
+    let [lab] = crate::shared::cluster_with_ceph();
+    let assert_recorded = || {
+        let image = "rbd/guests/$(rbd ls rbd/guests)";
+        let client = lab.run(&format!("rbd status {image} | grep -oP 'watcher=\\K[^ ]+'"));
+        lab.run(&format!("rbd image-meta get {image} gantry.clients")).assert_is(client.text());
+    };
+    lab.add_guest(
+        "-t ext --disk 0:size=4M,provider=loop,dir=/srv/volumes -H kvm:security_model=none",
+    );
+    lab.run("gantry instance modify -t rbd web1");
+    assert_recorded();
+    lab.run("gantry instance shutdown --timeout 0 web1; gantry instance activate-disks web1");
+    assert_recorded();
+}
+
+#[test]
+#[ignore = "needs the lab"]
 fn ceph_rejects_the_old_node_but_not_its_other_guests() {
     let [lab1, lab2] = crate::shared::cluster_with_ceph();
     lab1.run("gantry cluster modify --enabled-hypervisors fake");

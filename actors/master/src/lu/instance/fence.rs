@@ -1,10 +1,13 @@
 //! Keeps a node that has not confirmed the end of its guest from writing to shared disks.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::DiskKind;
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskFence;
 use gantry_model::objects::{DiskTemplate, Instance};
-use gantry_model::steps::{Act, Step};
+use gantry_model::steps::{Act, Step, StepRecord};
+
+use super::activate_disks::steps_on;
 
 const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks have ended; \
     on NFS that takes its lease, usually 90 s";
@@ -19,6 +22,35 @@ pub(super) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
         steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(says));
     }
     steps
+}
+
+/// The steps in which the primary node of a stopped guest releases its shared block devices. They
+/// fail while one is open, for example because an operator has mounted it.
+pub(super) fn release_steps(instance: &Instance) -> Vec<Step> {
+    let template = instance.disk_template;
+    if template.is_everywhere() && template.rules().kind == DiskKind::BlockDevice {
+        steps_on(instance, instance.primary, false)
+    } else {
+        Vec::new()
+    }
+}
+
+/// The same for a failover to `node`. If the old node keeps a device, it is fenced where the
+/// storage can do that; otherwise only `forced` lets the failover continue.
+pub(super) fn release_or_fence(
+    instance: &Instance,
+    node: NodeUuid,
+    forced: bool,
+    done: &[StepRecord],
+) -> Vec<Step> {
+    let can_fence = instance.disk_template == DiskTemplate::Rbd;
+    let releases = release_steps(instance).into_iter();
+    let mut all: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
+    let is_release = |record: &StepRecord| all.iter().any(|step| step.act == record.step.act);
+    if done.iter().any(|record| record.has_failed() && is_release(record)) {
+        all.extend(steps(instance, node));
+    }
+    all
 }
 
 /// Whether a migration may have left the guest running on a node that is marked offline.

@@ -456,6 +456,9 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     script.add_all(here.change(&ReplicaChange::Confirm));
     script.add_all(plan.left.map(|epoch| stop_old(instance, target.uuid, epoch)));
     script.add_all(plan.fences.iter().cloned());
+    if *source_answers {
+        script.add_all(fence::release_or_fence(instance, target.uuid, plan.forced, done));
+    }
     // Before the configuration changes: afterwards no command could repeat it.
     if plan.forced {
         script.add_all(heirs.force());

@@ -8,6 +8,7 @@ use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::InstanceSetParams;
 
 use super::Plan;
+use crate::lu::instance::fence;
 use crate::lu::instance::policy::check_new_group;
 use crate::lu::{guest, mirror, need, node, wrong_input, wrong_state};
 
@@ -51,7 +52,9 @@ pub(super) fn change(
     }
     (plan.new.primary, plan.new.run_epoch) = (target.uuid, state.next_epoch(old));
     if plan.node.offline {
-        plan.before.extend(crate::lu::instance::fence::steps(old, target.uuid));
+        plan.before.extend(fence::steps(old, target.uuid));
+    } else {
+        plan.before.extend(fence::release_steps(old));
     }
     plan.note("pnode", name);
     Ok(())
