@@ -185,7 +185,7 @@ impl CallHandler for DiskFence {
     }
 }
 
-/// For a later [`DiskFence`], once a guest or an operator can write to these disks. Returns warnings.
+/// For a later [`DiskFence`], once these disks are open for writing. Returns warnings.
 pub(super) async fn note_clients(env: &NodeEnv, disks: &[Volume]) -> Vec<String> {
     let mut warnings = Vec::new();
     for disk in disks {

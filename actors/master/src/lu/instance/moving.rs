@@ -412,6 +412,14 @@ impl Script {
     }
 }
 
+fn offline_warning(instance: &Instance, source: &Node) -> String {
+    format!(
+        " - WARNING: Could not shutdown instance {} on node {}, proceeding anyway; please make \
+         sure node {} is down; error details: Node is marked offline",
+        instance.name, source.name, source.name
+    )
+}
+
 /// All its steps. Once the instance belongs to its new node it stays there, whatever becomes of its
 /// start.
 pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecord]) -> Vec<Step> {
@@ -440,14 +448,10 @@ pub(super) fn steps(plan: &Failover, shutdown_timeout: Millis, done: &[StepRecor
     // The primary node notices a failed link first, and then the guest should keep running.
     script.add_all(here.change(&ReplicaChange::Confirm).into_iter().filter(|_| is_up));
     script.say("* shutting down instance on source node");
-    if !source_answers {
-        script.say(format!(
-            " - WARNING: Could not shutdown instance {} on node {}, proceeding anyway; please make \
-             sure node {} is down; error details: Node is marked offline",
-            instance.name, source.name, source.name
-        ));
-    } else {
+    if *source_answers {
         script.add(guest::stop_step(instance, shutdown_timeout, false));
+    } else {
+        script.say(offline_warning(instance, source));
     }
     // A stop is done when the guest has ended, also if a disk stayed open.
     script.add_all(here.follow());
