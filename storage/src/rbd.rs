@@ -121,7 +121,7 @@ pub(crate) async fn is_unallocated(
     Ok(extents.iter().all(|extent| extent.offset.saturating_add(extent.length) <= offset))
 }
 
-/// Gives an image that a hypervisor uses by itself a device. Through a writable one, each read
+/// Maps an image that a hypervisor has opened through librbd. With a writable mapping, each read
 /// would take the image's exclusive lock from the guest.
 pub(crate) async fn map_read_only(
     runner: &dyn CommandRunner,
