@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::HvError;
 use crate::guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 use crate::kvm::command_line::invalid;
+use crate::kvm::processors::{missing_features, probe_model};
 use crate::kvm::run_dir::io_error;
 
 /// How long the tiny guest may take under KVM. It needs 0.2 s where the processor executes it; a
@@ -155,7 +156,7 @@ pub async fn try_kvm(
     if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
         return Err(unavailable(format!("/dev/kvm: {error}")));
     }
-    let result = boot_under_kvm(runner, program, scratch).await;
+    let result = boot_under_kvm(runner, program, gantry_host::cpu_level(), scratch).await;
     if let Err(error) = std::fs::remove_dir_all(scratch) {
         tracing::warn!(scratch = %scratch.display(), %error, "could not clean up after a probe");
     }
@@ -165,6 +166,7 @@ pub async fn try_kvm(
 async fn boot_under_kvm(
     runner: &dyn CommandRunner,
     program: &Path,
+    cpu_level: u8,
     scratch: &Path,
 ) -> Result<(), TrialError> {
     let (disk, serial, log) = (scratch.join("disk"), scratch.join("serial"), scratch.join("log"));
@@ -175,6 +177,7 @@ async fn boot_under_kvm(
     let command = Command::new(program)
         .args(["-nodefaults", "-no-user-config", "-display", "none"])
         .args(["-accel", "kvm", "-m", "size=16M"])
+        .args(["-cpu", &probe_model(cpu_level)])
         .arg("-drive")
         .arg(format!("file={},format=raw,if=virtio,cache=unsafe", option(&disk)))
         .arg("-serial")
@@ -188,13 +191,22 @@ async fn boot_under_kvm(
                 return Ok(());
             }
             if !process.0.is_alive().map_err(unavailable)? {
-                let said = std::fs::read(&log).unwrap_or_default();
-                return Err(unavailable(format!("qemu ended: {}", gantry_host::tail(&said))));
+                return Err(exit_reason(&std::fs::read(&log).unwrap_or_default()));
             }
             tokio::time::sleep(PROBE_POLL).await;
         }
     };
     tokio::time::timeout(PROBE_TIME_MAX, says_up).await.unwrap_or(Err(TrialError::TooSlow))
+}
+
+fn exit_reason(stderr: &[u8]) -> TrialError {
+    let text = String::from_utf8_lossy(stderr);
+    let missing = missing_features(&text);
+    if missing.is_empty() {
+        unavailable(format!("qemu ended: {}", gantry_host::tail(stderr)))
+    } else {
+        unavailable(format!("it hides {} of this processor from guests", missing.join(", ")))
+    }
 }
 
 /// Ends the trial guest of a daemon that died during its trial: nobody else ever would.
@@ -282,9 +294,43 @@ mod trial_tests {
         let log = scratch.path().join("orphan");
         let orphan = Trial(RealRunner.spawn_daemon(command, &log).await.expect("starts"));
 
-        let trial = boot_under_kvm(&RealRunner, Path::new("/bin/false"), scratch.path()).await;
+        let trial = boot_under_kvm(&RealRunner, Path::new("/bin/false"), 1, scratch.path()).await;
 
         trial.expect_err("that is not QEMU");
         assert!(orphan.0.wait_gone(Duration::from_secs(60)).await.expect("/proc"));
+    }
+
+    /// Acts like QEMU on a nested KVM that offers guests nothing beyond the first level.
+    async fn boot_on_baseline_kvm(cpu_level: u8) -> Result<(), TrialError> {
+        let scratch = tempfile::tempdir().expect("tempdir");
+        let script = format!(
+            r#"#!/bin/sh
+case "$*" in *+pni*enforce=on*)
+    echo "qemu: warning: host doesn't support requested feature: CPUID.01H:ECX.pni [bit 0]" >&2
+    exit 1
+esac
+for last; do :; done
+echo '{TINY_GUEST_UP}' > "${{last#file:}}"
+kill -STOP $$
+"#
+        );
+        // Written by another process: a file that this one has open for writing cannot be executed.
+        let program = scratch.path().join("qemu");
+        let write = r#"printf %s "$1" > "$0" && chmod +x "$0""#;
+        let install = Command::new("/bin/sh").args(["-c", write]).arg(&program).arg(script);
+        RealRunner.run(install).await.expect("the script is written");
+        boot_under_kvm(&RealRunner, &program, cpu_level, scratch.path()).await
+    }
+
+    #[tokio::test]
+    async fn kvm_that_hides_basic_features_of_the_processor_is_not_used() {
+        let error = boot_on_baseline_kvm(3).await.expect_err("default guests could not start");
+
+        assert_eq!(error.to_string(), "it hides pni of this processor from guests");
+    }
+
+    #[tokio::test]
+    async fn kvm_need_not_offer_what_the_processor_lacks() {
+        boot_on_baseline_kvm(1).await.expect("the guest runs");
     }
 }

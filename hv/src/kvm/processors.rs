@@ -36,7 +36,32 @@ pub(super) fn cpu_type<'a>(spec: &GuestSpec, params: &'a KvmParams) -> &'a str {
 /// The value of `-cpu`. Without `enforce` QEMU leaves out what the node lacks, and a guest that
 /// migrates there crashes when it next uses it.
 pub(super) fn model(spec: &GuestSpec, params: &KvmParams) -> Option<String> {
-    let mut parts: Vec<&str> = cpu_type(spec, params).split_terminator(',').collect();
+    enforced_model(cpu_type(spec, params))
+}
+
+/// The value of `-cpu` for the guest that tests KVM on a node of this level.
+///
+/// Hardware virtualization passes at least the second level through. Some nested hosts offer a
+/// /dev/kvm that does not, and no guest with the default model could start on it.
+pub(super) fn probe_model(cpu_level: u8) -> String {
+    let (second_level, _) = LEVELS[0];
+    let model = if cpu_level >= 2 { enforced_model(second_level) } else { None };
+    model.unwrap_or_else(|| "qemu64".to_owned())
+}
+
+/// The CPU features that QEMU misses, from lines such as
+/// `host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]`.
+pub(super) fn missing_features(stderr: &str) -> Vec<&str> {
+    let features = stderr.lines().filter_map(|line| {
+        let (_, feature) = line.split_once("requested feature: ")?;
+        let (_, name) = feature.split(' ').next()?.rsplit_once("X.")?;
+        Some(name)
+    });
+    features.collect()
+}
+
+fn enforced_model(cpu_type: &str) -> Option<String> {
+    let mut parts: Vec<&str> = cpu_type.split_terminator(',').collect();
     let name = *parts.first()?;
     if let Some(level) = LEVELS.iter().position(|(known, _)| *known == name) {
         let features = LEVELS[..=level].iter().map(|(_, features)| *features);

@@ -12,7 +12,7 @@ use crate::error::HvError;
 use crate::kvm::command_line::machine;
 use crate::kvm::hypervisor::KvmHypervisor;
 use crate::kvm::probe::Accelerator;
-use crate::kvm::processors::{cpu_type, model, smp};
+use crate::kvm::processors::{cpu_type, missing_features, model, smp};
 
 /// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
 const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
@@ -82,13 +82,7 @@ impl KvmHypervisor {
 
 /// In QEMU's words, which name the value. Nothing if no parameter can be at fault.
 fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
-    // Such as "host doesn't support requested feature: CPUID.07H:EBX.avx2 [bit 5]".
-    let features = said.lines().filter_map(|line| {
-        let (_, feature) = line.split_once("requested feature: ")?;
-        let (_, name) = feature.split(' ').next()?.rsplit_once("X.")?;
-        Some(name)
-    });
-    let features: Vec<&str> = features.collect();
+    let features = missing_features(said);
     if !features.is_empty() {
         let mut reason = format!("this node's processors lack {}", features.join(", "));
         if params.cpu_type.is_empty() {
