@@ -1,11 +1,11 @@
 //! Answers in the form that Ganeti's programs read (rows X43, X46).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use crate::messages::Fields;
-use crate::objects::{COLLECTORS, Cluster, DISK_PARAMETERS, Defaults, DiskTemplate, Node};
+use crate::objects::{COLLECTORS, Cluster, DISK_PARAMETERS, DiskTemplate, Node};
 use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
 use crate::query::{Cell, FieldKind, Table};
 use crate::units::Timestamp;
@@ -81,10 +81,10 @@ pub fn templates<'a>(all: impl IntoIterator<Item = &'a DiskTemplate>) -> Value {
 /// The 55 keys of `QueryClusterInfo`. The machine and the versions are those of this program.
 #[must_use]
 pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
-    let (set, defaults) = (&cluster.settings, Defaults::of(cluster));
+    let set = &cluster.settings;
     let hypervisor =
         |kind: &HypervisorKind| (kind.as_str(), parameters(cluster.hvparams.values(*kind)));
-    let disks = DISK_PARAMETERS.iter().map(|(name, _)| (*name, defaults.disk_parameters(name)));
+    let disks = DISK_PARAMETERS.iter().map(|(name, _)| (*name, set.diskparams.filled_json(name)));
     let collectors = |value: fn(crate::objects::Collector) -> Value| {
         Value::from_iter(COLLECTORS.map(|name| (name, value(set.collector(name)))))
     };
@@ -111,7 +111,7 @@ pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
             "nicparams",
             json!({ "default": { "mode": nic.mode, "link": nic.link, "vlan": nic.vlan } }),
         ),
-        ("ndparams", defaults.node_parameters(&BTreeMap::new())),
+        ("ndparams", set.ndparams.filled().to_json()),
         ("diskparams", disks.collect()),
         ("candidate_pool_size", json!(cluster.candidate_pool_size)),
         ("max_running_jobs", json!(cluster.max_running_jobs)),

@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use gantry_model::objects::{
-    CLUSTER_NODE_PARAMETERS, DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NODE_PARAMETERS,
-    PlainParam, disk_parameters_of,
+    CLUSTER_NODE_PARAMETERS, DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides, NodeParams,
 };
-
-use gantry_model::opcodes::PARAMETER_DEFAULT;
+use gantry_model::disks::{DiskOverrides, disk_parameters_of};
+use gantry_model::params::{InheritedOverrides, InheritedSpec, PARAMETER_DEFAULT};
 
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::parse::arguments::{KeyValuesArgument, key_values_argument};
@@ -58,9 +57,16 @@ pub(crate) fn text_of(name: &str, value: &KeyValue) -> Result<String, CommandErr
 /// When one does not exist, or does not accept its value.
 pub(crate) fn cluster_node_parameters(
     given: Option<&KeyValuesArgument>,
-) -> Result<Plain, CommandError> {
-    let Some(KeyValuesArgument(pairs)) = given else { return Ok(Plain::new()) };
-    Ok(without_defaults(NODE_PARAMETERS, read_all("node parameter", NODE_PARAMETERS, pairs)?))
+) -> Result<NodeOverrides, CommandError> {
+    let Some(KeyValuesArgument(pairs)) = given else { return Ok(NodeOverrides::default()) };
+    let read = read_all("node parameter", NodeParams::SPECS, pairs)?;
+    node_overrides(&without_defaults(NodeParams::SPECS, read))
+}
+
+fn node_overrides(texts: &Plain) -> Result<NodeOverrides, CommandError> {
+    let mut overrides = NodeOverrides::default();
+    overrides.apply(texts).map_err(|error| parameter_error(&error.to_string()))?;
+    Ok(overrides)
 }
 
 /// Parameters of one node: all that are given, because what is Ganeti's default may not be the
@@ -70,10 +76,10 @@ pub(crate) fn cluster_node_parameters(
 /// When one does not exist, does not accept its value, or is for all nodes alike.
 pub(crate) fn own_node_parameters(
     given: Option<&KeyValuesArgument>,
-) -> Result<Plain, CommandError> {
-    let Some(KeyValuesArgument(pairs)) = given else { return Ok(Plain::new()) };
-    let read = read_all("node parameter", NODE_PARAMETERS, pairs)?;
-    of_one_node(read)
+) -> Result<NodeOverrides, CommandError> {
+    let Some(KeyValuesArgument(pairs)) = given else { return Ok(NodeOverrides::default()) };
+    let read = read_all("node parameter", NodeParams::SPECS, pairs)?;
+    node_overrides(&of_one_node(read)?)
 }
 
 /// Changes of parameters of one node: as [`own_node_parameters`], with the word for the cluster's
@@ -82,7 +88,7 @@ pub(crate) fn own_node_parameters(
 /// # Errors
 /// As there.
 pub(crate) fn changed_node_parameters(given: &KeyValuesArgument) -> Result<Plain, CommandError> {
-    of_one_node(read_changes("node parameter", NODE_PARAMETERS, &given.0)?)
+    of_one_node(read_changes("node parameter", NodeParams::SPECS, &given.0)?)
 }
 
 /// Changes of what the nodes and disks of the cluster or of a group inherit.
@@ -106,7 +112,7 @@ pub(crate) struct InheritedArgs {
 impl InheritedArgs {
     pub(crate) fn ndparams(&self) -> Result<Option<Plain>, CommandError> {
         let given = self.node_parameters.as_ref();
-        given.map(|given| read_changes("node parameter", NODE_PARAMETERS, &given.0)).transpose()
+        given.map(|given| read_changes("node parameter", NodeParams::SPECS, &given.0)).transpose()
     }
 
     pub(crate) fn diskparams(&self) -> Result<Option<BTreeMap<String, Plain>>, CommandError> {
@@ -128,7 +134,7 @@ impl InheritedArgs {
     }
 }
 
-fn parameters_of(template: &str) -> Result<&'static [PlainParam], CommandError> {
+fn parameters_of(template: &str) -> Result<&'static [InheritedSpec], CommandError> {
     disk_parameters_of(template).ok_or_else(|| {
         let names: Vec<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).collect();
         let names = names.join(", ");
@@ -140,7 +146,7 @@ fn parameters_of(template: &str) -> Result<&'static [PlainParam], CommandError> 
 
 fn read_changes(
     what: &str,
-    known: &[PlainParam],
+    known: &[InheritedSpec],
     pairs: &KeyValues,
 ) -> Result<Plain, CommandError> {
     let mut read = Plain::new();
@@ -177,7 +183,7 @@ fn of_one_node(read: Plain) -> Result<Plain, CommandError> {
 pub(crate) fn disk_parameters(
     given: &[(String, KeyValues)],
     vg_name: Option<&str>,
-) -> Result<BTreeMap<String, Plain>, CommandError> {
+) -> Result<DiskOverrides, CommandError> {
     let mut all: BTreeMap<String, Plain> = BTreeMap::new();
     for (template, pairs) in given {
         let known = parameters_of(template)?;
@@ -190,11 +196,14 @@ pub(crate) fn disk_parameters(
         drbd.entry("metavg".to_owned()).or_insert_with(|| group.to_owned());
     }
     // Not before: what is said last counts, also where it is the default.
-    let set = all.into_iter().map(|(template, read)| {
-        let known = disk_parameters_of(&template).unwrap_or_default();
-        (template, without_defaults(known, read))
-    });
-    Ok(set.filter(|(_, read)| !read.is_empty()).collect())
+    let mut overrides = DiskOverrides::default();
+    for (template, read) in all {
+        if let Some(own) = overrides.get_mut(&template) {
+            let changes = without_defaults(own.specs(), read);
+            own.apply(&changes).map_err(|error| parameter_error(&error.to_string()))?;
+        }
+    }
+    Ok(overrides)
 }
 
 /// What hypervisors have of a node (P16).
@@ -213,8 +222,8 @@ pub(crate) fn disk_states(given: &[(String, KeyValues)]) -> Result<States, Comma
     states(given, &DISK_STATE_KEYS, storage)
 }
 
-fn without_defaults(known: &[PlainParam], mut set: Plain) -> Plain {
-    set.retain(|name, value| !known.iter().any(|p| p.name == name && p.default == value.as_str()));
+fn without_defaults(known: &[InheritedSpec], mut set: Plain) -> Plain {
+    set.retain(|name, value| !known.iter().any(|spec| spec.name == name && (spec.default)() == *value));
     set
 }
 
@@ -224,7 +233,7 @@ fn parameter_error(text: &str) -> CommandError {
     CommandError::new(CommandErrorKind::Failed, Failure::Sentence(text))
 }
 
-fn read_all(what: &str, known: &[PlainParam], pairs: &KeyValues) -> Result<Plain, CommandError> {
+fn read_all(what: &str, known: &[InheritedSpec], pairs: &KeyValues) -> Result<Plain, CommandError> {
     let mut read = Plain::new();
     for (name, value) in pairs {
         let Some(param) = known.iter().find(|param| param.name == name) else {
@@ -237,8 +246,8 @@ fn read_all(what: &str, known: &[PlainParam], pairs: &KeyValues) -> Result<Plain
             read.remove(name);
             continue;
         }
-        let stored = param.read(&text).ok_or_else(|| {
-            parameter_error(&format!("{what} {name}: {text:?} is not {}", param.expected()))
+        let stored = (param.normalize)(&text).ok_or_else(|| {
+            parameter_error(&format!("{what} {name}: {text:?} is not {}", param.expected))
         })?;
         read.insert(name.clone(), stored);
     }
@@ -296,7 +305,7 @@ mod tests {
     #[test]
     fn a_node_keeps_what_is_the_default_of_all_clusters_but_not_of_its_own() {
         let own = own_node_parameters(Some(&given("ssh_port=22,ovs=default"))).expect("known");
-        assert_eq!(own, Plain::from([("ssh_port".to_owned(), "22".to_owned())]));
+        assert_eq!(own.to_texts(), Plain::from([("ssh_port".to_owned(), "22".to_owned())]));
         assert!(cluster_node_parameters(Some(&given("ssh_port=22"))).expect("known").is_empty());
     }
 
@@ -307,8 +316,8 @@ mod tests {
         let all = all.map(|text| parse_named_key_values(text).expect("parses"));
         let set = disk_parameters(&all, Some("data")).expect("known");
         let protocol = Plain::from([("protocol".to_owned(), "A".to_owned())]);
-        assert_eq!(set, BTreeMap::from([("drbd".to_owned(), protocol)]));
+        assert_eq!(set.to_texts(), BTreeMap::from([("drbd".to_owned(), protocol)]));
         let set = disk_parameters(&[], Some("data")).expect("known");
-        assert_eq!(set["drbd"]["metavg"], "data");
+        assert_eq!(set.drbd.metavg.as_deref(), Some("data"));
     }
 }

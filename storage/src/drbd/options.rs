@@ -1,50 +1,61 @@
 //! The options of `drbdsetup` for Ganeti's disk parameters (rows D20 to D34, D82, D83).
 
-use gantry_model::disks::DrbdLink;
+use gantry_model::disks::{DrbdLink, DrbdProtocol};
+use gantry_model::params::InheritedValue;
 
-fn custom<'a>(link: &'a DrbdLink, name: &str) -> impl Iterator<Item = String> + use<'a> {
-    link.parameter(name).split_whitespace().map(str::to_owned)
+fn split_options(custom: &str) -> impl Iterator<Item = String> {
+    custom.split_whitespace().map(str::to_owned)
 }
 
 /// For `attach` and `disk-options`. DRBD 8.4 also takes those of the resync there.
 pub(super) fn of_disk(link: &DrbdLink, with_resync: bool) -> Vec<String> {
+    let params = link.parameters.filled();
     let mut options = vec!["--on-io-error=detach".to_owned()];
-    for (letter, name) in [('b', "barrier"), ('f', "flushes"), ('d', "drain")] {
-        if link.parameter("disk-barriers").contains(letter) {
-            options.push(format!("--disk-{name}=no"));
+    let disabled = [
+        (params.disk_barriers.no_barrier, "--disk-barrier=no"),
+        (params.disk_barriers.no_flushes, "--disk-flushes=no"),
+        (params.disk_barriers.no_drain, "--disk-drain=no"),
+        (params.meta_barriers, "--md-flushes=no"),
+    ];
+    for (is_disabled, option) in disabled {
+        if is_disabled {
+            options.push(option.to_owned());
         }
-    }
-    if link.parameter("meta-barriers") == "True" {
-        options.push("--md-flushes=no".to_owned());
     }
     if with_resync {
         options.extend(of_resync(link));
     }
-    options.extend(custom(link, "disk-custom"));
+    options.extend(split_options(&params.disk_custom));
     options
 }
 
 /// For `peer-device-options` of DRBD 9.
 pub(super) fn of_resync(link: &DrbdLink) -> Vec<String> {
-    let option = |name| format!("--{name}={}", link.parameter(name));
-    if link.parameter("dynamic-resync") == "True" {
-        let names = ["c-plan-ahead", "c-fill-target", "c-delay-target", "c-max-rate", "c-min-rate"];
-        return names.map(option).into();
+    let params = link.parameters.filled();
+    if params.dynamic_resync {
+        return vec![
+            format!("--c-plan-ahead={}", params.c_plan_ahead),
+            format!("--c-fill-target={}", params.c_fill_target),
+            format!("--c-delay-target={}", params.c_delay_target),
+            format!("--c-max-rate={}", params.c_max_rate),
+            format!("--c-min-rate={}", params.c_min_rate),
+        ];
     }
     // DRBD's controller is on by default, and then ignores the rate.
-    vec![option("resync-rate"), "--c-plan-ahead=0".to_owned()]
+    vec![format!("--resync-rate={}", params.resync_rate), "--c-plan-ahead=0".to_owned()]
 }
 
 /// For `connect` and `net-options`. Two primaries need protocol C.
 pub(super) fn of_network(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
-    let protocol = if two_primaries { "C" } else { link.parameter("protocol") };
+    let params = link.parameters.filled();
+    let protocol = if two_primaries { DrbdProtocol::C } else { params.protocol };
     // A split brain is only resolved where one side has changed nothing.
     let policies = ["--after-sb-0pri=discard-zero-changes", "--after-sb-1pri=consensus"];
     let mut options = Vec::from(policies.map(str::to_owned));
-    options.extend(custom(link, "net-custom"));
+    options.extend(split_options(&params.net_custom));
     // Last, so that no custom option overrides them.
     options.extend([
-        format!("--protocol={protocol}"),
+        format!("--protocol={}", protocol.to_text()),
         format!("--allow-two-primaries={}", if two_primaries { "yes" } else { "no" }),
         "--cram-hmac-alg=sha256".to_owned(),
         format!("--shared-secret={}", link.shared_secret()),
@@ -54,11 +65,16 @@ pub(super) fn of_network(link: &DrbdLink, two_primaries: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::params::InheritedOverrides;
+
     use super::*;
 
     fn link(set: &[(&str, &str)]) -> DrbdLink {
-        let parameters = set.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        DrbdLink { parameters, ..DrbdLink::default() }
+        let mut link = DrbdLink::default();
+        for (name, text) in set {
+            link.parameters.set(name, text).expect("valid");
+        }
+        link
     }
 
     // covers: D20 D23 D24 D26 D29 D30 D33

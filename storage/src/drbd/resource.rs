@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{Command, CommandError, CommandRunner};
-use gantry_model::disks::{DRBD_HELPER, DrbdLink};
+use gantry_model::disks::DrbdLink;
 use gantry_model::ids::DiskUuid;
 use gantry_model::objects::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::verify::{Checkup, Code, Examination, Problem};
@@ -287,7 +287,7 @@ impl<'a> Resource<'a> {
     }
 
     pub(super) async fn load_module(&self) -> Result<(), StorageError> {
-        load(self.runner, self.link.parameters.get(DRBD_HELPER).map_or(HELPER, String::as_str))
+        load(self.runner, self.link.usermode_helper.as_deref().unwrap_or(HELPER))
             .await
     }
 

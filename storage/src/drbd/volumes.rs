@@ -99,9 +99,11 @@ impl DrbdStorage {
         is_source: bool,
     ) -> Result<(), StorageError> {
         let (tools, size) = (&self.lvm.tools, resource.disk.size);
-        let stripes = |name| resource.link.parameter(name).parse().unwrap_or(1);
+        let params = resource.link.parameters.filled();
+        let data_stripes = u32::try_from(params.data_stripes).unwrap_or(1);
+        let meta_stripes = u32::try_from(params.meta_stripes).unwrap_or(1);
         match tools.find(resource.data).await? {
-            None => self.create_volume(resource.data, size, stripes("data-stripes"), &tags).await?,
+            None => self.create_volume(resource.data, size, data_stripes, &tags).await?,
             Some(data) => {
                 check_size(resource, &data)?;
                 tools.activate(resource.data).await?;
@@ -110,7 +112,7 @@ impl DrbdStorage {
         tags.push(UNFORMATTED.to_owned());
         let (meta, size) = (resource.meta, drbd_metadata_for(size));
         match tools.find(meta).await? {
-            None => self.create_volume(meta, size, stripes("meta-stripes"), &tags).await?,
+            None => self.create_volume(meta, size, meta_stripes, &tags).await?,
             Some(_) => tools.activate(meta).await?,
         }
         let status = resource.define().await?;

@@ -184,7 +184,7 @@ mod pair {
         let link = disk.location.link_mut().expect("is DRBD");
         link.addresses = ENDS.map(Into::into);
         // By default it takes ten seconds to notice a cut link, and as long to try again.
-        link.parameters.insert("net-custom".into(), "--ping-int=2 --connect-int=2".into());
+        link.parameters.net_custom = Some("--ping-int=2 --connect-int=2".into());
         Machines(bench, disk)
     }
 

@@ -76,7 +76,7 @@ fn a_node_is_as_it_was_added_and_one_without_vm_capable_takes_no_instance() {
         let cluster = SimCluster::new(1, 2).await;
         let mut wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
         wanted.terms.vm_capable = false;
-        wanted.terms.ndparams.insert("ssh_port".into(), "2222".into());
+        wanted.terms.ndparams.ssh_port = Some(2222);
         wanted.priority = -10;
         wanted.reason =
             vec![Reason { source: "gnt:user".into(), text: "more room".into(), at_ns: 7 }];
@@ -85,7 +85,7 @@ fn a_node_is_as_it_was_added_and_one_without_vm_capable_takes_no_instance() {
         let state = cluster.state();
         let node = state.node_by_name(&ops::node_name(NEWCOMER)).expect("a member");
         assert!(!node.vm_capable && node.master_capable);
-        assert_eq!(node.ndparams["ssh_port"], "2222");
+        assert_eq!(node.ndparams.ssh_port, Some(2222));
         let job = state.jobs.values().next_back().expect("the job that added it");
         let asked = &job.ops[0].input;
         let fields = asked.input_fields();
@@ -93,7 +93,7 @@ fn a_node_is_as_it_was_added_and_one_without_vm_capable_takes_no_instance() {
         let terms = &fields["terms"];
         assert_eq!(
             (&terms["vm_capable"], &terms["ndparams"]["ssh_port"]),
-            (&false.into(), &"2222".into())
+            (&false.into(), &2222.into())
         );
         assert_eq!(asked.common.reason, wanted.reason);
         let end = cluster.client().submit_and_wait(ops::create("web1", NEWCOMER)).await;
@@ -112,8 +112,8 @@ fn a_token_for_a_node_that_cannot_be_is_refused_at_once() {
         let cluster = SimCluster::new(1, 2).await;
         let n_tokens = cluster.state().tokens.len();
         let mut wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
-        wanted.terms.ndparams.insert("colour".into(), "red".into());
-        let refused = cluster.client().issue_token(&wanted).await.expect_err("no parameter");
+        wanted.terms.ndparams.exclusive_storage = Some(true);
+        let refused = cluster.client().issue_token(&wanted).await.expect_err("not a parameter of a single node");
         assert_eq!(refused.fault().expect("an answer").code, FaultCode::WrongInput);
         assert_eq!(cluster.state().tokens.len(), n_tokens);
     });

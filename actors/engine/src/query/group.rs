@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::objects::{
-    DISK_PARAMETERS, Defaults, Instance, NODE_PARAMETERS, NodeGroup, custom_parameters,
+    DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides,
 };
+use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::{Value, json};
 
@@ -48,19 +49,18 @@ fn inherited(
 }
 
 fn node_parameters(defaults: Defaults<'_>) -> Value {
-    defaults.node_parameters(&BTreeMap::new())
+    defaults.node_parameters(&NodeOverrides::default()).to_json()
 }
 
 fn disk_parameters(defaults: Defaults<'_>) -> Value {
-    let all = DISK_PARAMETERS.iter();
-    all.map(|(template, _)| (*template, defaults.disk_parameters(template))).collect()
+    let overrides = defaults.disk_overrides();
+    let templates = DISK_PARAMETERS.iter().map(|(template, _)| *template);
+    templates.map(|template| (template, overrides.filled_json(template))).collect()
 }
 
 fn custom_disk_parameters(group: &NodeGroup) -> Cell {
-    let own = DISK_PARAMETERS.iter().filter_map(|(template, params)| {
-        Some((*template, custom_parameters(params, group.settings.diskparams.get(*template)?)))
-    });
-    Cell::Value(own.collect())
+    let overrides = group.settings.diskparams.iter();
+    Cell::Value(overrides.map(|(template, own)| (template, own.to_json())).collect())
 }
 
 pub(super) const COLUMNS: Columns<NodeGroup> =
@@ -93,7 +93,7 @@ const TABLE: &[Column<NodeGroup>] = &[
         inherited(s, g, node_parameters)
     }),
     column!("custom_ndparams", "CustomNDParams", Other, "Its own node parameters", |_, _, g| {
-        Cell::Value(custom_parameters(NODE_PARAMETERS, &g.settings.ndparams))
+        Cell::Value(g.settings.ndparams.to_json())
     }),
     column!("diskparams", "DiskParameters", Other, "Disk parameters", |s, _, g| {
         inherited(s, g, disk_parameters)

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{Instance, NODE_PARAMETERS, Node, custom_parameters};
+use gantry_model::objects::{Instance, Node};
+use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use gantry_model::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
@@ -118,7 +119,7 @@ fn said(value: u32) -> Cell {
 /// Its own parameters and those that it inherits.
 fn parameters(state: &ClusterState, node: &Node) -> Value {
     let defaults = state.defaults_in(node.group);
-    defaults.map_or(Value::Null, |defaults| defaults.node_parameters(&node.ndparams))
+    defaults.map_or(Value::Null, |defaults| defaults.node_parameters(&node.ndparams).to_json())
 }
 
 fn parameter(state: &ClusterState, node: &Node, name: &str) -> Cell {
@@ -344,7 +345,7 @@ const ALL_PARAMETERS: &[Column<Node>] = &[
         "CustomNodeParameters",
         Other,
         "Custom node parameters",
-        |_, _, n| { Cell::Value(custom_parameters(NODE_PARAMETERS, &n.ndparams)) }
+        |_, _, n| { Cell::Value(n.ndparams.to_json()) }
     ),
 ];
 

@@ -117,7 +117,6 @@ impl ClusterState {
     #[must_use]
     pub fn has_exclusive_storage(&self, node: &gantry_model::objects::Node) -> bool {
         let defaults = self.defaults_in(node.group);
-        defaults.and_then(|it| it.node_parameter(&node.ndparams, "exclusive_storage"))
-            == Some("True")
+        defaults.is_some_and(|defaults| defaults.node_parameters(&node.ndparams).exclusive_storage)
     }
 }

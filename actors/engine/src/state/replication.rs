@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::disks::DRBD_HELPER;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::objects::Instance;
@@ -31,9 +30,8 @@ impl ClusterState {
                 }
                 _ => Some((instance.primary, true)),
             };
-            link.parameters = defaults.disk_parameters_set("drbd");
-            let helper = defaults.cluster.settings.drbd_helper.clone();
-            link.parameters.extend(helper.map(|path| (DRBD_HELPER.to_owned(), path)));
+            link.parameters = defaults.disk_overrides().drbd;
+            link.usermode_helper.clone_from(&defaults.cluster.settings.drbd_helper);
         }
     }
 

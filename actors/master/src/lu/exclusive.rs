@@ -53,9 +53,8 @@ mod tests {
         ];
         for (is_exclusive, disk_template, spindles, refusal) in cases {
             let mut rig = with_lvm();
-            let value = if is_exclusive { "True" } else { "False" };
-            rig.change_cluster(|it| {
-                drop(it.settings.ndparams.insert("exclusive_storage".into(), value.into()));
+            rig.change_cluster(|cluster| {
+                cluster.settings.ndparams.exclusive_storage = Some(is_exclusive);
             });
             let op = if disk_template == Drbd { create_mirrored() } else { create() };
             let disks = vec![DiskRequest { spindles, ..op.disks[0].clone() }];

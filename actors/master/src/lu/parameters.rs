@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::disks::{DiskOverrides, disk_parameters_of};
 use gantry_model::errors::Fault;
 use gantry_model::objects::{
-    Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NODE_PARAMETERS, PlainParam,
-    States, check_states, disk_parameters_of,
+    Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, States, check_states,
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides};
 
 use super::{some_names, wrong_input};
 
@@ -35,41 +35,44 @@ pub(super) fn change_hvparam(own: &mut HvOverrides, name: &str, value: &str) -> 
     set.map_err(|error| error.to_string())
 }
 
-fn change(field: &str, known: &[PlainParam], own: &mut Plain, given: &Plain) -> Result<(), Fault> {
-    for (name, text) in given {
-        let Some(param) = known.iter().find(|param| param.name == name) else {
-            let known = some_names(known.iter().map(|param| param.name));
-            let known = known.map_or("there are none".into(), |all| format!("there are {all}"));
-            return Err(wrong_input(format!("{field}: unknown parameter {name:?}; {known}")));
-        };
-        if text == PARAMETER_DEFAULT {
-            own.remove(name);
-            continue;
+/// Makes the changes to one set of parameters. `own` is `None` for a template that has none.
+fn change(
+    field: &str,
+    own: Option<&mut dyn InheritedOverrides>,
+    changes: &Plain,
+) -> Result<(), Fault> {
+    let specs = own.as_ref().map_or(&[][..], |own| own.specs());
+    let changed = match (own, changes.keys().next()) {
+        (Some(own), _) => own.apply(changes),
+        (None, Some(name)) => Err(InheritedError::Unknown { name: name.clone() }),
+        (None, None) => Ok(()),
+    };
+    changed.map_err(|error| match error {
+        InheritedError::Invalid { .. } => wrong_input(format!("{field}: {error}")),
+        InheritedError::Unknown { .. } => {
+            let known = some_names(specs.iter().map(|spec| spec.name));
+            let known = known.as_deref().unwrap_or("none");
+            wrong_input(format!("{field}: {error}; there are {known}"))
         }
-        let expected = param.expected();
-        let refused = || wrong_input(format!("{field}: {name} must be {expected}, not {text:?}"));
-        own.insert(name.clone(), param.read(text).ok_or_else(refused)?);
-    }
-    Ok(())
+    })
 }
 
-pub(super) fn change_ndparams(own: &mut Plain, given: Option<&Plain>) -> Result<(), Fault> {
-    given.map_or(Ok(()), |given| change("ndparams", NODE_PARAMETERS, own, given))
+pub(super) fn change_ndparams(own: &mut NodeOverrides, given: Option<&Plain>) -> Result<(), Fault> {
+    given.map_or(Ok(()), |given| change("ndparams", Some(own), given))
 }
 
 pub(super) fn change_diskparams(
-    own: &mut BTreeMap<String, Plain>,
+    own: &mut DiskOverrides,
     given: Option<&BTreeMap<String, Plain>>,
 ) -> Result<(), Fault> {
     for (template, given) in given.into_iter().flatten() {
-        let known = disk_parameters_of(template).ok_or_else(|| {
+        if disk_parameters_of(template).is_none() {
             let all = some_names(DISK_PARAMETERS.iter().map(|(name, _)| name)).unwrap_or_default();
-            wrong_input(format!("diskparams: unknown disk template {template:?}; there are {all}"))
-        })?;
-        let field = format!("diskparams of {template}");
-        change(&field, known, own.entry(template.clone()).or_default(), given)?;
+            let text = format!("diskparams: unknown disk template {template:?}; there are {all}");
+            return Err(wrong_input(text));
+        }
+        change(&format!("diskparams of {template}"), own.get_mut(template), given)?;
     }
-    own.retain(|_, params| !params.is_empty());
     Ok(())
 }
 

@@ -305,7 +305,7 @@ pub(super) fn with_silence() -> Rig {
 pub(super) fn with_helper() -> Rig {
     let mut rig = Rig::new();
     rig.change_cluster(|cluster| {
-        cluster.settings.ndparams.insert("oob_program".into(), "/bin/oob".into());
+        cluster.settings.ndparams.oob_program = Some("/bin/oob".into());
     });
     rig
 }

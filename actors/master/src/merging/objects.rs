@@ -114,10 +114,10 @@ impl Draft<'_> {
             let inherited = Defaults { cluster: &cluster, group: Some(it) };
             let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
             let disks =
-                BTreeMap::from_iter(templates.map(|it| (it, inherited.disk_parameters(it))));
+                BTreeMap::from_iter(templates.map(|it| (it, inherited.disk_overrides().filled_json(it))));
             json!({
                 "alloc_policy": it.settings.alloc_policy,
-                "ndparams": inherited.node_parameters(&BTreeMap::new()),
+                "ndparams": inherited.node_parameters(&Default::default()).to_json(),
                 "diskparams": disks,
                 "ipolicy": inherited.policy(),
                 "tags": it.tags,

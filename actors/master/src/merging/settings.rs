@@ -137,7 +137,7 @@ fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
 
 /// What instances and nodes inherit from `cluster`, for the hypervisors and templates of both.
 fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
-    let (settings, inherited) = (&cluster.settings, Defaults::of(cluster));
+    let settings = &cluster.settings;
     let (mut hvparams, mut diskparams) = (json!({}), json!({}));
     for kind in
         cluster.enabled_hypervisors.iter().filter(|it| other.enabled_hypervisors.contains(it))
@@ -146,7 +146,7 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
     }
     let templates = cluster.enabled_disk_templates.iter();
     for template in templates.filter(|it| other.enabled_disk_templates.contains(it)) {
-        diskparams[template.as_str()] = inherited.disk_parameters(template.as_str());
+        diskparams[template.as_str()] = settings.diskparams.filled_json(template.as_str());
     }
     let mut policy = json!(cluster.policy);
     // It follows the enabled templates, which may differ.
@@ -157,7 +157,7 @@ fn defaults(cluster: &Cluster, other: &Cluster) -> Value {
         "diskparams": diskparams,
         "beparams": cluster.beparams,
         "nicparams": cluster.nicparams,
-        "ndparams": inherited.node_parameters(&Default::default()),
+        "ndparams": settings.ndparams.filled().to_json(),
         "os": settings.os,
         "drbd_usermode_helper": settings.drbd_helper,
         "default_iallocator": settings.default_iallocator,

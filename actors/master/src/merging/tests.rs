@@ -69,7 +69,7 @@ fn groups_of_one_name_can_become_one() {
     let rig = Rig::new();
     let mut asked = Merge { groups: Some(SameGroups::Merge), ..merge(&rig) };
     // That is the default.
-    asked.holdings.groups[0].settings.ndparams.insert("exclusive_storage".into(), "False".into());
+    asked.holdings.groups[0].settings.ndparams.exclusive_storage = Some(false);
     let state = merged(rig, &asked);
     assert_eq!((state.groups.len(), state.group_of(node_id(4))), (1, state.group_of(node_id(1))));
 }

@@ -1,13 +1,11 @@
 //! DRBD on two logical volumes of each of two nodes (rows D3, D50, D53 to D56).
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules, plain};
-use crate::objects::disk_parameters_of;
-use crate::params::REDACTED;
+use crate::params::{InheritedValue, REDACTED, inherited_params};
 use crate::units::MiB;
 
 /// The first port for replication and displays (row D53). Firewalls know this range.
@@ -18,8 +16,100 @@ pub const PORT_LAST: u16 = 14_999;
 /// outgoing connections.
 pub const PORT_SPARE_LAST: u16 = 32_767;
 
-/// The key of the cluster's usermode helper among [`DrbdLink::parameters`].
-pub const DRBD_HELPER: &str = "usermode-helper";
+inherited_params! {
+    /// The parameters of `drbd` disks. See drbd.conf(5) for those with DRBD's names.
+    DrbdParams, DrbdOverrides {
+        /// In tenths of a second.
+        c_delay_target "c-delay-target": u64 = 1;
+        /// In sectors.
+        c_fill_target "c-fill-target": u64 = 0;
+        /// In KiB/s.
+        c_max_rate "c-max-rate": u64 = 61_440;
+        /// In KiB/s.
+        c_min_rate "c-min-rate": u64 = 4_096;
+        /// In tenths of a second.
+        c_plan_ahead "c-plan-ahead": u64 = 20;
+        /// Over how many physical volumes the data is striped.
+        data_stripes "data-stripes": u64 = 1;
+        disk_barriers "disk-barriers": DrbdBarriers = DrbdBarriers::default();
+        /// More options for `drbdsetup attach`.
+        disk_custom "disk-custom": String = String::new();
+        /// Whether the `c-` parameters control a resync, instead of `resync-rate`.
+        dynamic_resync "dynamic-resync": bool = false;
+        /// Whether flushes of the metadata are disabled.
+        meta_barriers "meta-barriers": bool = false;
+        /// Over how many physical volumes the metadata is striped.
+        meta_stripes "meta-stripes": u64 = 1;
+        /// The volume group for metadata. Unless a level sets it, that of the data is used.
+        metavg "metavg": String = "xenvg".to_owned();
+        /// More options for `drbdsetup connect`.
+        net_custom "net-custom": String = String::new();
+        protocol "protocol": DrbdProtocol = DrbdProtocol::C;
+        /// In KiB/s.
+        resync_rate "resync-rate": u64 = 61_440;
+    }
+}
+
+/// When DRBD reports a write as complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub enum DrbdProtocol {
+    /// When it is on the local disk and in the send buffer.
+    A,
+    /// When it is on the local disk and has reached the peer.
+    B,
+    /// When it is on both disks.
+    C,
+}
+
+impl InheritedValue for DrbdProtocol {
+    const EXPECTED: &'static str = "A, B or C";
+
+    fn parse(text: &str) -> Option<Self> {
+        [Self::A, Self::B, Self::C].into_iter().find(|protocol| protocol.to_text() == text)
+    }
+
+    fn to_text(&self) -> String {
+        let letter = match self {
+            Self::A => "A",
+            Self::B => "B",
+            Self::C => "C",
+        };
+        letter.to_owned()
+    }
+}
+
+/// The methods of ordering writes that DRBD must not use. Ganeti writes their first letters, or
+/// `n` for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DrbdBarriers {
+    pub no_barrier: bool,
+    pub no_drain: bool,
+    pub no_flushes: bool,
+}
+
+impl InheritedValue for DrbdBarriers {
+    const EXPECTED: &'static str = "n, or some of the letters b, d and f";
+
+    fn parse(text: &str) -> Option<Self> {
+        let barriers = Self {
+            no_barrier: text.contains('b'),
+            no_drain: text.contains('d'),
+            no_flushes: text.contains('f'),
+        };
+        let mut letters: Vec<char> = text.chars().collect();
+        letters.sort_unstable();
+        (String::from_iter(letters) == barriers.to_text()).then_some(barriers)
+    }
+
+    fn to_text(&self) -> String {
+        let all = [(self.no_barrier, 'b'), (self.no_drain, 'd'), (self.no_flushes, 'f')];
+        let letters: String =
+            all.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+        if letters.is_empty() { "n".to_owned() } else { letters }
+    }
+}
 
 pub(super) const RULES: Rules = Rules {
     in_ganeti: "drbd",
@@ -54,7 +144,10 @@ pub struct DrbdLink {
     /// to date.
     pub first: Option<(crate::ids::NodeUuid, bool)>,
     /// The parameters that the cluster or the group sets. The state keeps this up to date.
-    pub parameters: BTreeMap<String, String>,
+    pub parameters: DrbdOverrides,
+    /// The cluster's usermode helper, if it has one. The state keeps this up to date.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usermode_helper: Option<String>,
 }
 
 /// What the replicas of a disk prove to each other that they know.
@@ -69,14 +162,6 @@ impl fmt::Debug for SharedSecret {
 }
 
 impl DrbdLink {
-    /// The value of one of DRBD's disk parameters, which may be its default.
-    #[must_use]
-    pub fn parameter(&self, name: &str) -> &str {
-        let mut known = disk_parameters_of("drbd").unwrap_or_default().iter();
-        let default = || known.find(|it| it.name == name).map_or("", |it| it.default);
-        self.parameters.get(name).map_or_else(default, String::as_str)
-    }
-
     /// DRBD's `shared-secret`. A master without the cluster key can only offer the salt.
     #[must_use]
     pub fn shared_secret(&self) -> &str {
@@ -107,11 +192,11 @@ pub fn drbd_size_max(metadata: MiB) -> MiB {
 }
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let set = new.defaults.disk_parameters_set("drbd");
+    let metavg = new.defaults.disk_overrides().drbd.metavg;
     DiskLocation::Drbd {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}_data", new.uuid, new.index),
-        meta_group: set.get("metavg").map_or(new.pool, String::as_str).to_owned(),
+        meta_group: metavg.unwrap_or_else(|| new.pool.to_owned()),
         meta_name: format!("{}.disk{}_meta", new.uuid, new.index),
         link: Box::default(),
     }

@@ -2,11 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{DiskAccess, DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use crate::params::inherited_params;
 use crate::search_paths::is_program_name;
 
 /// The key of the provider's name among the parameters of a new disk.
 pub const PROVIDER: &str = "provider";
+
+inherited_params! {
+    /// The parameters of new `ext` disks.
+    ExtParams, ExtOverrides {
+        access "access": DiskAccess = DiskAccess::Kernelspace;
+    }
+}
 
 pub(super) const RULES: Rules = Rules {
     in_ganeti: "ext",
@@ -29,7 +37,7 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
         provider,
         name,
         parameters,
-        userspace: new.is_userspace("ext"),
+        userspace: new.is_userspace(new.defaults.disk_overrides().ext.filled().access),
         label: None,
     }
 }

@@ -1,6 +1,42 @@
 //! Image files in a Gluster volume, which each node mounts (rows D6, D39, D50, S31).
 
+use serde::{Deserialize, Serialize};
+
 use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use crate::params::{InheritedValue, inherited_params};
+
+inherited_params! {
+    /// The parameters of new `gluster` disks.
+    GlusterParams, GlusterOverrides {
+        access "access": GlusterAccess = GlusterAccess::Kernelspace;
+        /// The server that describes the volume.
+        host "host": String = "127.0.0.1".to_owned();
+        /// The port of that server.
+        port "port": u16 = 24_007;
+        volume "volume": String = "gv0".to_owned();
+    }
+}
+
+/// How a guest reaches a disk in Gluster. Ganeti also has `userspace`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum GlusterAccess {
+    /// Through a mount of its node.
+    Kernelspace,
+}
+
+impl InheritedValue for GlusterAccess {
+    const EXPECTED: &'static str = "kernelspace, because QEMU 11 has no driver for Gluster";
+
+    fn parse(text: &str) -> Option<Self> {
+        (text == "kernelspace").then_some(Self::Kernelspace)
+    }
+
+    fn to_text(&self) -> String {
+        "kernelspace".to_owned()
+    }
+}
 
 /// Below it nodes mount volumes, unless the cluster names another directory (row S34).
 pub const GLUSTER_DIRECTORY: &str = "/var/run/gantry/gluster";
@@ -18,11 +54,11 @@ pub(super) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let parameter = |name| new.defaults.disk_parameter("gluster", name);
-    let (NewDisk { pool, uuid, index, .. }, volume) = (new, parameter("volume"));
+    let NewDisk { pool, uuid, index, .. } = new;
+    let GlusterParams { host, port, volume, .. } = new.defaults.disk_overrides().gluster.filled();
     DiskLocation::Gluster {
-        host: parameter("host"),
-        port: parameter("port").parse().unwrap_or_default(),
+        host,
+        port,
         path: format!("{pool}/{volume}/ganeti/{uuid}.{index}"),
         volume,
     }

@@ -12,6 +12,7 @@ mod fake_mirrored;
 mod file;
 mod gluster;
 mod health;
+mod parameters;
 mod plain;
 mod rbd;
 mod sharedfile;
@@ -24,18 +25,21 @@ use serde::{Deserialize, Serialize};
 
 pub use self::blockdev::check_device_path;
 pub use self::drbd::{
-    DRBD_HELPER, DrbdLink, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
+    DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
     drbd_size_max,
 };
-pub use self::ext::{PROVIDER, check_ext_params};
-pub use self::gluster::GLUSTER_DIRECTORY;
+pub use self::ext::{ExtOverrides, ExtParams, PROVIDER, check_ext_params};
+pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskTrouble;
-pub use self::plain::{check_group_name, check_volume_name};
+pub use self::parameters::{DISK_PARAMETERS, DiskAccess, DiskOverrides, disk_parameters_of};
+pub use self::rbd::{RbdOverrides, RbdParams};
+pub use self::plain::{PlainOverrides, PlainParams, check_group_name, check_volume_name};
 pub use self::thin::THIN_POOL;
 
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
 use crate::objects::{Cluster, Defaults};
+use crate::params::InheritedValue;
 
 /// What a disk template means to the master.
 #[derive(Clone, Copy, Debug)]
@@ -106,9 +110,9 @@ pub const ACCESS: &str = "access";
 
 impl NewDisk<'_> {
     /// Whether the hypervisor connects to the storage directly (rows D37, D40).
-    fn is_userspace(&self, template: &str) -> bool {
-        let own = self.ext_params.get(ACCESS).cloned();
-        own.unwrap_or_else(|| self.defaults.disk_parameter(template, ACCESS)) == "userspace"
+    fn is_userspace(&self, inherited: DiskAccess) -> bool {
+        let own = self.ext_params.get(ACCESS).and_then(|text| DiskAccess::parse(text));
+        own.unwrap_or(inherited) == DiskAccess::Userspace
     }
 }
 

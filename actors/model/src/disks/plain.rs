@@ -1,6 +1,15 @@
 //! Logical volumes of LVM (rows D2, D35, D50, D70).
 
 use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use crate::params::inherited_params;
+
+inherited_params! {
+    /// The parameters of new `plain` disks.
+    PlainParams, PlainOverrides {
+        /// Over how many physical volumes a disk is striped.
+        stripes "stripes": u64 = 1;
+    }
+}
 
 pub(super) const RULES: Rules = Rules {
     in_ganeti: "plain",
@@ -15,12 +24,11 @@ pub(super) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let stripes = new.defaults.disk_parameters("plain");
-    let stripes = stripes.get("stripes").and_then(serde_json::Value::as_u64);
+    let params = new.defaults.disk_overrides().plain.filled();
     DiskLocation::Plain {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}", new.uuid, new.index),
-        stripes: stripes.and_then(|stripes| u32::try_from(stripes).ok()).unwrap_or(1).max(1),
+        stripes: u32::try_from(params.stripes).unwrap_or(1).max(1),
         spindles: None,
     }
 }

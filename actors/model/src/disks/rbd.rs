@@ -1,6 +1,19 @@
 //! Images in a Ceph cluster (rows D7, D36 to D38, D50).
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{DiskAccess, DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use crate::params::inherited_params;
+
+inherited_params! {
+    /// The parameters of new `rbd` disks.
+    RbdParams, RbdOverrides {
+        access "access": DiskAccess = DiskAccess::Kernelspace;
+        /// The namespace in the pool; empty for the default one.
+        namespace "namespace": String = String::new();
+        pool "pool": String = "rbd".to_owned();
+        /// The id of the Ceph client; empty for Ceph's default.
+        user_id "user-id": String = String::new();
+    }
+}
 
 pub(super) const RULES: Rules = Rules {
     in_ganeti: "rbd",
@@ -15,13 +28,13 @@ pub(super) const RULES: Rules = Rules {
 };
 
 fn locate(new: &NewDisk<'_>) -> DiskLocation {
-    let parameter = |name| new.defaults.disk_parameter("rbd", name);
+    let params = new.defaults.disk_overrides().rbd.filled();
     DiskLocation::Rbd {
-        pool: parameter("pool"),
-        namespace: parameter("namespace"),
+        pool: params.pool,
+        namespace: params.namespace,
         name: format!("{}.rbd.disk{}", new.uuid, new.index),
-        user: parameter("user-id"),
-        userspace: new.is_userspace("rbd"),
+        user: params.user_id,
+        userspace: new.is_userspace(params.access),
     }
 }
 

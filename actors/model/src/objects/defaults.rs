@@ -3,18 +3,11 @@
 //!
 //! Deliberately absent: hypervisor and backend parameters, which groups do not have.
 
-use std::collections::BTreeMap;
-
-use serde_json::Value;
-
-use super::settings::filled;
 use super::{
-    Cluster, InstancePolicy, NODE_PARAMETERS, Nic, NicOverrides, NicParams, NodeGroup,
-    disk_parameters_of,
+    Cluster, InstancePolicy, Nic, NicOverrides, NicParams, NodeGroup, NodeOverrides, NodeParams,
 };
+use crate::disks::DiskOverrides;
 use crate::ids::NetworkUuid;
-
-type Plain = BTreeMap<String, String>;
 
 /// What the nodes and instances of a group inherit.
 #[derive(Clone, Copy, Debug)]
@@ -31,50 +24,33 @@ impl<'a> Defaults<'a> {
         Self { cluster, group: None }
     }
 
-    /// One parameter of a node that has the values `own`, if any level sets it.
+    /// The parameters of a node that sets `own`.
     #[must_use]
-    pub fn node_parameter(self, own: &'a Plain, name: &str) -> Option<&'a str> {
-        let of_group = || self.group?.settings.ndparams.get(name);
-        let of_cluster = || self.cluster.settings.ndparams.get(name);
-        own.get(name).or_else(of_group).or_else(of_cluster).map(String::as_str)
+    pub fn node_parameters(self, own: &NodeOverrides) -> NodeParams {
+        let of_cluster = &self.cluster.settings.ndparams;
+        match self.group {
+            Some(group) => own.over(&group.settings.ndparams).over(of_cluster).filled(),
+            None => own.over(of_cluster).filled(),
+        }
     }
 
-    /// All parameters of a node that has the values `own`, as a JSON object.
+    /// The out-of-band program of a node that sets `own`. `!` disables an inherited one.
     #[must_use]
-    pub fn node_parameters(self, own: &'a Plain) -> Value {
-        filled(NODE_PARAMETERS, |name| self.node_parameter(own, name))
+    pub fn oob_program(self, own: &'a NodeOverrides) -> Option<&'a str> {
+        let of_group = self.group.map(|group| &group.settings.ndparams);
+        let levels = [Some(own), of_group, Some(&self.cluster.settings.ndparams)];
+        let program = levels.into_iter().flatten().find_map(|level| level.oob_program.as_deref());
+        program.filter(|program| !["", "!"].contains(program))
     }
 
-    /// The out-of-band program of a node. `!` means that the inherited one cannot reach it (X201).
+    /// The disk parameters that the group or the cluster sets.
     #[must_use]
-    pub fn oob_program(self, own: &'a Plain) -> Option<&'a str> {
-        self.node_parameter(own, "oob_program").filter(|program| !["", "!"].contains(program))
-    }
-
-    /// All parameters of a disk template, as a JSON object.
-    #[must_use]
-    pub fn disk_parameters(self, template: &str) -> Value {
-        let of_group = self.group.and_then(|group| group.settings.diskparams.get(template));
-        let levels = [of_group, self.cluster.settings.diskparams.get(template)];
-        filled(disk_parameters_of(template).unwrap_or_default(), |name| {
-            levels.into_iter().flatten().find_map(|set| set.get(name)).map(String::as_str)
-        })
-    }
-
-    /// One of them, as text; empty if there is no such parameter.
-    #[must_use]
-    pub fn disk_parameter(self, template: &str, name: &str) -> String {
-        let mut known = super::disk_parameters_of(template).unwrap_or_default().iter();
-        let default = || known.find(|it| it.name == name).map_or("", |it| it.default).to_owned();
-        self.disk_parameters_set(template).remove(name).unwrap_or_else(default)
-    }
-
-    /// Only those that a level sets.
-    #[must_use]
-    pub fn disk_parameters_set(self, template: &str) -> Plain {
-        let of_group = self.group.and_then(|group| group.settings.diskparams.get(template));
-        let levels = [self.cluster.settings.diskparams.get(template), of_group];
-        levels.into_iter().flatten().flat_map(Plain::clone).collect()
+    pub fn disk_overrides(self) -> DiskOverrides {
+        let of_cluster = &self.cluster.settings.diskparams;
+        match self.group {
+            Some(group) => group.settings.diskparams.over(of_cluster),
+            None => of_cluster.clone(),
+        }
     }
 
     /// The instance policy.
@@ -116,6 +92,7 @@ mod tests {
     use super::*;
     use crate::ids::{ClusterUuid, GroupUuid};
     use crate::objects::Ratio;
+    use crate::params::InheritedOverrides;
     use crate::units::Timestamp;
 
     fn levels() -> (Cluster, NodeGroup) {
@@ -124,8 +101,12 @@ mod tests {
         (cluster, NodeGroup::new(GroupUuid(id), "g".parse().expect("valid"), at))
     }
 
-    fn plain(pairs: &[(&str, &str)]) -> Plain {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    fn plain(pairs: &[(&str, &str)]) -> NodeOverrides {
+        let mut overrides = NodeOverrides::default();
+        for (name, text) in pairs {
+            overrides.set(name, text).expect("valid");
+        }
+        overrides
     }
 
     // covers: P12
@@ -136,7 +117,7 @@ mod tests {
             plain(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
         group.settings.ndparams = plain(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
         let own = plain(&[("ssh_port", "3")]);
-        let all = Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own);
+        let all = Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
         let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| all[name].clone());
         assert_eq!(values, [json!(3), json!(2.5), json!(true), json!("switch1")]);
     }
@@ -146,10 +127,10 @@ mod tests {
     fn a_node_can_opt_out_of_the_inherited_oob_program() {
         let (mut cluster, _) = levels();
         let own = |program| plain(&[("oob_program", program)]);
-        assert_eq!(Defaults::of(&cluster).oob_program(&Plain::new()), None);
+        assert_eq!(Defaults::of(&cluster).oob_program(&plain(&[])), None);
         cluster.settings.ndparams = own("/bin/all");
         let defaults = Defaults::of(&cluster);
-        assert_eq!(defaults.oob_program(&Plain::new()), Some("/bin/all"));
+        assert_eq!(defaults.oob_program(&plain(&[])), Some("/bin/all"));
         assert_eq!(defaults.oob_program(&own("/bin/one")), Some("/bin/one"));
         assert_eq!(defaults.oob_program(&own("!")), None);
         assert_eq!(defaults.oob_program(&own("")), None);

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{DiskTemplate, NicParams, PolicyChange, Ratio, SpecBounds, States};
+use super::NodeOverrides;
+use crate::disks::DiskOverrides;
 use crate::ids::{GroupUuid, NetworkUuid, Serial};
 use crate::names::GroupName;
 use crate::units::Timestamp;
@@ -42,9 +44,8 @@ impl NodeGroup {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSettings {
     pub alloc_policy: AllocPolicy,
-    pub ndparams: BTreeMap<String, String>,
-    /// By disk template.
-    pub diskparams: BTreeMap<String, BTreeMap<String, String>>,
+    pub ndparams: NodeOverrides,
+    pub diskparams: DiskOverrides,
     /// Only stored, as in Ganeti.
     pub hv_state: States,
     /// Only stored, as in Ganeti.

@@ -11,11 +11,12 @@ mod network;
 mod nic;
 mod node;
 mod node_change;
+mod node_params;
 mod policy;
 mod settings;
 mod snapshot;
 
-pub use crate::disks::{DiskLocation, DiskTemplate};
+pub use crate::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
 pub use defaults::Defaults;
@@ -32,16 +33,16 @@ pub use nic::{
     NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac,
 };
 pub use node::{
-    Node, NodeTerms, NodeTermsError, States, check_own_parameter, check_states, host_of,
+    Node, NodeTerms, NodeTermsError, States, change_own_parameters, check_states, host_of,
 };
 pub use node_change::{NodeChange, NodeRole};
+pub use node_params::{CLUSTER_NODE_PARAMETERS, NodeOverrides, NodeParams};
 pub use policy::{
     InstancePolicy, InstanceSpec, Measured, PolicyChange, PolicyError, Ratio, SPEC_NAMES,
     SpecBounds,
 };
 pub use settings::{
-    CLUSTER_NODE_PARAMETERS, COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector,
-    DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, JobPlacement, NODE_PARAMETERS, PlainKind,
-    PlainParam, WatcherPause, custom_parameters, disk_parameters_of,
+    COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,
+    JobPlacement, WatcherPause,
 };
 pub use snapshot::{Capture, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name};

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupUuid, NodeUuid, Serial};
 use crate::names::NodeName;
-use crate::objects::{CLUSTER_NODE_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NODE_PARAMETERS};
+use crate::objects::{CLUSTER_NODE_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides};
+use crate::params::{InheritedError, InheritedOverrides, PARAMETER_DEFAULT};
 use crate::units::Timestamp;
 
 /// A node as configured.
@@ -40,7 +41,7 @@ pub struct Node {
     /// Address to replicate disks over, where it is another one.
     pub secondary_ip: Option<IpAddr>,
     /// Its parameters, where they differ from the cluster's.
-    pub ndparams: BTreeMap<String, String>,
+    pub ndparams: NodeOverrides,
     /// What hypervisors have of it, by hypervisor. Stored only, as in Ganeti.
     pub hv_state: States,
     /// What storages have of it, by type and name. Stored only, as in Ganeti.
@@ -95,7 +96,7 @@ impl Node {
             serial: Serial(1),
             tags: Vec::new(),
             secondary_ip: None,
-            ndparams: BTreeMap::new(),
+            ndparams: NodeOverrides::default(),
             hv_state: BTreeMap::new(),
             disk_state: BTreeMap::new(),
             witness: false,
@@ -139,7 +140,7 @@ pub struct NodeTerms {
     /// Address to replicate disks over, where it is another one.
     pub secondary_ip: Option<IpAddr>,
     /// Its parameters, where they differ from the cluster's.
-    pub ndparams: BTreeMap<String, String>,
+    pub ndparams: NodeOverrides,
     /// What hypervisors have of it, by hypervisor.
     pub hv_state: States,
     /// What storages have of it, by type and name.
@@ -155,7 +156,7 @@ impl Default for NodeTerms {
             master_capable: true,
             vm_capable: true,
             secondary_ip: None,
-            ndparams: BTreeMap::new(),
+            ndparams: NodeOverrides::default(),
             hv_state: BTreeMap::new(),
             disk_state: BTreeMap::new(),
             witness: false,
@@ -200,27 +201,34 @@ impl NodeTerms {
         if self.witness && self.master_capable {
             return Err(NodeTermsError::CapableWitness);
         }
-        for (name, value) in &self.ndparams {
-            check_own_parameter(name, value)?;
-        }
+        // A decoded value has the right type, but may be out of range.
+        change_own_parameters(&NodeOverrides::default(), &self.ndparams.to_texts())?;
         check_states(&self.hv_state, &self.disk_state)
     }
 }
 
-/// Whether this is a parameter that one node can have, and its value one in the form in which it
-/// is stored.
+/// Returns the parameters of a single node after `changes`, which are text by name.
 ///
 /// # Errors
-/// When it is not.
-pub fn check_own_parameter(name: &str, value: &str) -> Result<(), NodeTermsError> {
-    let known = NODE_PARAMETERS.iter().find(|param| param.name == name);
-    let own = known.filter(|_| !CLUSTER_NODE_PARAMETERS.contains(&name));
-    let param = own.ok_or_else(|| NodeTermsError::Parameter(name.to_owned()))?;
-    if param.read(value).as_deref() == Some(value) {
-        return Ok(());
+/// [`NodeTermsError::Parameter`] if a single node cannot have one of them, and
+/// [`NodeTermsError::Value`] if a value is not valid.
+pub fn change_own_parameters(
+    old: &NodeOverrides,
+    changes: &BTreeMap<String, String>,
+) -> Result<NodeOverrides, NodeTermsError> {
+    let mut new = old.clone();
+    for (name, text) in changes {
+        if CLUSTER_NODE_PARAMETERS.contains(&name.as_str()) && text != PARAMETER_DEFAULT {
+            return Err(NodeTermsError::Parameter(name.clone()));
+        }
+        new.set(name, text).map_err(|error| match error {
+            InheritedError::Unknown { name } => NodeTermsError::Parameter(name),
+            InheritedError::Invalid { name, text, expected } => {
+                NodeTermsError::Value { name: name.to_owned(), value: text, expected }
+            }
+        })?;
     }
-    let (name, value) = (name.to_owned(), value.to_owned());
-    Err(NodeTermsError::Value { name, value, expected: param.expected() })
+    Ok(new)
 }
 
 /// Whether these are numbers that hypervisors and storages have of a node.
@@ -256,12 +264,17 @@ mod tests {
         };
         let refused = |terms: NodeTerms| terms.check().expect_err("no meaning").to_string();
         let with = |ndparams| NodeTerms { ndparams, ..NodeTerms::default() };
-        assert_eq!(with(pair("ssh_port", "22")).check(), Ok(()));
-        assert!(refused(with(pair("colour", "red"))).contains("not a node parameter"));
-        assert!(refused(with(pair("exclusive_storage", "True"))).contains("not a node parameter"));
-        assert!(refused(with(pair("ovs", "maybe"))).contains("yes or no"));
-        let stored_otherwise = refused(with(pair("ovs", "yes")));
-        assert!(stored_otherwise.contains("yes or no"), "{stored_otherwise}");
+        let port = |port| NodeOverrides { ssh_port: Some(port), ..NodeOverrides::default() };
+        assert_eq!(with(port(22)).check(), Ok(()));
+        assert!(refused(with(port(0))).contains("from 1 to 65535"));
+        let exclusive = NodeOverrides { exclusive_storage: Some(true), ..NodeOverrides::default() };
+        assert!(refused(with(exclusive)).contains("not a node parameter"));
+        let change_error = |name, value| {
+            let changed = change_own_parameters(&NodeOverrides::default(), &pair(name, value));
+            changed.expect_err("not valid").to_string()
+        };
+        assert!(change_error("colour", "red").contains("not a node parameter"));
+        assert!(change_error("ovs", "maybe").contains("yes or no"));
         let secondary_ip = Some("2001:db8::1".parse().expect("an address"));
         assert!(refused(NodeTerms { secondary_ip, ..NodeTerms::default() }).contains("IPv4"));
         let hv_state = state("colour");

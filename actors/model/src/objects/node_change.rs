@@ -1,10 +1,10 @@
 //! What changes of a node (row O27), and its role.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::NodeOverrides;
 use super::node::{Node, States};
 
 /// What a node is for in the cluster: at most one of its three flags is set (P30).
@@ -48,7 +48,7 @@ pub struct NodeChange {
     /// Address to replicate disks over; that of its daemon is no second one.
     pub secondary_ip: Option<IpAddr>,
     /// All its own parameters.
-    pub ndparams: Option<BTreeMap<String, String>>,
+    pub ndparams: Option<NodeOverrides>,
     /// All that hypervisors have of it.
     pub hv_state: Option<States>,
     /// All that storages have of it.
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn what_is_not_said_stays() {
         let mut node = node();
-        let ndparams = BTreeMap::from([("ssh_port".to_owned(), "23".to_owned())]);
+        let ndparams = NodeOverrides { ssh_port: Some(23), ..NodeOverrides::default() };
         let set = NodeChange { ndparams: Some(ndparams.clone()), ..NodeChange::default() };
         set.make(&mut node);
         let before = node.clone();

@@ -24,6 +24,7 @@ mod tags;
 mod test;
 mod verify;
 
+pub use crate::params::PARAMETER_DEFAULT;
 pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, CreateMode};
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
@@ -55,7 +56,7 @@ pub use network::{
 };
 pub use node::{
     EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodePowercycle,
-    NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams, PARAMETER_DEFAULT,
+    NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams,
     RepairNodeStorage, RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};

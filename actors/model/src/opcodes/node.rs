@@ -92,9 +92,6 @@ opcode! {
     }
 }
 
-/// In place of the value of a parameter: what the cluster has, whatever that will be.
-pub const PARAMETER_DEFAULT: &str = "default";
-
 opcode! {
     /// Changes a node (O27). What is not said stays as it is.
     NodeSetParams(node_name) {
@@ -116,7 +113,7 @@ opcode! {
         vm_capable: Option<bool>,
         /// Address to replicate disks over.
         secondary_ip: Option<IpAddr>,
-        /// Its own parameters that change; [`PARAMETER_DEFAULT`] takes one away.
+        /// Its own parameters that change; `default` takes one away.
         ndparams: Option<BTreeMap<String, String>> as Typed,
         /// Whether it is noted as having power; refused where no helper can switch it.
         powered: Option<bool>,

@@ -11,6 +11,7 @@ mod cpu_mask;
 mod fake;
 mod given;
 mod hypervisor;
+mod inherited;
 mod kvm;
 mod kvm_rules;
 mod private;
@@ -36,6 +37,10 @@ pub use hypervisor::{
     DefaultsChange, HvOverrides, HvParams, HypervisorDefaults, HypervisorKind, HypervisorParams,
     KvmOverrides,
 };
+pub use inherited::{
+    InheritedError, InheritedOverrides, InheritedSpec, InheritedValue, PARAMETER_DEFAULT,
+};
+pub(crate) use inherited::{inherited_params, parse_override};
 pub use kvm::{CLUSTER_ONLY, KvmParams};
 pub use private::{PrivateParams, PrivateValue, REDACTED};
 pub use secret::SecretParams;

@@ -66,7 +66,7 @@ fn document(info: &ClusterInfo) -> Value {
 fn tree(info: &ClusterInfo, zone: &TimeZone) -> Info {
     let cluster = &info.cluster;
     // What nodes have where nothing was set for them.
-    let node_parameters = Info::json(&Defaults::of(cluster).node_parameters(&BTreeMap::new()));
+    let node_parameters = Info::json(&cluster.settings.ndparams.filled().to_json());
     let kinds: Vec<String> = cluster.enabled_hypervisors.iter().map(ToString::to_string).collect();
     let backend = cluster.beparams.rows().into_iter().map(|(key, value)| (key, Info::text(value)));
     let default = kinds.first().cloned().unwrap_or_default();
@@ -292,7 +292,7 @@ fn disk_parameters(cluster: &Cluster) -> Info {
     let ours = DiskTemplate::ALL.map(DiskTemplate::as_str).into_iter();
     let names: BTreeSet<&str> = DISK_PARAMETERS.iter().map(|(name, _)| *name).chain(ours).collect();
     let entries = names.into_iter().map(|name| {
-        let parameters = Defaults::of(cluster).disk_parameters(name);
+        let parameters = cluster.settings.diskparams.filled_json(name);
         let entry = match Info::json(&parameters) {
             Info::Map(entries) if !entries.is_empty() => Info::Map(entries),
             Info::Map(_) | Info::Text(_) | Info::List(_) => none(),

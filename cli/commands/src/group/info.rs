@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup};
+use gantry_model::objects::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
+use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
@@ -70,15 +71,18 @@ fn filled(all: &Value, own: Option<&BTreeMap<String, String>>) -> Info {
 
 fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
     let (defaults, own) = (Defaults { cluster, group: Some(group) }, &group.settings);
+    let disk_overrides = defaults.disk_overrides();
+    let own_disk_texts = own.diskparams.to_texts();
+    let node_parameters = defaults.node_parameters(&NodeOverrides::default());
     let of_disks = DISK_PARAMETERS.iter().map(|(template, _)| {
-        (*template, filled(&defaults.disk_parameters(template), own.diskparams.get(*template)))
+        (*template, filled(&disk_overrides.filled_json(template), own_disk_texts.get(*template)))
     });
     Info::map(vec![
         ("Node group", Info::text(&group.name)),
         ("Allocation policy", Info::text(own.alloc_policy.as_str())),
         (
             "Node parameters",
-            filled(&defaults.node_parameters(&BTreeMap::new()), Some(&own.ndparams)),
+            filled(&node_parameters.to_json(), Some(&own.ndparams.to_texts())),
         ),
         ("Disk parameters", Info::map(of_disks.collect())),
         ("Instance policy", policy(defaults, group)),

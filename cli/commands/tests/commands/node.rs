@@ -50,7 +50,7 @@ async fn add_takes_what_the_node_is_to_be_like() {
     let terms = asked.terms;
     assert!(!terms.master_capable && !terms.vm_capable && terms.group.is_some());
     assert_eq!(terms.secondary_ip, Some("192.0.2.103".parse().expect("an address")));
-    assert_eq!(terms.ndparams["ssh_port"], "22");
+    assert_eq!(terms.ndparams.ssh_port, Some(22));
     assert_eq!(terms.hv_state["kvm"]["mem_node"], 512);
     assert_eq!(terms.disk_state["plain/xenvg"]["disk_reserved"], 10);
 }

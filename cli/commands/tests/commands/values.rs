@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command};
 use gantry_commands::{Program, command_of};
-use gantry_model::objects::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NODE_PARAMETERS};
+use gantry_model::objects::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeParams};
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
 use crate::refusal::sentence;
@@ -134,7 +134,7 @@ fn keys_of(option: &str) -> Vec<String> {
         ]
         .concat(),
         "nic-parameters" => texts(&["mode={}", "link={}", "vlan={}"]),
-        "node-parameters" => keys("", &mut NODE_PARAMETERS.iter().map(|param| param.name)),
+        "node-parameters" => keys("", &mut NodeParams::SPECS.iter().map(|param| param.name)),
         "disk-parameters" => all_templates.flatten().collect(),
         "hypervisor-state" => keys("kvm:", &mut HV_STATE_KEYS.into_iter()),
         "disk-state" => keys("plain/xenvg:", &mut DISK_STATE_KEYS.into_iter()),

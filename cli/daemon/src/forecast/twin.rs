@@ -13,7 +13,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, SubmitJobs, cluster_path};
-use gantry_model::objects::{
+use gantry_model::objects::{NodeOverrides, 
     AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup,
 };
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpRequest};
@@ -107,13 +107,13 @@ impl Twin {
         let node = |machine: &Machine| {
             let real = &state.nodes[&machine.node];
             let address = self.around.network.addr(machine.id()).to_string();
-            let oob = state.oob_program(real).map(|_| ("oob_program".into(), OOB_PROGRAM.into()));
+            let oob_program = state.oob_program(real).map(|_| OOB_PROGRAM.to_owned());
             Node {
                 master_candidate: kept.voters.contains(&real.uuid) && !real.witness,
                 master_capable: real.master_capable,
                 vm_capable: real.vm_capable,
                 witness: real.witness,
-                ndparams: oob.into_iter().collect(),
+                ndparams: NodeOverrides { oob_program, ..NodeOverrides::default() },
                 ..Node::new(real.uuid, real.name.clone(), address, real.group, LONG_AGO)
             }
         };

@@ -6,7 +6,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::objects::{AdminState, DiskTemplate, Instance, NodeChange, NodeRole};
+use gantry_model::objects::{AdminState, DiskTemplate, Instance, NodeChange, NodeOverrides, NodeRole};
 use gantry_model::opcodes::OpCode;
 use gantry_model::units::Timestamp;
 
@@ -42,7 +42,7 @@ fn cluster() -> Log {
         ConfigDelta::NodeAdd(Box::new(node(4))),
         ConfigDelta::InstanceAdd(Box::new(mirrored(1))),
     ]);
-    let ndparams = BTreeMap::from([("oob_program".to_owned(), "/bin/oob".to_owned())]);
+    let ndparams = NodeOverrides { oob_program: Some("/bin/oob".into()), ..NodeOverrides::default() };
     let helper = NodeChange { ndparams: Some(ndparams), ..NodeChange::default() };
     (1..=4).for_each(|number| change_node(&mut log, number, helper.clone()));
     log
@@ -122,7 +122,7 @@ fn nothing_is_done_for_what_stays_or_where_nobody_wants_it() {
     log.config(vec![auto_failover(&log, false)]);
     assert_eq!(silent(&log, &mut fencing), []);
     let mut log = cluster();
-    let none = BTreeMap::from([("oob_program".to_owned(), "!".to_owned())]);
+    let none = NodeOverrides { oob_program: Some("!".into()), ..NodeOverrides::default() };
     change_node(&mut log, 2, NodeChange { ndparams: Some(none), ..NodeChange::default() });
     assert_eq!(silent(&log, &mut fencing), [], "nothing could prove it");
     let mut log = cluster();

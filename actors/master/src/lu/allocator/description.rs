@@ -41,7 +41,7 @@ pub(super) fn describe<'a>(
         Some(info) if takes_instances(node) => {
             let pool = info.disk_pool(cluster);
             let defaults = state.defaults_in(node.group);
-            let speed = defaults.and_then(|it| it.node_parameter(&node.ndparams, "cpu_speed"));
+            let speed = defaults.map(|defaults| defaults.node_parameters(&node.ndparams).cpu_speed);
             let spindles = pool.filter(|_| state.has_exclusive_storage(node)).map(|it| it.spindles);
             let node = described_node(node, group_of(node), info, promises.free(node.uuid, info));
             described::Node {
@@ -50,7 +50,7 @@ pub(super) fn describe<'a>(
                 exclusive_storage: spindles.is_some(),
                 n_spindles: spindles.map_or(node.n_spindles, |it| it.total.into()),
                 n_free_spindles: spindles.map_or(node.n_free_spindles, |it| it.free.into()),
-                cpu_speed: speed.and_then(|speed| speed.parse().ok()).unwrap_or(1.0),
+                cpu_speed: speed.map_or(1.0, f64::from),
                 ..node
             }
         }

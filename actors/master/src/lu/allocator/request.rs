@@ -93,7 +93,9 @@ impl<'a> Promised<'a> {
             "master_capable": node.master_capable,
             "vm_capable": node.vm_capable,
             "group": node.group,
-            "ndparams": state.defaults_in(node.group).map(|it| it.node_parameters(&node.ndparams)),
+            "ndparams": state
+                .defaults_in(node.group)
+                .map(|defaults| defaults.node_parameters(&node.ndparams).to_json()),
         });
         if let (Some(info), Value::Object(described)) = (info, &mut described) {
             let pool = info.disk_pool(cluster);

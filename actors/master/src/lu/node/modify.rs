@@ -19,7 +19,7 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, Serial};
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::{
-    Node, NodeChange, NodeRole, NodeTermsError, States, check_own_parameter, check_states,
+    Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters, check_states,
 };
 use gantry_model::opcodes::{NodeSetParams, PARAMETER_DEFAULT};
 use gantry_model::steps::{Act, Step, StepRecord};
@@ -73,9 +73,8 @@ impl LogicalUnit for NodeSetParams {
         if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
             return Err(wrong(NodeTermsError::SecondaryIp(address)));
         }
-        let given = self.ndparams.iter().flatten();
-        for (name, value) in given.filter(|(_, value)| *value != PARAMETER_DEFAULT) {
-            check_own_parameter(name, value).map_err(wrong)?;
+        if let Some(changes) = &self.ndparams {
+            change_own_parameters(&NodeOverrides::default(), changes).map_err(wrong)?;
         }
         let none = States::new();
         let hv_state = self.hv_state.as_ref().unwrap_or(&none);
@@ -141,7 +140,7 @@ impl LogicalUnit for NodeSetParams {
             false => Promoted::default(),
         };
         lines.extend(promoted.line());
-        let change = requested_change(&case, new);
+        let change = requested_change(&case, new)?;
         let mut changed = node.clone();
         change.make(&mut changed);
         if self.address.is_some() {
@@ -215,43 +214,29 @@ impl LogicalUnit for NodeSetParams {
     }
 }
 
-fn requested_change(case: &Case<'_>, role: NodeRole) -> NodeChange {
+fn requested_change(case: &Case<'_>, role: NodeRole) -> Result<NodeChange, Fault> {
     let Case { op, node, .. } = case;
-    NodeChange {
+    let ndparams =
+        op.ndparams.as_ref().map(|changes| change_own_parameters(&node.ndparams, changes));
+    Ok(NodeChange {
         role: (role != node.role()).then_some(role),
         address: op.address.clone(),
         cpu_level: None,
         master_capable: op.master_capable,
         vm_capable: op.vm_capable,
         secondary_ip: op.secondary_ip,
-        ndparams: op.ndparams.as_ref().map(|change| merged(&node.ndparams, change)),
+        ndparams: ndparams.transpose().map_err(crate::lu::wrong_input)?,
         hv_state: op.hv_state.as_ref().map(|change| merged_states(&node.hv_state, change)),
         // A node that comes back has answered, so it has power.
         powered: op.powered.or((case.brings_back() && !node.powered).then_some(true)),
         disk_state: op.disk_state.as_ref().map(|change| merged_states(&node.disk_state, change)),
         witness: op.witness,
-    }
+    })
 }
 
 fn find<'a>(op: &NodeSetParams, state: &'a ClusterState) -> Result<&'a Node, Fault> {
     let found = state.node_by_name(&op.node_name);
     found.map(AsRef::as_ref).ok_or_else(|| not_known("Node", op.node_name.as_str()))
-}
-
-/// Own parameters after a change.
-fn merged(
-    old: &BTreeMap<String, String>,
-    change: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
-    let mut all = old.clone();
-    for (name, value) in change {
-        if value == PARAMETER_DEFAULT {
-            all.remove(name);
-        } else {
-            all.insert(name.clone(), value.clone());
-        }
-    }
-    all
 }
 
 /// What Ganeti answers: flags and addresses that were set, and the flags of roles that differ.

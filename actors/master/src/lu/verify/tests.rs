@@ -119,8 +119,7 @@ fn an_instance_fits_its_group() {
 }
 
 fn make_exclusive(rig: &mut Rig) {
-    let (name, value) = ("exclusive_storage".to_owned(), "True".to_owned());
-    rig.change_cluster(|cluster| cluster.settings.ndparams.extend([(name, value)]));
+    rig.change_cluster(|cluster| cluster.settings.ndparams.exclusive_storage = Some(true));
 }
 
 // covers: V16

@@ -118,7 +118,7 @@ fn instances_leave_dead_machines_only_where_death_can_be_proven() {
     let mut rig = with_helper();
     rig.run(create_mirrored());
     rig.change_node(3, |node| {
-        node.ndparams.insert("oob_program".into(), "!".into());
+        node.ndparams.oob_program = Some("!".into());
     });
     let lines = |rig: &Rig| {
         let op = auto_failover(true).into();

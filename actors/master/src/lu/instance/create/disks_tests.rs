@@ -24,8 +24,7 @@ fn refused_arguments(op: InstanceCreate) -> String {
 fn volumes_are_in_the_group_of_the_cluster_or_in_their_own() {
     let mut rig = with_volumes();
     rig.change_cluster(|cluster| {
-        let stripes = [("stripes".to_owned(), "2".to_owned())].into();
-        cluster.settings.diskparams.insert("plain".into(), stripes);
+        cluster.settings.diskparams.plain.stripes = Some(2);
     });
     let mut op = plain();
     op.disks[1].vg = Some("vg1".into());

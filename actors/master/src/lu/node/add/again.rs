@@ -182,12 +182,12 @@ mod tests {
         let (mut rig, op) = with_change(NodeChange::default());
         rig.change_node(2, |node| {
             (node.offline, node.master_capable) = (true, false);
-            node.ndparams.insert("ssh_port".into(), "2222".into());
+            node.ndparams.ssh_port = Some(2222);
         });
         rig.run(op);
         let node = rig.state.node_by_name(&node_name(2)).expect("a member");
         assert_eq!((node.role(), node.master_capable), (NodeRole::Regular, false));
-        assert_eq!(node.ndparams["ssh_port"], "2222");
+        assert_eq!(node.ndparams.ssh_port, Some(2222));
     }
 
     // covers: O22

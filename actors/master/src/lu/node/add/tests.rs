@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{JoinTokenRecord, NodeGroup, NodeTerms};
+use gantry_model::objects::{JoinTokenRecord, NodeGroup, NodeOverrides, NodeTerms};
 use gantry_model::opcodes::NodeAdd;
 
 use super::check_terms;
@@ -129,7 +129,7 @@ fn the_node_is_as_whoever_added_it_has_said() {
         master_capable: false,
         vm_capable: false,
         secondary_ip: address("198.51.100.9"),
-        ndparams: pair("ssh_port", "2222".to_owned()),
+        ndparams: NodeOverrides { ssh_port: Some(2222), ..NodeOverrides::default() },
         hv_state: pair("fake", pair("mem_node", 512)),
         disk_state: pair("plain/xenvg", pair("disk_reserved", 10)),
         witness: true,
@@ -175,9 +175,9 @@ fn what_cannot_be_is_refused_before_and_when_the_node_comes() {
             "Node group '00000000-0000-0000-0000-000000000000' not found",
         ),
         (
-            NodeTerms { ndparams: pair("colour", "red".into()), ..of("198.51.100.9") },
+            NodeTerms { ndparams: NodeOverrides { exclusive_storage: Some(true), ..NodeOverrides::default() }, ..of("198.51.100.9") },
             FaultCode::WrongInput,
-            "\"colour\" is not a node parameter",
+            "\"exclusive_storage\" is not a node parameter",
         ),
     ] {
         let rig = two_homed(with_changed_token(|token| token.terms = terms.clone()));

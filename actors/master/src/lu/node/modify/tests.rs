@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
 use gantry_model::objects::{Node, NodeRole};
+use gantry_model::params::InheritedOverrides;
 use gantry_model::opcodes::NodeSetParams;
 use serde_json::json;
 
@@ -234,7 +235,7 @@ fn parameters_are_merged_with_those_that_are_there() {
     rig.run(set(&[("ssh_port", "23"), ("ovs", "True")]));
     rig.run(set(&[("ssh_port", "default"), ("ovs_name", "br0")]));
     let now = |rig: &Rig| -> Node { rig.state.nodes[&node_id(2)].as_ref().clone() };
-    assert_eq!(now(&rig).ndparams, own(&[("ovs", "True"), ("ovs_name", "br0")]));
+    assert_eq!(now(&rig).ndparams.to_texts(), own(&[("ovs", "True"), ("ovs_name", "br0")]));
     let state = |pairs: &[(&str, u64)]| {
         let numbers = pairs.iter().map(|(name, number)| ((*name).to_owned(), *number));
         BTreeMap::from([("kvm".to_owned(), numbers.collect())])

@@ -117,7 +117,7 @@ fn a_machine_that_cannot_be_asked_is_said_and_the_others_are_asked() {
     let mut rig = offline();
     rig.change_node(3, |node| {
         node.offline = true;
-        node.ndparams.insert("oob_program".into(), "!".into());
+        node.ndparams.oob_program = Some("!".into());
     });
     let op = oob(OobAction::PowerOff).into();
     let (steps, answer) = goes(&rig, &op, &[fails()]);
@@ -155,7 +155,7 @@ fn only_a_machine_of_which_the_helper_says_so_is_proven_off() {
 fn a_proof_needs_a_helper_and_silence() {
     let text = "Gantry cannot confirm that node node2 is off: it has no oob_program";
     let mut without = with_silence();
-    without.change_cluster(|cluster| cluster.settings.ndparams.clear());
+    without.change_cluster(|cluster| cluster.settings.ndparams.oob_program = None);
     assert_eq!(without.refusal(prove_off()), (FaultCode::WrongState, text.into()));
     let text = "node node2 answers: it is not switched off";
     assert_eq!(with_helper().refusal(prove_off()), (FaultCode::WrongState, text.into()));

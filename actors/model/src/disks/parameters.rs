@@ -1,0 +1,130 @@
+//! Disk parameters by template, which Ganeti calls `diskparams`. Each template declares its own.
+//! See "--disk-parameters" in gnt-cluster(8).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::drbd::{DrbdOverrides, DrbdParams};
+use super::ext::{ExtOverrides, ExtParams};
+use super::gluster::{GlusterOverrides, GlusterParams};
+use super::plain::{PlainOverrides, PlainParams};
+use super::rbd::{RbdOverrides, RbdParams};
+use crate::params::{InheritedOverrides, InheritedSpec, InheritedValue};
+
+/// How a guest reaches a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum DiskAccess {
+    /// Through a block device or a mount of its node.
+    Kernelspace,
+    /// The hypervisor connects to the storage.
+    Userspace,
+}
+
+impl InheritedValue for DiskAccess {
+    const EXPECTED: &'static str = "kernelspace or userspace";
+
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "kernelspace" => Some(Self::Kernelspace),
+            "userspace" => Some(Self::Userspace),
+            _ => None,
+        }
+    }
+
+    fn to_text(&self) -> String {
+        match self {
+            Self::Kernelspace => "kernelspace".to_owned(),
+            Self::Userspace => "userspace".to_owned(),
+        }
+    }
+}
+
+/// The parameters of each template that Ganeti has, sorted by template.
+pub const DISK_PARAMETERS: &[(&str, &[InheritedSpec])] = &[
+    ("blockdev", &[]),
+    ("diskless", &[]),
+    ("drbd", DrbdParams::SPECS),
+    ("ext", ExtParams::SPECS),
+    ("file", &[]),
+    ("gluster", GlusterParams::SPECS),
+    ("plain", PlainParams::SPECS),
+    ("rbd", RbdParams::SPECS),
+    ("sharedfile", &[]),
+];
+
+/// The parameters of a template; `None` if Ganeti has no template of this name.
+#[must_use]
+pub fn disk_parameters_of(template: &str) -> Option<&'static [InheritedSpec]> {
+    DISK_PARAMETERS.iter().find_map(|(name, specs)| (*name == template).then_some(*specs))
+}
+
+fn is_default<T: Default + PartialEq>(overrides: &T) -> bool {
+    *overrides == T::default()
+}
+
+/// Declares [`DiskOverrides`] with one field per template. The field's name is the template's.
+macro_rules! disk_overrides {
+    ($($template:ident: $overrides:ident,)*) => {
+        /// The disk parameters that the cluster or a node group sets.
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        pub struct DiskOverrides {$(
+            #[serde(default, skip_serializing_if = "is_default")]
+            pub $template: $overrides,
+        )*}
+
+        impl DiskOverrides {
+            /// These values, and those of `parent` for the parameters that are not set here.
+            #[must_use]
+            pub fn over(&self, parent: &Self) -> Self {
+                Self { $($template: self.$template.over(&parent.$template),)* }
+            }
+
+            /// The overrides of each template that has any.
+            pub fn iter(&self) -> impl Iterator<Item = (&'static str, &dyn InheritedOverrides)> {
+                let mut all: Vec<(&'static str, &dyn InheritedOverrides)> = Vec::new();
+                $(if !self.$template.is_empty() {
+                    all.push((stringify!($template), &self.$template));
+                })*
+                all.into_iter()
+            }
+
+            /// The overrides of one template; `None` if it has no parameters.
+            pub fn get_mut(&mut self, template: &str) -> Option<&mut dyn InheritedOverrides> {
+                match template {
+                    $(stringify!($template) => Some(&mut self.$template),)*
+                    _ => None,
+                }
+            }
+
+            /// All parameters of one template, with defaults, as a JSON object.
+            #[must_use]
+            pub fn filled_json(&self, template: &str) -> Value {
+                match template {
+                    $(stringify!($template) => self.$template.filled().to_json(),)*
+                    _ => json!({}),
+                }
+            }
+        }
+    };
+}
+
+disk_overrides! {
+    drbd: DrbdOverrides,
+    ext: ExtOverrides,
+    gluster: GlusterOverrides,
+    plain: PlainOverrides,
+    rbd: RbdOverrides,
+}
+
+impl DiskOverrides {
+    /// The parameters that are set, as canonical text by template and name.
+    #[must_use]
+    pub fn to_texts(&self) -> BTreeMap<String, BTreeMap<String, String>> {
+        self.iter().map(|(template, own)| (template.to_owned(), own.to_texts())).collect()
+    }
+}
