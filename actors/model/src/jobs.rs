@@ -203,14 +203,11 @@ pub struct JobRecord {
     pub cancel: bool,
 }
 
-/// The key in the result of an opcode that lists the jobs which it has submitted, as pairs of
-/// `true` and a number (Q9).
-pub const FOLLOW_UPS: &str = "jobs";
-
-/// The jobs that an opcode with this result has submitted.
+/// The jobs that an opcode has submitted, from its stored result. Any opcode's result may be given.
 pub fn follow_ups(result: &serde_json::Value) -> impl Iterator<Item = JobId> {
-    let listed = result.get(FOLLOW_UPS).and_then(serde_json::Value::as_array);
-    listed.into_iter().flatten().filter_map(|pair| pair.get(1)?.as_u64().map(JobId))
+    let submitted = crate::opcodes::SubmittedJobs::deserialize(result).ok();
+    let jobs = submitted.filter(|_| result.is_object()).map(|submitted| submitted.jobs);
+    jobs.into_iter().flatten().map(|job| job.id)
 }
 
 impl JobRecord {

@@ -168,14 +168,6 @@ impl OobAnswer {
         }
     }
 
-    /// As the opcode answers, which is as the helper wrote it.
-    #[must_use]
-    pub fn document(&self) -> Value {
-        match self {
-            Self::Powered(powered) => json!({ "powered": powered }),
-            Self::Health(items) => json!(items),
-        }
-    }
 }
 
 fn health_item((item, status): (String, Value)) -> Result<(String, HealthStatus), OobAnswerError> {

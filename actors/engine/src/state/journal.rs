@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use gantry_model::opcodes::{SubmittedJob, SubmittedJobs};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
-use gantry_model::jobs::{FOLLOW_UPS, JobRecord, JobStatus, LogLine, OpRecord};
+use gantry_model::jobs::{JobRecord, JobStatus, LogLine, OpRecord};
 use gantry_model::node_calls::CallOutcome;
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
@@ -135,8 +136,8 @@ impl ClusterState {
         let mut parent = None;
         self.with_job(entry, |job| {
             let op = op_of(job, op_idx)?;
-            let listed: Vec<Value> = ids.clone().map(|id| json!([true, id])).collect();
-            op.result = Some(json!({ FOLLOW_UPS: listed }));
+            let jobs = ids.clone().map(|id| SubmittedJob { is_accepted: true, id }).collect();
+            op.result = Some(json!(SubmittedJobs { jobs }));
             parent = Some(op.input.common.clone());
             Ok(())
         })?;

@@ -2,7 +2,6 @@
 //! and checks everything again.
 
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::jobs::FOLLOW_UPS;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::steps::{Act, Step};
@@ -30,8 +29,4 @@ impl FollowUps {
         vec![step.says_if(log_entry(&self.lines)).settles()]
     }
 
-    /// The answer of the opcode. The log fills in the numbers of the jobs.
-    pub(super) fn result() -> Value {
-        json!({ FOLLOW_UPS: [] })
-    }
 }

@@ -1,27 +1,27 @@
 //! Opcodes that only answer: they take no locks and have no steps.
 
+use gantry_model::opcodes::{Operation};
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use super::{LogicalUnit, one_stage};
 
-pub(super) trait Inquiry {
+pub(super) trait Inquiry: Operation<Output: Clone> {
     /// What it wants to know of nodes.
     fn questions(&self, _state: &ClusterState) -> Result<Vec<(NodeUuid, FactQuery)>, Fault> {
         Ok(Vec::new())
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault>;
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault>;
 }
 
 impl<T: Inquiry> LogicalUnit for T {
     /// The answer.
-    type Plan = Value;
+    type Plan = T::Output;
 
     const UPDATES_CONFIG: bool = false;
 
@@ -33,15 +33,15 @@ impl<T: Inquiry> LogicalUnit for T {
         self.questions(state)
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
         self.answer(state, facts)
     }
 
-    fn steps(&self, _answer: &Value, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, _answer: &Self::Output, _done: &[StepRecord]) -> Vec<Step> {
         Vec::new()
     }
 
-    fn result(&self, answer: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, answer: &Self::Output, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         Ok(answer.clone())
     }
 }

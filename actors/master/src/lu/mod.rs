@@ -54,7 +54,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::node_calls::CallOutcome;
 use gantry_model::objects::Node;
 use gantry_model::on_opcode;
-use gantry_model::opcodes::OpCode;
+use gantry_model::opcodes::{Operation, OpCode};
 use gantry_model::sabotage;
 use gantry_model::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
@@ -68,7 +68,7 @@ pub(crate) use self::node::{check_addresses, check_readd, check_terms};
 pub(crate) use cluster::renew_crypto::may_replace_authority;
 
 /// What an opcode means.
-pub trait LogicalUnit {
+pub trait LogicalUnit: Operation {
     /// What it decides; encoded into the journal.
     type Plan: Serialize + DeserializeOwned;
 
@@ -140,12 +140,14 @@ pub trait LogicalUnit {
         HookEnv::default()
     }
 
-    /// Its answer, when all steps are done. Must say the same of the same journal.
+    /// Its result, when all steps are done. The same journal must give the same result. Only an
+    /// opcode without a result can use the default.
     ///
     /// # Errors
-    /// When what they came to is not what was wanted: the opcode fails.
-    fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::Null)
+    /// If the steps have not achieved what was requested. The opcode fails then.
+    fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        serde_json::from_value(Value::Null)
+            .map_err(|error| Fault::from_error(FaultCode::InternalError, "make the result", &error))
     }
 }
 
@@ -335,7 +337,12 @@ fn next_of<U: LogicalUnit>(
     let plan = plan_of(unit, record)?;
     let own = |done: &[StepRecord]| match unit.steps(&plan, done).into_iter().nth(done.len()) {
         Some(step) => Ok(Next::Step(Box::new(step))),
-        None => unit.result(&plan, done).map(Next::Finish),
+        None => {
+            let stored = serde_json::to_value(unit.result(&plan, done)?).map_err(|error| {
+                Fault::from_error(FaultCode::InternalError, "encode the result", &error)
+            })?;
+            Ok(Next::Finish(stored))
+        }
     };
     match &record.hooks {
         Some(hooks) => hooks::next(hooks, done, own),

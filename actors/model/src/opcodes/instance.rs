@@ -515,7 +515,3 @@ opcode! {
         opportunistic_locking: false,
     }
 }
-
-/// The name of the last pair in the answer of [`InstanceSetParams`], if the running guest lacks
-/// some changes until its next start. Its value lists their names, separated by commas.
-pub const NEEDS_RESTART: &str = "needs_restart";

@@ -20,6 +20,7 @@ mod oob;
 mod queries;
 mod repository;
 mod request;
+mod results;
 mod tags;
 mod test;
 mod verify;
@@ -49,7 +50,7 @@ pub use instance::{
     HELPER_SHUTDOWN_TIMEOUT, HELPER_STARTUP_TIMEOUT, InstanceChangeGroup, InstanceCreate,
     InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMultiAlloc, InstanceReboot,
     InstanceReinstall, InstanceRemove, InstanceRename, InstanceSetParams, InstanceShutdown,
-    InstanceStartup, NEEDS_RESTART, RebootType, SHUTDOWN_TIMEOUT,
+    InstanceStartup, RebootType, SHUTDOWN_TIMEOUT,
 };
 pub use network::{
     NetworkAdd, NetworkConnect, NetworkDisconnect, NetworkRemove, NetworkRename, NetworkSetParams,
@@ -71,6 +72,11 @@ pub use request::{
     Dependency, Expected, OpCommon, OpRequest, PRIORITIES_SUBMITTED, PRIORITY_HIGHEST,
     PRIORITY_LOWEST, Reason,
 };
+pub use results::{
+    ActivatedDisk, BatchAllocation, CommandOutput, DiskCheck, ExportEntry, ExportStatus,
+    GanetiDocument, MissingVolume, MoveOffer, OobOutcome, OobReport, Operation, ParameterChange,
+    ResizedDisk, Rows, SubmittedJob, SubmittedJobs, TagMatch,
+};
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
@@ -87,6 +93,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 use serde_json::{Map, Value, json};
 
+use crate::backups::{BackupInfo, Repository};
+use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::levels::LEVEL_FIRST;
 use crate::names::{InstanceName, NodeName};
 use crate::params::SecretParams;
@@ -109,7 +117,7 @@ pub struct Named<'a> {
 /// version and not in `ALL`. Makes [`OpCode`] with `ALL`, `op_id`, `level` and `summary_detail`.
 macro_rules! opcodes {
     ($dollar:tt $(
-        $(#[$doc:meta])* $name:ident = $op_id:literal, $stem:literal;
+        $(#[$doc:meta])* $name:ident = $op_id:literal, $stem:literal $(-> $output:ty)?;
     )*
     @next {
         $(#[$next_doc:meta])* $next:ident = $next_id:literal, since $next_level:literal;
@@ -249,6 +257,15 @@ macro_rules! opcodes {
             fn from(op: $name) -> Self { Self::$name(op) }
         })*
 
+        $(impl Operation for $name {
+            type Output = output_type!($($output)?);
+        })*
+
+        #[cfg(feature = "next-version")]
+        impl Operation for $next {
+            type Output = String;
+        }
+
         #[cfg(feature = "next-version")]
         impl From<$next> for OpCode {
             fn from(op: $next) -> Self { Self::$next(op) }
@@ -256,30 +273,41 @@ macro_rules! opcodes {
     };
 }
 
+macro_rules! output_type {
+    () => {
+        ()
+    };
+    ($output:ty) => {
+        $output
+    };
+}
+
+// Each line has the struct, Ganeti's OP_ID, the file of its logical unit, and its result if any.
 opcodes! {
     $
     /// Ends the cluster.
-    ClusterDestroy = "OP_CLUSTER_DESTROY", "cluster/destroy";
+    ClusterDestroy = "OP_CLUSTER_DESTROY", "cluster/destroy" -> String;
     /// Replaces certificates.
     ClusterRenewCrypto = "OP_CLUSTER_RENEW_CRYPTO", "cluster/renew_crypto";
     /// Changes what the cluster is set to.
-    ClusterSetParams = "OP_CLUSTER_SET_PARAMS", "cluster/modify";
+    ClusterSetParams = "OP_CLUSTER_SET_PARAMS", "cluster/modify" -> Option<SubmittedJobs>;
     /// Renames the cluster.
-    ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename";
+    ClusterRename = "OP_CLUSTER_RENAME", "cluster/rename" -> ClusterName;
     /// Runs the hooks for a changed configuration.
     ClusterRedistConf = "OP_CLUSTER_REDIST_CONF", "cluster/redist_conf";
     /// Submits the jobs that verify the cluster.
-    ClusterVerify = "OP_CLUSTER_VERIFY", "cluster/verify";
+    ClusterVerify = "OP_CLUSTER_VERIFY", "cluster/verify" -> SubmittedJobs;
     /// Verifies the configuration.
-    ClusterVerifyConfig = "OP_CLUSTER_VERIFY_CONFIG", "cluster/verify_config";
+    ClusterVerifyConfig = "OP_CLUSTER_VERIFY_CONFIG", "cluster/verify_config" -> bool;
     /// Verifies a node group.
-    ClusterVerifyGroup = "OP_CLUSTER_VERIFY_GROUP", "cluster/verify_group";
+    ClusterVerifyGroup = "OP_CLUSTER_VERIFY_GROUP", "cluster/verify_group" -> bool;
     /// Submits the jobs that verify all disks.
-    ClusterVerifyDisks = "OP_CLUSTER_VERIFY_DISKS", "cluster/verify_disks";
+    ClusterVerifyDisks = "OP_CLUSTER_VERIFY_DISKS", "cluster/verify_disks" -> SubmittedJobs;
     /// Verifies the disks of a node group.
-    GroupVerifyDisks = "OP_GROUP_VERIFY_DISKS", "group/verify_disks";
+    GroupVerifyDisks = "OP_GROUP_VERIFY_DISKS", "group/verify_disks" -> DiskCheck;
     /// Records the real sizes of disks.
-    ClusterRepairDiskSizes = "OP_CLUSTER_REPAIR_DISK_SIZES", "cluster/repair_disk_sizes";
+    ClusterRepairDiskSizes = "OP_CLUSTER_REPAIR_DISK_SIZES", "cluster/repair_disk_sizes"
+        -> Vec<ResizedDisk>;
     /// Gives the master its address.
     ClusterActivateMasterIp = "OP_CLUSTER_ACTIVATE_MASTER_IP", "cluster/activate_master_ip";
     /// Takes it down.
@@ -289,35 +317,35 @@ opcodes! {
     /// Removes a node.
     NodeRemove = "OP_NODE_REMOVE", "node/remove";
     /// Changes a node.
-    NodeSetParams = "OP_NODE_SET_PARAMS", "node/modify";
+    NodeSetParams = "OP_NODE_SET_PARAMS", "node/modify" -> Vec<ParameterChange>;
     /// Migrates the instances of a node.
-    NodeMigrate = "OP_NODE_MIGRATE", "node/migrate";
+    NodeMigrate = "OP_NODE_MIGRATE", "node/migrate" -> SubmittedJobs;
     /// Moves the instances of a node elsewhere.
-    NodeEvacuate = "OP_NODE_EVACUATE", "node/evacuate";
+    NodeEvacuate = "OP_NODE_EVACUATE", "node/evacuate" -> SubmittedJobs;
     /// Lists the logical volumes of nodes.
-    NodeQueryvols = "OP_NODE_QUERYVOLS", "node/volumes";
+    NodeQueryvols = "OP_NODE_QUERYVOLS", "node/volumes" -> Rows;
     /// Lists where nodes keep disks.
-    NodeQueryStorage = "OP_NODE_QUERY_STORAGE", "node/list_storage";
+    NodeQueryStorage = "OP_NODE_QUERY_STORAGE", "node/list_storage" -> Rows;
     /// Changes a storage unit of a node.
     NodeModifyStorage = "OP_NODE_MODIFY_STORAGE", "node/modify_storage";
     /// Removes missing devices from a volume group.
     RepairNodeStorage = "OP_REPAIR_NODE_STORAGE", "node/repair_storage";
     /// Resets a machine.
-    NodePowercycle = "OP_NODE_POWERCYCLE", "node/powercycle";
+    NodePowercycle = "OP_NODE_POWERCYCLE", "node/powercycle" -> String;
     /// Runs an allowed program on nodes.
-    RestrictedCommand = "OP_RESTRICTED_COMMAND", "node/restricted_command";
+    RestrictedCommand = "OP_RESTRICTED_COMMAND", "node/restricted_command" -> Vec<CommandOutput>;
     /// Switches machines, or asks how they are.
-    OobCommand = "OP_OOB_COMMAND", "node/power";
+    OobCommand = "OP_OOB_COMMAND", "node/power" -> Vec<OobReport>;
     /// Makes an instance.
-    InstanceCreate = "OP_INSTANCE_CREATE", "instance/create";
+    InstanceCreate = "OP_INSTANCE_CREATE", "instance/create" -> Vec<NodeName>;
     /// Creates several instances.
-    InstanceMultiAlloc = "OP_INSTANCE_MULTI_ALLOC", "instance/batch_create";
+    InstanceMultiAlloc = "OP_INSTANCE_MULTI_ALLOC", "instance/batch_create" -> BatchAllocation;
     /// Changes an instance.
-    InstanceSetParams = "OP_INSTANCE_SET_PARAMS", "instance/modify";
+    InstanceSetParams = "OP_INSTANCE_SET_PARAMS", "instance/modify" -> Vec<ParameterChange>;
     /// Renames an instance.
-    InstanceRename = "OP_INSTANCE_RENAME", "instance/rename";
+    InstanceRename = "OP_INSTANCE_RENAME", "instance/rename" -> InstanceName;
     /// Moves an instance to another node group.
-    InstanceChangeGroup = "OP_INSTANCE_CHANGE_GROUP", "instance/change_group";
+    InstanceChangeGroup = "OP_INSTANCE_CHANGE_GROUP", "instance/change_group" -> SubmittedJobs;
     /// Removes an instance with its disks.
     InstanceRemove = "OP_INSTANCE_REMOVE", "instance/remove";
     /// Reinstalls an instance.
@@ -327,7 +355,8 @@ opcodes! {
     /// Rebuilds or moves replicas of the disks of an instance.
     InstanceReplaceDisks = "OP_INSTANCE_REPLACE_DISKS", "instance/replace_disks";
     /// Makes the disks of an instance usable without its guest.
-    InstanceActivateDisks = "OP_INSTANCE_ACTIVATE_DISKS", "instance/activate_disks";
+    InstanceActivateDisks = "OP_INSTANCE_ACTIVATE_DISKS", "instance/activate_disks"
+        -> Vec<ActivatedDisk>;
     /// Takes them out of use.
     InstanceDeactivateDisks = "OP_INSTANCE_DEACTIVATE_DISKS", "instance/deactivate_disks";
     /// Keeps one side of a split brain.
@@ -337,17 +366,17 @@ opcodes! {
     /// Copies the disks of an instance to another node.
     InstanceMove = "OP_INSTANCE_MOVE", "instance/move";
     /// Exports an instance.
-    BackupExport = "OP_BACKUP_EXPORT", "backup/export";
+    BackupExport = "OP_BACKUP_EXPORT", "backup/export" -> ExportStatus;
     /// Offers an instance to another cluster.
-    BackupPrepare = "OP_BACKUP_PREPARE", "backup/prepare";
+    BackupPrepare = "OP_BACKUP_PREPARE", "backup/prepare" -> MoveOffer;
     /// Removes an export.
     BackupRemove = "OP_BACKUP_REMOVE", "backup/remove";
     /// Lists the exports.
-    BackupQuery = "OP_BACKUP_QUERY", "backup/list";
+    BackupQuery = "OP_BACKUP_QUERY", "backup/list" -> Vec<ExportEntry>;
     /// Makes a backup.
-    BackupCreate = "OP_BACKUP_CREATE", "backup/create";
+    BackupCreate = "OP_BACKUP_CREATE", "backup/create" -> String;
     /// Lists backups.
-    BackupCatalog = "OP_BACKUP_CATALOG", "backup/catalog";
+    BackupCatalog = "OP_BACKUP_CATALOG", "backup/catalog" -> Vec<BackupInfo>;
     /// Restores disks of an instance.
     BackupRestoreDisks = "OP_BACKUP_RESTORE_DISKS", "backup/restore_disks";
     /// Verifies backups.
@@ -359,7 +388,7 @@ opcodes! {
     /// Forgets one.
     RepositoryRemove = "OP_REPOSITORY_REMOVE", "repository/remove";
     /// Lists them.
-    RepositoryQuery = "OP_REPOSITORY_QUERY", "repository/list";
+    RepositoryQuery = "OP_REPOSITORY_QUERY", "repository/list" -> Vec<Repository>;
     /// Adds an image.
     ImageAdd = "OP_IMAGE_ADD", "image/add";
     /// Makes an image of an instance.
@@ -367,13 +396,13 @@ opcodes! {
     /// Removes an image.
     ImageRemove = "OP_IMAGE_REMOVE", "image/remove";
     /// Lists the OS definitions.
-    OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose";
+    OsDiagnose = "OP_OS_DIAGNOSE", "os/diagnose" -> Rows;
     /// Lists the external storage providers.
-    ExtStorageDiagnose = "OP_EXT_STORAGE_DIAGNOSE", "storage/diagnose";
+    ExtStorageDiagnose = "OP_EXT_STORAGE_DIAGNOSE", "storage/diagnose" -> Rows;
     /// Gives a mirrored instance two other nodes.
-    InstanceRelocate = "OP_INSTANCE_RELOCATE", "instance/relocate";
+    InstanceRelocate = "OP_INSTANCE_RELOCATE", "instance/relocate" -> SubmittedJobs;
     /// Takes a snapshot of the disks of an instance.
-    InstanceTakeSnapshot = "OP_INSTANCE_TAKE_SNAPSHOT", "instance/take_snapshot";
+    InstanceTakeSnapshot = "OP_INSTANCE_TAKE_SNAPSHOT", "instance/take_snapshot" -> String;
     /// Gives the disks the content of a snapshot.
     InstanceRevertSnapshot = "OP_INSTANCE_REVERT_SNAPSHOT", "instance/revert_snapshot";
     /// Removes a snapshot.
@@ -389,23 +418,23 @@ opcodes! {
     /// Restarts an instance.
     InstanceReboot = "OP_INSTANCE_REBOOT", "instance/reboot";
     /// Gives a node group another name.
-    GroupRename = "OP_GROUP_RENAME", "group/rename";
+    GroupRename = "OP_GROUP_RENAME", "group/rename" -> GroupName;
     /// Creates a node group.
     GroupAdd = "OP_GROUP_ADD", "group/add";
     /// Moves nodes into a group.
     GroupAssignNodes = "OP_GROUP_ASSIGN_NODES", "group/assign_nodes";
     /// Changes a node group.
-    GroupSetParams = "OP_GROUP_SET_PARAMS", "group/modify";
+    GroupSetParams = "OP_GROUP_SET_PARAMS", "group/modify" -> Vec<ParameterChange>;
     /// Removes a node group.
     GroupRemove = "OP_GROUP_REMOVE", "group/remove";
     /// Moves the instances of a group elsewhere.
-    GroupEvacuate = "OP_GROUP_EVACUATE", "group/evacuate";
+    GroupEvacuate = "OP_GROUP_EVACUATE", "group/evacuate" -> SubmittedJobs;
     /// Creates a network.
     NetworkAdd = "OP_NETWORK_ADD", "network/add";
     /// Removes a network.
     NetworkRemove = "OP_NETWORK_REMOVE", "network/remove";
     /// Renames a network.
-    NetworkRename = "OP_NETWORK_RENAME", "network/rename";
+    NetworkRename = "OP_NETWORK_RENAME", "network/rename" -> NetworkName;
     /// Changes a network.
     NetworkSetParams = "OP_NETWORK_SET_PARAMS", "network/modify";
     /// Connects a network to a node group.
@@ -417,25 +446,25 @@ opcodes! {
     /// Removes tags.
     TagsDel = "OP_TAGS_DEL", "tags/del";
     /// Lists the tags of an object.
-    TagsGet = "OP_TAGS_GET", "tags/list";
+    TagsGet = "OP_TAGS_GET", "tags/list" -> Vec<String>;
     /// Searches all tags.
-    TagsSearch = "OP_TAGS_SEARCH", "cluster/search_tags";
+    TagsSearch = "OP_TAGS_SEARCH", "cluster/search_tags" -> Vec<TagMatch>;
     /// Shows the settings of the cluster.
-    ClusterQuery = "OP_CLUSTER_QUERY", "cluster/info";
+    ClusterQuery = "OP_CLUSTER_QUERY", "cluster/info" -> GanetiDocument;
     /// Shows fields of the cluster.
-    Query = "OP_QUERY", "cluster/query";
+    Query = "OP_QUERY", "cluster/query" -> GanetiDocument;
     /// Lists the fields of a table.
-    QueryFields = "OP_QUERY_FIELDS", "instance/list_fields";
+    QueryFields = "OP_QUERY_FIELDS", "instance/list_fields" -> GanetiDocument;
     /// Shows the way to a console.
-    InstanceConsole = "OP_INSTANCE_CONSOLE", "instance/console";
+    InstanceConsole = "OP_INSTANCE_CONSOLE", "instance/console" -> GanetiDocument;
     /// Shows all details of instances.
-    InstanceQueryData = "OP_INSTANCE_QUERY_DATA", "instance/info";
+    InstanceQueryData = "OP_INSTANCE_QUERY_DATA", "instance/info" -> GanetiDocument;
     /// Waits.
     TestDelay = "OP_TEST_DELAY", "test/delay";
     /// Shows what an allocator is asked, or what it answers.
-    TestAllocator = "OP_TEST_ALLOCATOR", "test/allocator";
+    TestAllocator = "OP_TEST_ALLOCATOR", "test/allocator" -> String;
     /// Writes given lines to its job's log.
-    TestJqueue = "OP_TEST_JQUEUE", "test/jqueue";
+    TestJqueue = "OP_TEST_JQUEUE", "test/jqueue" -> bool;
     /// Shows that secret parameters arrive.
     TestOsParams = "OP_TEST_OS_PARAMS", "test/os_params";
 

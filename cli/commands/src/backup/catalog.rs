@@ -63,10 +63,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let is_overview = args.instance_name.is_none();
     let last = if is_overview { "count" } else { "expired" };
     let op = BackupCatalog { repository: args.of.repository, instance_name: args.instance_name };
-    let request = ctx.request(op, &OpOptions::default());
-    let rows = run_query(ctx, request).await?;
-    let rows: Result<Vec<_>, _> = rows.iter().map(BackupInfo::deserialize).collect();
-    let rows = rows.map_err(|why| CommandError::argument(format!("unreadable catalog: {why}")))?;
+    let rows = run_query(ctx, op, &OpOptions::default()).await?;
     let usual = ["instance", "id", "time", "guest", "size", "read", "sent", "damaged", last];
     show_usual_rows_in(ctx, COLUMNS, &usual, &rows, &args.list, args.units)?;
     if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }

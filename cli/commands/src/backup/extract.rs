@@ -79,11 +79,16 @@ async fn ask_cluster(
     ctx: &mut Context<'_>,
     name: Option<&RepositoryName>,
 ) -> Result<[Option<String>; 2], CommandError> {
-    let request = ctx.request(RepositoryQuery {}, &OpOptions::default());
-    let rows = run_query(ctx, request).await?;
-    let is_meant = |row: &&Value| name.map_or(rows.len() == 1, |name| row["name"] == name.as_str());
-    let row = rows.iter().find(is_meant);
-    Ok(["place", "region"].map(|field| Some(row?[field].as_str()?.to_owned())))
+    let repositories = run_query(ctx, RepositoryQuery {}, &OpOptions::default()).await?;
+    let repository = match (name, repositories.as_slice()) {
+        (Some(name), all) => all.iter().find(|repository| repository.name == *name),
+        (None, [only]) => Some(only),
+        (None, _) => None,
+    };
+    Ok(match repository {
+        Some(repository) => [Some(repository.place.clone()), Some(repository.region.clone())],
+        None => [None, None],
+    })
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

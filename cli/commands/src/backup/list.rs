@@ -1,7 +1,7 @@
 //! `gantry backup list` (C1)
 
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::BackupQuery;
+use gantry_model::opcodes::{ExportEntry, BackupQuery};
 use gantry_model::query::{Cell, FieldKind, Resource};
 use serde_json::Value;
 
@@ -27,14 +27,13 @@ pub(crate) struct Args {
     units: UnitsArgs,
 }
 
-const COLUMNS: &[Column<Value>] = &[
-    column!("node", "Node", Text, |row| Cell::Value(row[0].clone())),
-    column!("export", "Export", Text, |row| Cell::Value(row[1].clone())),
+const COLUMNS: &[Column<ExportEntry>] = &[
+    column!("node", "Node", Text, |row| Cell::Value(row.node.as_str().into())),
+    column!("export", "Export", Text, |row| Cell::Value(row.name.as_str().into())),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     ctx.typed(Resource::Node, &args.node.iter().map(ToString::to_string).collect::<Vec<_>>());
-    let request = ctx.request(BackupQuery { nodes: args.node }, &OpOptions::default());
-    let rows = run_query(ctx, request).await?;
+    let rows = run_query(ctx, BackupQuery { nodes: args.node }, &OpOptions::default()).await?;
     show_rows_in(ctx, COLUMNS, &rows, &args.list, args.units)
 }

@@ -10,7 +10,7 @@ use gantry_model::exports::{HANDSHAKE, SECRET};
 use gantry_model::metadata::NIC_PREFIX;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{Cluster, DiskTemplate};
-use gantry_model::opcodes::{
+use gantry_model::opcodes::{MoveOffer, 
     BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
     InstanceStartup, OpRequest,
 };
@@ -25,7 +25,7 @@ use crate::context::{Context, Destination};
 use crate::error::CommandError;
 use crate::full_names;
 use crate::instance::{default_template, os_parameters, private_changes};
-use crate::jobs::run_job;
+use crate::jobs::{JobEnd, run_job};
 use crate::options::{Allocator, OpOptions, SubmitArgs, allocator_argument};
 use crate::parse::arguments::{KeyValuesArgument, address_argument, key_values_argument};
 use crate::parse::duration::parse_duration;
@@ -116,14 +116,22 @@ struct Move {
     create: InstanceCreate,
 }
 
-async fn job(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<Value, CommandError> {
+async fn job(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<Option<JobEnd>, CommandError> {
     let with_reason = |op: OpRequest| {
         let dry_run = op.common.dry_run;
         ctx.request(op, &OpOptions { dry_run, ..OpOptions::default() })
     };
     let ops = ops.into_iter().map(with_reason).collect();
-    let end = run_job(ctx, ops, SubmitArgs::default()).await?;
-    Ok(end.and_then(|mut end| end.results.pop()).unwrap_or_default())
+    run_job(ctx, ops, SubmitArgs::default()).await
+}
+
+/// Runs a job that ends with [`BackupPrepare`].
+async fn make_offer(ctx: &mut Context<'_>, ops: Vec<OpRequest>) -> Result<MoveOffer, CommandError> {
+    let offer = match job(ctx, ops).await? {
+        Some(end) => end.output::<BackupPrepare>()?,
+        None => None,
+    };
+    offer.ok_or_else(|| CommandError::failure("the source cluster has not offered the instance"))
 }
 
 async fn job_in(
@@ -177,9 +185,10 @@ impl Move {
     }
 
     /// `offered` is the result of an offer with that secret.
-    fn import(&self, secret: &PrivateParams, offered: &Value) -> InstanceCreate {
-        let part = |key: &str| Some((key.to_owned(), offered[key].as_str()?.to_owned()));
-        let source_handshake = secret.with(&HANDSHAKE.into_iter().filter_map(part).collect());
+    fn import(&self, secret: &PrivateParams, offered: &MoveOffer) -> InstanceCreate {
+        let keys = HANDSHAKE.map(str::to_owned);
+        let values = [&offered.node, &offered.address, &offered.authority].map(String::clone);
+        let source_handshake = secret.with(&keys.into_iter().zip(values).collect());
         InstanceCreate { source_handshake, ..self.create.clone() }
     }
 
@@ -191,7 +200,7 @@ impl Move {
     ) -> Result<(), CommandError> {
         let preview = |offer| vec![BackupPrepare { preview: true, ..self.prepare(offer) }.into()];
         let secret = new_secret();
-        let import = self.import(&secret, &job(ctx, preview(secret.clone())).await?);
+        let import = self.import(&secret, &make_offer(ctx, preview(secret.clone())).await?);
         let mut op = OpRequest::from(InstanceCreate { start: self.admin_state == "up", ..import });
         op.common.dry_run = true;
         let checked = job_in(ctx, other, op).await;
@@ -223,8 +232,8 @@ impl Move {
         let mark = self.admin_state != "offline";
         let offer = BackupPrepare { mark, ..self.prepare(secret.clone()) }.into();
         let ops = mark.then(|| shutdown.into()).into_iter().chain([offer]);
-        let offered = job(ctx, ops.collect()).await?;
-        self.serial = offered["serial"].as_u64();
+        let offered = make_offer(ctx, ops.collect()).await?;
+        self.serial = Some(offered.serial);
         job_in(ctx, other, self.import(&secret, &offered)).await
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::jobs::run_query;
 use gantry_client::Client;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::oob::OobAction;
@@ -260,8 +261,7 @@ async fn switch(
         power_delay: args.power_delay.into(),
         ..OobCommand::new(action, nodes.switched.clone())
     };
-    let end = run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
-    let answer = end.as_ref().and_then(|end| end.results.last());
+    let reports = run_query(ctx, op, &OpOptions::default()).await?;
     let state = if args.on { "switched on" } else { "switched off" };
-    show_power(ctx, &HeaderArgs::default(), answer, |_| vec![state.to_owned()])
+    show_power(ctx, &HeaderArgs::default(), &reports, |_| vec![state.to_owned()])
 }

@@ -2,7 +2,7 @@
 
 use gantry_model::jobs::follow_ups;
 use gantry_model::names::GroupName;
-use gantry_model::opcodes::{ClusterVerify, OpRequest};
+use gantry_model::opcodes::{ClusterVerifyGroup, Operation, ClusterVerify, OpRequest};
 use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
 use serde_json::{Value, json};
 
@@ -59,11 +59,12 @@ pub(super) fn code_argument(word: &str) -> Result<Code, &'static str> {
     Code::from_word(word).ok_or("it is no error code; --error-codes shows the code of each finding")
 }
 
-/// Runs an opcode that submits a job for each node group, and returns what these answer.
-pub(super) async fn run_for_groups(
+/// Runs an opcode that submits a job for each node group, and returns their results. Each of them
+/// has one opcode with the result of an `O`.
+pub(super) async fn run_for_groups<O: Operation>(
     ctx: &mut Context<'_>,
     request: OpRequest,
-) -> Result<Vec<Value>, CommandError> {
+) -> Result<Vec<O::Output>, CommandError> {
     let end = run_one(ctx, request, SubmitArgs::default()).await?;
     let jobs: Vec<_> = end.iter().flat_map(|end| &end.results).flat_map(follow_ups).collect();
     if !jobs.is_empty() {
@@ -78,7 +79,7 @@ pub(super) async fn run_for_groups(
     ctx.set_document(json!({"jobs": Vec::from_iter(ends.iter().map(|end| end.document()))}));
     let mut answers = Vec::new();
     for end in ends {
-        answers.extend(end.into_result()?.results);
+        answers.extend(end.into_result()?.output::<O>()?);
     }
     Ok(answers)
 }
@@ -110,7 +111,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let job =
         JobArgs { submit: SubmitArgs::default(), dry_run: args.dry_run, priority: args.priority };
     let request = ctx.request(op, &job.op());
-    outcome(run_for_groups(ctx, request).await?.iter().all(|answer| *answer != false))
+    outcome(!run_for_groups::<ClusterVerifyGroup>(ctx, request).await?.contains(&false))
 }
 
 async fn show_current(ctx: &mut Context<'_>, op: ClusterVerify) -> Result<(), CommandError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_model::names::{GroupName, InstanceName};
-use gantry_model::opcodes::{ClusterVerifyDisks, InstanceActivateDisks};
+use gantry_model::opcodes::{GroupVerifyDisks, ClusterVerifyDisks, InstanceActivateDisks};
 
 use super::verify::{outcome, run_for_groups};
 use crate::context::Context;
@@ -29,28 +29,20 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-/// The answer of `OP_GROUP_VERIFY_DISKS`.
-type Found = (BTreeMap<String, String>, Vec<InstanceName>, BTreeMap<String, Vec<(String, String)>>);
-
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let (submit, dry_run) = (SubmitArgs::default(), DryRunArgs::default());
     let options = JobArgs { submit, dry_run, priority: args.priority }.op();
     let op = ClusterVerifyDisks { group_name: args.node_group, is_strict: !args.no_strict };
     let (request, mut lines, mut activations) = (ctx.request(op, &options), Vec::new(), Vec::new());
-    for answer in run_for_groups(ctx, request).await? {
-        let (errors, inactive, missing): Found =
-            serde_json::from_value(answer).map_err(|error| {
-                let text = format!("the answer of a job cannot be read: {error}");
-                CommandError::new(CommandErrorKind::Internal, Failure::Bug(text))
-            })?;
-        for (node, why) in errors {
+    for check in run_for_groups::<GroupVerifyDisks>(ctx, request).await? {
+        for (node, why) in &check.node_errors {
             lines.push(format!("Error gathering data on node {node}: {why}"));
         }
-        for (instance, disks) in &missing {
+        for (instance, volumes) in &check.missing {
             lines.push(format!("Instance {instance} has missing logical volumes:"));
-            lines.extend(disks.iter().map(|(node, disk)| format!("\t{node} {disk}")));
+            lines.extend(volumes.iter().map(|lost| format!("\t{} {}", lost.node, lost.volume)));
         }
-        for name in inactive.into_iter().filter(|name| !missing.contains_key(name.as_str())) {
+        for name in check.activatable() {
             ctx.say(&format!("Activating disks for instance '{name}'"))?;
             let op = InstanceActivateDisks {
                 instance_name: name.clone(),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_op;
 use crate::options::{Allocator, JobArgs, allocator_argument, size_argument};
 use crate::parse::number::whole_number;
 use crate::parse::template::parse_template;
@@ -117,8 +117,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, mut args: Args) -> Result<(), Com
         evac_mode: read("--evac-mode", json!(args.evac_mode))?,
         target_groups: args.target_groups,
     };
-    let request = ctx.request(op, &args.job.op());
-    let end = run_one(ctx, request, args.job.submit).await?;
-    let text = end.and_then(|end| Some(end.results.first()?.as_str()?.to_owned()));
+    let text = run_op(ctx, op, &args.job.op(), args.job.submit).await?;
     text.filter(|_| !ctx.json()).map_or(Ok(()), |text| ctx.say(text.trim_end()))
 }

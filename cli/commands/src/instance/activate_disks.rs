@@ -1,14 +1,13 @@
 //! `gantry instance activate-disks` (C77)
 
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::InstanceActivateDisks;
+use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
 
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_op;
 use crate::options::JobArgs;
-use crate::records::leaf;
 
 /// Make the disks of an instance usable on its primary node
 ///
@@ -45,14 +44,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         );
         ask(ctx, &question, &format!("Use the outdated disks of instance {instance_name}")).await?;
     }
-    let request = ctx.request(
-        InstanceActivateDisks { instance_name, wait_for_sync, ignore_consistency },
-        &job.op(),
-    );
-    let end = run_one(ctx, request, job.submit).await?.filter(|_| !ctx.json());
-    let rows = end.iter().filter_map(|end| end.results.first()?.as_array()).flatten();
-    for row in rows {
-        ctx.say(&[0, 1, 2].map(|part| leaf(&row[part])).join(":"))?;
+    let op = InstanceActivateDisks { instance_name, wait_for_sync, ignore_consistency };
+    let disks = run_op(ctx, op, &job.op(), job.submit).await?.filter(|_| !ctx.json());
+    for ActivatedDisk { node, disk, device } in disks.unwrap_or_default() {
+        ctx.say(&format!("{node}:{disk}:{}", device.as_deref().unwrap_or("None")))?;
     }
     Ok(())
 }

@@ -3,14 +3,13 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{InstanceMultiAlloc, OpRequest};
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::jobs::{follow_submitted, run_one};
 use crate::options::{Allocator, JobArgs, allocator_argument};
-use crate::records::leaf;
 
 /// Longest file: several times the largest batch.
 const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -85,8 +84,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     let request = ctx.request(read.op, &args.job.op());
     let Some(end) = run_one(ctx, request, args.job.submit).await? else { return Ok(()) };
     follow_submitted(ctx, &end).await?;
-    let failed = end.results.iter().filter_map(|result| result["failed"].as_array());
-    let failed: Vec<String> = failed.flatten().map(leaf).collect();
+    let failed = end.output::<InstanceMultiAlloc>()?.map(|batch| batch.failed);
+    let failed: Vec<String> = failed.iter().flatten().map(ToString::to_string).collect();
     if failed.is_empty() {
         return Ok(());
     }

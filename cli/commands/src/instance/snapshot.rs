@@ -6,7 +6,7 @@ use gantry_model::opcodes::InstanceTakeSnapshot;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_op;
 use crate::options::JobArgs;
 
 pub(super) fn name_argument(text: &str) -> Result<String, String> {
@@ -33,9 +33,8 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let Args { instance_name, snapshot_name, job } = args;
-    let request = ctx.request(InstanceTakeSnapshot { instance_name, snapshot_name }, &job.op());
-    let end = run_one(ctx, request, job.submit).await?;
-    match end.as_ref().and_then(|end| end.results.first()?.as_str()) {
+    let op = InstanceTakeSnapshot { instance_name, snapshot_name };
+    match run_op(ctx, op, &job.op(), job.submit).await? {
         Some(name) => ctx.say(&format!("Snapshot {name} was taken")),
         None => Ok(()),
     }

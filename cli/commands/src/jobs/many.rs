@@ -5,7 +5,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::follow_ups;
 use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{NEEDS_RESTART, OpRequest};
+use gantry_model::opcodes::{InstanceSetParams, OpRequest, ParameterChange};
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
@@ -224,10 +224,12 @@ impl Many {
         document["name"] = json!(name);
         self.documents.push(document);
         if is_success(&end) {
-            let pairs = end.results.iter().filter_map(Value::as_array).flatten();
-            let mut pending = pairs.filter(|it| it[0] == NEEDS_RESTART).map(|it| leaf(&it[1]));
-            return pending
-                .try_for_each(|it| ctx.say(&format!("{name} needs a restart for {it}.")));
+            // The job may be of any kind. Only a modification has a result of this type.
+            let changes = end.output::<InstanceSetParams>().ok().flatten().unwrap_or_default();
+            for names in changes.iter().filter_map(ParameterChange::pending_restart) {
+                ctx.say(&format!("{name} needs a restart for {names}."))?;
+            }
+            return Ok(());
         }
         self.n_failed += 1;
         if let Some(fault) = &end.fault {

@@ -9,7 +9,7 @@ mod status_line;
 pub(crate) use many::{
     Submitted, end_many, follow_submitted, run_many, run_named, run_quietly, run_with_follow_ups,
 };
-pub(crate) use one::{run_job, run_modify, run_one, run_query};
+pub(crate) use one::{run_job, run_modify, run_one, run_op, run_query};
 pub(crate) use plan::change_line;
 pub(crate) use progress::{JobEnd, failure_of, follow, is_success};
 pub(crate) use status_line::Place;

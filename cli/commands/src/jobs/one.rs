@@ -1,29 +1,43 @@
 //! One job: submit it, and wait for it unless asked not to.
 
 use gantry_model::messages::NewJob;
-use gantry_model::opcodes::{NEEDS_RESTART, OpRequest};
-use serde_json::{Value, json};
+use gantry_model::opcodes::{InstanceSetParams, OpRequest, Operation};
+use serde_json::json;
 
 use super::plan::show_plans;
 use super::progress::{JobEnd, follow};
 use super::status_line::Place;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::options::SubmitArgs;
+use crate::options::{OpOptions, SubmitArgs};
 
-/// Runs an opcode whose result is a list, and returns its rows.
+/// Runs an opcode and returns its result; `None` if it was only submitted, planned or a dry run.
 ///
 /// # Errors
-/// When the job is refused or fails.
-pub(crate) async fn run_query(
+/// If the job is refused or fails.
+pub(crate) async fn run_op<O: Operation>(
     ctx: &mut Context<'_>,
-    request: OpRequest,
-) -> Result<Vec<Value>, CommandError> {
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    Ok(match end.and_then(|mut end| end.results.pop()) {
-        Some(Value::Array(rows)) => rows,
-        _ => Vec::new(),
-    })
+    op: O,
+    op_options: &OpOptions,
+    options: SubmitArgs,
+) -> Result<Option<O::Output>, CommandError> {
+    let request = ctx.request(op.into(), op_options);
+    match run_one(ctx, request, options).await? {
+        Some(end) => end.output::<O>(),
+        None => Ok(None),
+    }
+}
+
+/// Runs an opcode whose result is a list, and returns the list.
+///
+/// # Errors
+/// If the job is refused or fails.
+pub(crate) async fn run_query<Row, O: Operation<Output = Vec<Row>>>(
+    ctx: &mut Context<'_>,
+    op: O,
+    op_options: &OpOptions,
+) -> Result<Vec<Row>, CommandError> {
+    Ok(run_op(ctx, op, op_options, SubmitArgs::default()).await?.unwrap_or_default())
 }
 
 /// Submits a job of one opcode and follows it. `None` when it was only submitted.
@@ -85,17 +99,16 @@ pub(crate) async fn run_modify(
     options: SubmitArgs,
 ) -> Result<(), CommandError> {
     let Some(end) = run_one(ctx, request, options).await? else { return Ok(()) };
-    let changes = end.results.first().and_then(Value::as_array).cloned().unwrap_or_default();
+    // The opcodes that modify nodes and groups have the same type of result.
+    let changes = end.output::<InstanceSetParams>()?.unwrap_or_default();
     if ctx.json() || changes.is_empty() {
         return Ok(());
     }
     ctx.say(&format!("Modified {what}"))?;
     for change in changes {
-        if let (Some(param), Some(value)) = (change[0].as_str(), change[1].as_str()) {
-            ctx.say(&match param {
-                NEEDS_RESTART => format!("The guest needs a restart for {value}."),
-                _ => format!(" - {param:<5} -> {value}"),
-            })?;
+        match change.pending_restart() {
+            Some(names) => ctx.say(&format!("The guest needs a restart for {names}."))?,
+            None => ctx.say(&format!(" - {:<5} -> {}", change.name, change.value))?,
         }
     }
     Ok(())

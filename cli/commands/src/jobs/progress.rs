@@ -9,6 +9,7 @@ use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobStatus, LogKind, LogLine};
 use gantry_model::locks::LockRow;
 use gantry_model::messages::{JobChange, WAIT_MAX, WaitReason};
+use gantry_model::opcodes::Operation;
 use serde_json::{Value, json};
 
 use super::status_line::{Place, StatusLine};
@@ -57,6 +58,18 @@ impl JobEnd {
             }
             _ => Ok(self),
         }
+    }
+
+    /// The result of the job's last opcode, which must be an `O`. `None` after a dry run.
+    ///
+    /// # Errors
+    /// If the master has sent a result of another shape.
+    pub(crate) fn output<O: Operation>(&self) -> Result<Option<O::Output>, CommandError> {
+        let Some(stored) = self.results.last() else { return Ok(None) };
+        O::decode_result(stored).map_err(|error| {
+            let text = format!("the result of job {} cannot be read: {error}", self.job);
+            CommandError::new(CommandErrorKind::Internal, Failure::Bug(text))
+        })
     }
 
     /// For `--json`.

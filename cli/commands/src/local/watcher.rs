@@ -138,19 +138,18 @@ async fn activations(
     let groups = groups.into_iter().filter(|_| !is_pending);
     let ops = groups.map(|group_name| GroupVerifyDisks { group_name, is_strict }.into()).collect();
     let ends = submit_and_wait(ctx, ops).await?;
-    // The answer has the errors of nodes, the inactive instances, and those that lack a volume.
-    let inactive = ends.iter().flat_map(|end| &end.results).flat_map(|answer| {
-        items(&answer[1]).iter().map(leaf).filter(|name| answer[2].get(name).is_none())
-    });
+    let mut inactive = Vec::new();
+    for end in &ends {
+        if let Some(check) = end.output::<GroupVerifyDisks>()? {
+            inactive.extend(check.activatable().cloned());
+        }
+    }
     let activate = |instance_name| InstanceActivateDisks {
         instance_name,
         wait_for_sync: false,
         ignore_consistency: false,
     };
-    Ok(inactive
-        .filter_map(|it| InstanceName::new(&it).ok())
-        .map(|it| activate(it).into())
-        .collect())
+    Ok(inactive.into_iter().map(|name| activate(name).into()).collect())
 }
 
 async fn submit_and_wait(

@@ -1,17 +1,16 @@
 //! `gantry node health` (C124)
 
 use gantry_model::names::NodeName;
-use gantry_model::oob::OobAction;
+use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::OobCommand;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
-use serde_json::Value;
 
 use super::out_of_band::show;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
-use crate::options::{HeaderArgs, OpOptions, PriorityArgs, SubmitArgs};
+use crate::jobs::run_query;
+use crate::options::{HeaderArgs, OpOptions, PriorityArgs};
 use crate::parse::duration::parse_duration;
 
 /// Show the hardware health of nodes
@@ -42,18 +41,16 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         ..OobCommand::new(OobAction::Health, args.names)
     };
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
-    let request = ctx.request(op, &options);
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let answer = end.as_ref().and_then(|end| end.results.last());
-    show(ctx, &args.headers, answer, items)
+    let reports = run_query(ctx, op, &options).await?;
+    show(ctx, &args.headers, &reports, health_lines)
 }
 
-/// `item=status`, each on a line of its own.
-fn items(data: &Value) -> Vec<String> {
-    let items = data.as_array().map_or(&[][..], Vec::as_slice);
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    match items {
-        [] => vec![String::new()],
-        some => some.iter().map(|item| format!("{}={}", text(&item[0]), text(&item[1]))).collect(),
+/// One line of the form `item=status` for each item.
+fn health_lines(answer: Option<&OobAnswer>) -> Vec<String> {
+    match answer {
+        Some(OobAnswer::Health(items)) if !items.is_empty() => {
+            items.iter().map(|(item, status)| format!("{item}={}", status.as_str())).collect()
+        }
+        _ => vec![String::new()],
     }
 }

@@ -1,13 +1,13 @@
 //! What the lists share that a job makes by asking nodes.
 
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::OpRequest;
+use gantry_model::opcodes::{Operation, Rows, OpRequest};
 use gantry_model::query::Resource;
 use serde_json::Value;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_query;
 use crate::options::{ListArgs, OpOptions, PriorityArgs, SubmitArgs, UnitsArgs};
 use crate::rows::{Column, show_rows_in};
 
@@ -28,7 +28,7 @@ pub(super) struct OnNodesArgs {
 }
 
 /// Runs the opcode that is made of the names of the columns and the nodes, and shows its answer.
-pub(super) async fn list_on_nodes<O: Into<OpRequest>>(
+pub(super) async fn list_on_nodes<O: Operation<Output = Rows>>(
     ctx: &mut Context<'_>,
     columns: &[Column<Row>],
     args: OnNodesArgs,
@@ -38,10 +38,6 @@ pub(super) async fn list_on_nodes<O: Into<OpRequest>>(
     ctx.typed(Resource::Node, &names);
     let fields = columns.iter().map(|column| column.name.to_owned()).collect();
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
-    let request = ctx.request(op(fields, args.names), &options);
-    let end = run_one(ctx, request, SubmitArgs::default()).await?;
-    let answer = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_array);
-    let lines = answer.map_or(&[][..], Vec::as_slice).iter();
-    let rows: Vec<Row> = lines.filter_map(Value::as_array).cloned().collect();
+    let rows = run_query(ctx, op(fields, args.names), &options).await?;
     show_rows_in(ctx, columns, &rows, &args.list, args.units)
 }

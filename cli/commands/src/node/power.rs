@@ -1,7 +1,7 @@
 //! `gantry node power` (C115)
 
 use gantry_model::names::NodeName;
-use gantry_model::oob::OobAction;
+use gantry_model::oob::{OobAction, OobAnswer};
 use gantry_model::opcodes::{NodeSetParams, OobCommand, OpRequest};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
@@ -94,11 +94,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
     let ops = opcodes(ctx, &args, command);
     let Some(end) = run_job(ctx, ops, args.submit).await? else { return Ok(()) };
-    show(ctx, &args.headers, end.results.last(), |data| {
-        let text = match data["powered"].as_bool() {
-            Some(true) => "powered",
-            Some(false) => "unpowered",
-            None => "invoked",
+    let reports = end.output::<OobCommand>()?.unwrap_or_default();
+    show(ctx, &args.headers, &reports, |answer| {
+        let text = match answer {
+            Some(OobAnswer::Powered(true)) => "powered",
+            Some(OobAnswer::Powered(false)) => "unpowered",
+            _ => "invoked",
         };
         vec![text.to_owned()]
     })

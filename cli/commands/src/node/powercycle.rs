@@ -3,12 +3,11 @@
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::NodePowercycle;
 use gantry_model::query::Resource;
-use serde_json::Value;
 
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::run_one;
+use crate::jobs::run_op;
 use crate::options::JobArgs;
 
 /// Reset the machine of a node at once
@@ -44,8 +43,6 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
             ..error
         })?;
     }
-    let end = run_one(ctx, ctx.request(NodePowercycle { node_name, force }, &job.op()), job.submit);
-    let end = end.await?;
-    let said = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_str);
-    said.iter().try_for_each(|said| ctx.warn(said))
+    let message = run_op(ctx, NodePowercycle { node_name, force }, &job.op(), job.submit).await?;
+    message.map_or(Ok(()), |message| ctx.warn(&message))
 }

@@ -1,8 +1,8 @@
 //! `gantry node restricted-command` (C126)
 
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::opcodes::RestrictedCommand;
-use serde_json::{Value, json};
+use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -47,16 +47,20 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         RestrictedCommand { nodes: nodes.clone(), command: args.command, use_locking: args.sync };
     let options = OpOptions { priority: args.priority.priority.number(), ..OpOptions::default() };
     let end = run_one(ctx, ctx.request(op, &options), args.submit).await?;
-    let pairs = end.as_ref().and_then(|end| end.results.last()).and_then(Value::as_array);
-    let (mut failed, mut documents) = (Vec::new(), Vec::new());
-    for (node, pair) in nodes.iter().zip(pairs.into_iter().flatten()) {
-        documents.push(json!({ "node": node, "succeeded": pair[0], "output": pair[1] }));
-        if pair[0] != true {
+    let outputs = match &end {
+        Some(end) => end.output::<RestrictedCommand>()?.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    let mut failed = Vec::new();
+    let mut documents = Vec::new();
+    for (node, CommandOutput { has_succeeded, output }) in nodes.iter().zip(outputs) {
+        documents.push(json!({ "node": node, "succeeded": has_succeeded, "output": output }));
+        if !has_succeeded {
             failed.push(node);
         }
         if !ctx.json() {
             ctx.say(RULE)?;
-            show_output(ctx, node, pair[1].as_str().unwrap_or_default(), args.show_machine_names)?;
+            show_output(ctx, node, &output, args.show_machine_names)?;
         }
     }
     if let Some(end) = &end {

@@ -49,10 +49,8 @@ async fn ask(
     let options = OpOptions { priority: priority.priority.number(), ..OpOptions::default() };
     let output_fields: Vec<_> = fields.iter().map(ToString::to_string).collect();
     let op = OsDiagnose { output_fields: output_fields.clone(), names: Vec::new() };
-    let request = ctx.request(op, &options);
-    let rows = run_query(ctx, request).await?;
-    let object = |row| output_fields.iter().cloned().zip(items(row).iter().cloned()).collect();
-    Ok(rows.iter().map(|row| Value::Object(object(row))).collect())
+    let rows = run_query(ctx, op, &options).await?;
+    Ok(rows.into_iter().map(|row| output_fields.iter().cloned().zip(row).collect()).collect())
 }
 
 /// Prints the lines of each, or all of them as JSON.

@@ -1,14 +1,14 @@
 //! `gantry repository list`
 
+use gantry_model::backups::{Repository, Retention};
 use gantry_model::opcodes::RepositoryQuery;
 use gantry_model::query::{Cell, FieldKind};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_query;
 use crate::options::{ListArgs, OpOptions};
-use crate::records::items;
 use crate::rows::{Column, column, show_rows};
 
 /// List the repositories, with their schedules in UTC and what they keep
@@ -20,28 +20,29 @@ pub(crate) struct Args {
     list: ListArgs,
 }
 
-fn times(row: &Value) -> Cell {
-    let minutes = items(&row["schedule"]).iter().filter_map(Value::as_u64);
-    let all: Vec<_> = minutes.map(|it| format!("{:02}:{:02}", it / 60, it % 60)).collect();
-    Cell::Value(if all.is_empty() { json!("none") } else { json!(all.join(",")) })
+fn times(repository: &Repository) -> Cell {
+    let format_time = |minute: &u16| format!("{:02}:{:02}", minute / 60, minute % 60);
+    let times: Vec<_> = repository.schedule.iter().map(format_time).collect();
+    Cell::Value(if times.is_empty() { json!("none") } else { json!(times.join(",")) })
 }
 
-fn rules(row: &Value) -> Cell {
-    let all = ["last", "daily", "weekly", "monthly"].into_iter().filter(|it| row["keep"][it] != 0);
-    let all: Vec<_> = all.map(|rule| format!("{rule}={}", row["keep"][rule])).collect();
-    Cell::Value(if all.is_empty() { json!("all") } else { json!(all.join(",")) })
+fn rules(repository: &Repository) -> Cell {
+    let Retention { last, daily, weekly, monthly } = repository.keep;
+    let counts = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];
+    let in_use = counts.into_iter().filter(|(_, count)| *count != 0);
+    let rules: Vec<_> = in_use.map(|(rule, count)| format!("{rule}={count}")).collect();
+    Cell::Value(if rules.is_empty() { json!("all") } else { json!(rules.join(",")) })
 }
 
-const COLUMNS: &[Column<Value>] = &[
-    column!("name", "Repository", Text, |row| Cell::Value(row["name"].clone())),
-    column!("place", "Place", Text, |row| Cell::Value(row["place"].clone())),
+const COLUMNS: &[Column<Repository>] = &[
+    column!("name", "Repository", Text, |row| Cell::Value(json!(row.name))),
+    column!("place", "Place", Text, |row| Cell::Value(json!(row.place))),
     column!("schedule", "Schedule", Text, times),
-    column!("tag", "Tag", Text, |row| Cell::Value(json!(row["tag"].as_str().unwrap_or_default()))),
+    column!("tag", "Tag", Text, |row| Cell::Value(json!(row.tag.as_deref().unwrap_or_default()))),
     column!("keep", "Keep", Text, rules),
 ];
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let request = ctx.request(RepositoryQuery {}, &OpOptions::default());
-    let rows = run_query(ctx, request).await?;
-    show_rows(ctx, COLUMNS, &rows, &args.list)
+    let repositories = run_query(ctx, RepositoryQuery {}, &OpOptions::default()).await?;
+    show_rows(ctx, COLUMNS, &repositories, &args.list)
 }

@@ -43,8 +43,8 @@ async fn show_providers(
         output_fields: FIELDS.map(String::from).to_vec(),
         names: names.clone(),
     };
-    let request = ctx.request(op, &options);
-    let rows = run_query(ctx, request).await?;
+    let rows: Vec<Value> =
+        run_query(ctx, op, &options).await?.into_iter().map(Value::Array).collect();
     if ctx.json() {
         let object = |row| json!(FIELDS.iter().zip(items(row)).collect::<BTreeMap<_, _>>());
         ctx.set_document(rows.iter().map(object).collect());

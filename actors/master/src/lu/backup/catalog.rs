@@ -10,7 +10,6 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::{Value, json};
 
 use crate::lu::repository::{find, none_of};
 use crate::lu::{LogicalUnit, master, need, one_stage};
@@ -58,7 +57,7 @@ impl LogicalUnit for BackupCatalog {
         Vec::new()
     }
 
-    fn result(&self, plan: &Self::Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan))
+    fn result(&self, plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.clone())
     }
 }

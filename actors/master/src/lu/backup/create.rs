@@ -138,7 +138,7 @@ impl LogicalUnit for BackupCreate {
         }
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.id.to_string()))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.id.to_string())
     }
 }

@@ -14,7 +14,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 use gantry_model::objects::{AdminState, Disk, DiskLocation, GuestSpec, Instance, Node, Volume};
-use gantry_model::opcodes::{BackupExport, InstanceRemove};
+use gantry_model::opcodes::{ExportStatus, BackupExport, InstanceRemove};
 use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
@@ -335,14 +335,14 @@ impl LogicalUnit for BackupExport {
         steps
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let act = plan.restart.as_ref().map(|spec| guest::continue_step(spec, &plan.node).act);
         let restart = done.iter().find(|record| Some(&record.step.act) == act.as_ref());
         match restart.and_then(|record| record.result.clone()) {
             Some(StepResult::Failed(fault)) => {
                 Err(fault.within("restart the instance; its export is complete"))
             }
-            _ => Ok(json!([true, vec![true; plan.instance.disks.len()]])),
+            _ => Ok(ExportStatus { is_finalized: true, disks: vec![true; plan.instance.disks.len()] }),
         }
     }
 }

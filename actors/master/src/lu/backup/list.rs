@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::BackupQuery;
+use gantry_model::opcodes::{ExportEntry, BackupQuery};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::lu::{LogicalUnit, one_stage};
 /// What was found.
 #[derive(Serialize, Deserialize)]
 pub struct Plan {
-    rows: Vec<Vec<String>>,
+    rows: Vec<ExportEntry>,
     /// Nodes that could not be asked, and why.
     silent: Vec<String>,
 }
@@ -36,7 +36,7 @@ impl LogicalUnit for BackupQuery {
     fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Plan, Fault> {
         let (answers, silent) = Asked::of(&self.nodes, state)?.answers(facts, &Question::exports());
         let rows = answers.iter().flat_map(|(node, names)| {
-            names.iter().map(|name| vec![node.name.to_string(), name.clone()])
+            names.iter().map(|name| ExportEntry { node: node.name.clone(), name: name.clone() })
         });
         Ok(Plan { rows: rows.collect(), silent })
     }
@@ -45,7 +45,7 @@ impl LogicalUnit for BackupQuery {
         warnings(&plan.silent)
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.rows))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
     }
 }

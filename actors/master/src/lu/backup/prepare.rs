@@ -12,7 +12,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::NodeExport;
 use gantry_model::objects::{AdminState, Instance};
-use gantry_model::opcodes::BackupPrepare;
+use gantry_model::opcodes::{MoveOffer, BackupPrepare};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -115,10 +115,12 @@ impl LogicalUnit for BackupPrepare {
         [offline, replicas.use_alone(), vec![offer]].concat()
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        let Plan { instance, address, authority, .. } = plan;
-        let (node, serial) =
-            (instance.primary.to_string(), instance.serial.0 + u64::from(self.mark));
-        Ok(json!({ "node": node, "address": address, "authority": authority, "serial": serial }))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(MoveOffer {
+            node: plan.instance.primary.to_string(),
+            address: plan.address.clone(),
+            authority: plan.authority.clone(),
+            serial: plan.instance.serial.0 + u64::from(self.mark),
+        })
     }
 }

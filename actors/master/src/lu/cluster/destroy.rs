@@ -8,7 +8,6 @@ use gantry_model::facts::Facts;
 use gantry_model::opcodes::ClusterDestroy;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, big_lock};
 
@@ -68,8 +67,8 @@ impl LogicalUnit for ClusterDestroy {
         vec![Step::new("destroy the cluster", Act::change(ConfigDelta::ClusterDestroy))]
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::String(plan.master.clone()))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.master.clone())
     }
 }
 

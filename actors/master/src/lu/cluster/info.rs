@@ -4,13 +4,12 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::opcodes::ClusterQuery;
-use serde_json::Value;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::{guest, master};
 
 impl Inquiry for ClusterQuery {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         Ok(gantry_model::in_ganeti::cluster(guest::cluster(state)?, master(state)?))
     }
 }

@@ -18,7 +18,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::Cluster;
-use gantry_model::opcodes::ClusterSetParams;
+use gantry_model::opcodes::{SubmittedJobs, ClusterSetParams};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
@@ -149,9 +149,9 @@ impl LogicalUnit for ClusterSetParams {
         std::iter::once(modify).chain(follow).chain(reports).chain(plan.promoted.steps()).collect()
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<serde_json::Value, Fault> {
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let submits = plan.others.iter().any(|it| matches!(it, ConfigDelta::JobsSubmit(_)));
-        Ok(if submits { crate::lu::follow_ups::FollowUps::result() } else { Default::default() })
+        Ok(submits.then(SubmittedJobs::default))
     }
 }
 

@@ -6,13 +6,12 @@ use gantry_model::facts::Facts;
 use gantry_model::messages::{ClusterInfo, Versions};
 use gantry_model::opcodes::Query;
 use gantry_model::query::Resource;
-use serde_json::Value;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::{guest, master, wrong_input};
 
 impl Inquiry for Query {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         if self.what != "cluster" {
             return Err(wrong_input(
                 "what must be cluster; other tables have queries, or OP_OS_DIAGNOSE",

@@ -9,7 +9,6 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::objects::Cluster;
 use gantry_model::opcodes::ClusterRename;
 use gantry_model::steps::{Act, Step, StepRecord};
-use serde_json::{Value, json};
 
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, guest, one_stage, wrong_input,
@@ -44,7 +43,7 @@ impl LogicalUnit for ClusterRename {
         vec![Step::new(format!("rename the cluster to {}", new.name), Act::change(set))]
     }
 
-    fn result(&self, _plan: &Cluster, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(self.name))
+    fn result(&self, _plan: &Cluster, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(self.name.clone())
     }
 }

@@ -11,7 +11,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::{Disk, DiskTemplate, Instance, Volume};
-use gantry_model::opcodes::ClusterRepairDiskSizes;
+use gantry_model::opcodes::{ResizedDisk, ClusterRepairDiskSizes};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect};
@@ -27,7 +27,7 @@ pub struct Plan {
     changes: Vec<ConfigDelta>,
     lines: Vec<String>,
     /// The answer.
-    rows: Vec<Value>,
+    rows: Vec<ResizedDisk>,
 }
 
 fn instances<'a>(
@@ -122,7 +122,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
                             disk.size.0,
                             size.0
                         ));
-                        plan.rows.push(json!([instance.name, disk.index, "size", size]));
+                        plan.rows.push(ResizedDisk { instance: instance.name.clone(), index: disk.index, attribute: "size".to_owned(), size });
                         plan.changes.push(ConfigDelta::InstanceChange {
                             instance: instance.uuid,
                             expected: None,
@@ -152,7 +152,7 @@ impl LogicalUnit for ClusterRepairDiskSizes {
         vec![step.says_if(log_entry(&plan.lines)).settles()]
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.rows))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
     }
 }

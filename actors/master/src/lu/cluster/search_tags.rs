@@ -3,16 +3,15 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
-use gantry_model::opcodes::TagsSearch;
-use serde_json::Value;
+use gantry_model::opcodes::{TagMatch, TagsSearch};
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::wrong_input;
 
 impl Inquiry for TagsSearch {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let pattern = gantry_model::query::Pattern::new(&self.pattern).map_err(wrong_input)?;
         let found = gantry_engine::query::search_tags(state, &pattern).into_iter();
-        Ok(found.map(|it| Value::from([it.path, it.tag])).collect())
+        Ok(found.map(|found| TagMatch { path: found.path, tag: found.tag }).collect())
     }
 }

@@ -39,7 +39,7 @@ impl LogicalUnit for ClusterVerifyConfig {
         vec![verify::report("report the findings", lines)]
     }
 
-    fn result(&self, (_, is_good): &Self::Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::Bool(*is_good))
+    fn result(&self, (_, is_good): &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(*is_good)
     }
 }

@@ -11,7 +11,6 @@ use gantry_model::opcodes::ClusterVerifyGroup;
 use gantry_model::steps::{Step, StepRecord, StepResult};
 use gantry_model::verify::{Code, Finding, Problem, VerdictPart, Wording};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::lu::verify::{self, Depth, Evidence};
 use crate::lu::{Hook, HookEnv, HookObject, LogicalUnit, guest, hooks};
@@ -104,7 +103,7 @@ impl LogicalUnit for ClusterVerifyGroup {
         steps
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::Bool(plan.is_good && failed_hooks(self, plan, done).is_good()))
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.is_good && failed_hooks(self, plan, done).is_good())
     }
 }

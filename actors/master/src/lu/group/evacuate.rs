@@ -6,7 +6,7 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate};
+use gantry_model::opcodes::{SubmittedJobs, Dependency, EvacuationMode, GroupEvacuate};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -72,7 +72,7 @@ impl LogicalUnit for GroupEvacuate {
         plan.steps()
     }
 
-    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(FollowUps::result())
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
     }
 }

@@ -6,7 +6,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::objects::{AllocPolicy, NodeGroup};
-use gantry_model::opcodes::GroupSetParams;
+use gantry_model::opcodes::{ParameterChange, GroupSetParams};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ impl LogicalUnit for GroupSetParams {
     }
 
     /// Names and new values of what was changed.
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let own = &plan.group.settings;
         let all = [
             ("alloc_policy", self.alloc_policy.map(|policy| policy.as_str().to_owned())),
@@ -74,6 +74,7 @@ impl LogicalUnit for GroupSetParams {
             ("disk_state", self.disk_state.as_ref().map(|_| json!(own.disk_state).to_string())),
             ("ipolicy", self.ipolicy.as_ref().map(|_| json!(own.policy).to_string())),
         ];
-        Ok(all.into_iter().filter_map(|(name, value)| Some(json!([name, value?]))).collect())
+        let changes = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        Ok(changes.map(ParameterChange::from).collect())
     }
 }

@@ -10,7 +10,6 @@ use gantry_model::names::GroupName;
 use gantry_model::opcodes::GroupRename;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{check_new_name, find, lock};
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
@@ -62,8 +61,8 @@ impl LogicalUnit for GroupRename {
         vec![Step::new(step, Act::change(ConfigDelta::GroupRename { group, name }))]
     }
 
-    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(self.new_name))
+    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(self.new_name.clone())
     }
 }
 

@@ -1,12 +1,14 @@
 //! OP_GROUP_VERIFY_DISKS (rows O8, S167): which disks are missing, and which need activating.
 
+use std::collections::BTreeMap;
+
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::cut_off_instances;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::GroupVerifyDisks;
+use gantry_model::opcodes::{DiskCheck, MissingVolume, GroupVerifyDisks};
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::verify::DiskDefect;
 use serde_json::{Map, Value, json};
@@ -16,7 +18,7 @@ use crate::lu::{LogicalUnit, one_stage};
 
 impl LogicalUnit for GroupVerifyDisks {
     /// The answer.
-    type Plan = Value;
+    type Plan = DiskCheck;
     const UPDATES_CONFIG: bool = false;
 
     fn locks(&self, _stage: u32, state: &ClusterState) -> Result<LockStage, Fault> {
@@ -29,12 +31,16 @@ impl LogicalUnit for GroupVerifyDisks {
         Ok(Evidence::queries(state, Depth::Live, &nodes))
     }
 
-    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+    fn check(&self, state: &ClusterState, facts: &Facts) -> Result<DiskCheck, Fault> {
         let group = state.find_group(&self.group_name)?.uuid;
         let evidence = Evidence::of_facts(state, facts, Depth::Live);
-        let (mut errors, mut inactive, mut missing) = (Map::new(), Vec::new(), Map::new());
+        let mut node_errors = BTreeMap::new();
+        let mut inactive = Vec::new();
+        let mut missing = BTreeMap::new();
         for (node, examined) in &evidence.examined {
-            errors.extend(examined.failure().map(|why| (state.name_of_node(*node), json!(why))));
+            if let Some(why) = examined.failure() {
+ node_errors.insert(state.name_of_node(*node), why.to_owned());
+}
         }
         let cut_off = cut_off_instances(state, &evidence.picture);
         for instance in state.instances_in(group) {
@@ -47,26 +53,30 @@ impl LogicalUnit for GroupVerifyDisks {
                 for disk in &instance.disks {
                     match examined.disks.get(&disk.uuid) {
                         Some(DiskDefect::Missing) => {
-                            lost.push(json!([state.name_of_node(node), disk.location.to_string()]));
+                            lost.push(MissingVolume { node: state.name_of_node(node), volume: disk.location.to_string() });
                         }
                         Some(DiskDefect::Unknown(why)) => {
-                            errors.entry(state.name_of_node(node)).or_insert(json!(why));
+                            node_errors.entry(state.name_of_node(node)).or_insert(why.clone());
                         }
                         Some(DiskDefect::Size(_)) | None => {}
                     }
                 }
             }
-            inactive.extend(cut_off.contains(&instance.uuid).then_some(&instance.name));
-            missing.extend((!lost.is_empty()).then(|| (instance.name.to_string(), lost.into())));
+            if cut_off.contains(&instance.uuid) {
+inactive.push(instance.name.clone());
+}
+            if !lost.is_empty() {
+missing.insert(instance.name.clone(), lost);
+}
         }
-        Ok(json!([errors, inactive, missing]))
+        Ok(DiskCheck { node_errors, inactive, missing })
     }
 
-    fn steps(&self, _plan: &Value, _done: &[StepRecord]) -> Vec<Step> {
+    fn steps(&self, _plan: &DiskCheck, _done: &[StepRecord]) -> Vec<Step> {
         Vec::new()
     }
 
-    fn result(&self, plan: &Value, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &DiskCheck, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         Ok(plan.clone())
     }
 }

@@ -10,7 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{DiskActivate, ReplicaChange};
 use gantry_model::objects::{Instance, ReplicaTrouble};
-use gantry_model::opcodes::InstanceActivateDisks;
+use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
 use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
@@ -116,10 +116,10 @@ impl LogicalUnit for InstanceActivateDisks {
         steps
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let row = |record: &StepRecord| {
             let index = record.call::<DiskActivate>()?.disk.index;
-            Some(json!([plan.primary, format!("disk/{index}"), record.answer::<DiskActivate>()]))
+            Some(ActivatedDisk { node: plan.primary.to_string(), disk: format!("disk/{index}"), device: record.answer::<DiskActivate>().cloned() })
         };
         Ok(done.iter().filter_map(row).collect())
     }

@@ -8,7 +8,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::opcodes::{InstanceCreate, InstanceMultiAlloc};
+use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -145,10 +145,7 @@ impl LogicalUnit for InstanceMultiAlloc {
         plan.jobs.steps()
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        let mut result = FollowUps::result();
-        result["allocatable"] = json!(plan.allocatable);
-        result["failed"] = json!(plan.failed);
-        Ok(result)
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(BatchAllocation { jobs: Vec::new(), allocatable: plan.allocatable.clone(), failed: plan.failed.clone() })
     }
 }

@@ -5,7 +5,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup};
+use gantry_model::opcodes::{SubmittedJobs, EvacuationMode, InstanceChangeGroup};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -62,7 +62,7 @@ impl LogicalUnit for InstanceChangeGroup {
         plan.steps()
     }
 
-    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(FollowUps::result())
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
     }
 }

@@ -5,7 +5,6 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::InstanceConsole;
-use serde_json::Value;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::{guest, need, wrong_state};
@@ -16,7 +15,7 @@ impl Inquiry for InstanceConsole {
         Ok(vec![(instance.primary, guest::guest_query(instance))])
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
         let instance = state.find_instance(self.instance_name.as_str())?;
         let node = guest::primary(state, instance)?;
         match need(facts, node, &guest::guest_question(instance))? {

@@ -253,8 +253,8 @@ impl LogicalUnit for InstanceCreate {
         keeping(steps, &Vec::from_iter(address_locks(self.nics.iter()).chain(networks)))
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::Array(vec![Value::String(plan.node.name.to_string())]))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(vec![plan.node.name.clone()])
     }
 }
 

@@ -77,7 +77,7 @@ impl Inquiry for InstanceQueryData {
         Ok(all)
     }
 
-    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, facts: &Facts) -> Result<Self::Output, Fault> {
         let (mut runs, mut replicas) = (BTreeMap::new(), Replicas::new());
         for (node, query, fact) in &facts.answers {
             match (query, fact) {

@@ -20,8 +20,8 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
-use gantry_model::opcodes::PARAMETER_DEFAULT;
-use gantry_model::opcodes::{InstanceSetParams, NEEDS_RESTART};
+use gantry_model::opcodes::{ParameterChange, PARAMETER_DEFAULT};
+use gantry_model::opcodes::{InstanceSetParams};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
@@ -293,10 +293,10 @@ impl LogicalUnit for InstanceSetParams {
         keeping(steps, &Vec::from_iter(addresses.chain(disks::lock(self))))
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let pending = Some(hotplug::pending(plan, done)).filter(|all| plan.runs && !all.is_empty());
-        let pending = pending.map(|names| (NEEDS_RESTART.to_owned(), names.join(",")));
-        Ok(json!(plan.changes.iter().chain(&pending).collect::<Vec<_>>()))
+        let pending = pending.map(|names| ParameterChange::needing_restart(&names.join(",")));
+        Ok(plan.changes.iter().cloned().map(ParameterChange::from).chain(pending).collect())
     }
 }
 

@@ -4,7 +4,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
-use gantry_model::opcodes::InstanceRelocate;
+use gantry_model::opcodes::{SubmittedJobs, InstanceRelocate};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -49,7 +49,7 @@ impl LogicalUnit for InstanceRelocate {
         plan.steps()
     }
 
-    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(FollowUps::result())
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
     }
 }

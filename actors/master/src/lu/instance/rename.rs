@@ -16,7 +16,6 @@ use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::name_check::NameCheck;
 use crate::lu::os::{Scripts, has_scripts};
@@ -135,7 +134,7 @@ impl LogicalUnit for InstanceRename {
         steps
     }
 
-    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(self.new_name))
+    fn result(&self, _plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(self.new_name.clone())
     }
 }

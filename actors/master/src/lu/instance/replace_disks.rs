@@ -15,7 +15,6 @@ use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::{InstanceReplaceDisks, ReplaceMode};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::create::create_replica;
@@ -252,9 +251,9 @@ impl LogicalUnit for InstanceReplaceDisks {
         script.steps
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         if !has_copy_failed(done) {
-            return Ok(Value::Null);
+            return Ok(());
         }
         let instance = &plan.instance;
         let old = match plan.work {

@@ -11,7 +11,6 @@ use gantry_model::objects::{
 };
 use gantry_model::opcodes::InstanceTakeSnapshot;
 use gantry_model::steps::{Step, StepRecord, StepResult};
-use serde_json::{Value, json};
 
 use super::growth::check_finished;
 use super::snapshots::Subject;
@@ -110,10 +109,10 @@ impl LogicalUnit for InstanceTakeSnapshot {
         steps
     }
 
-    fn result(&self, plan: &Subject, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Subject, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         match taking(done).and_then(|record| record.result.as_ref()) {
             Some(StepResult::Failed(fault)) => Err(fault.clone()),
-            _ => Ok(json!(plan.snapshot.name)),
+            _ => Ok(plan.snapshot.name.clone()),
         }
     }
 }

@@ -7,7 +7,6 @@ use gantry_model::facts::Facts;
 use gantry_model::objects::Network;
 use gantry_model::opcodes::NetworkRename;
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::{Value, json};
 
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit};
 
@@ -41,7 +40,7 @@ impl LogicalUnit for NetworkRename {
         vec![super::store("rename", &new, Some(old.serial))]
     }
 
-    fn result(&self, _plan: &Network, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(self.new_name))
+    fn result(&self, _plan: &Network, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(self.new_name.clone())
     }
 }

@@ -10,7 +10,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::objects::Instance;
-use gantry_model::opcodes::{Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest};
+use gantry_model::opcodes::{SubmittedJobs, Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -125,7 +125,7 @@ impl LogicalUnit for NodeEvacuate {
         plan.steps()
     }
 
-    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(FollowUps::result())
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
     }
 }

@@ -78,7 +78,7 @@ impl LogicalUnit for NodeQueryStorage {
         warnings(&plan.silent)
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let row = |(node, unit): &(NodeName, StorageUnit)| -> Vec<Value> {
             let cell = |field: &String| match field.as_str() {
                 "node" => json!(node),
@@ -91,6 +91,6 @@ impl LogicalUnit for NodeQueryStorage {
             };
             self.output_fields.iter().map(cell).collect()
         };
-        Ok(json!(plan.units.iter().map(row).collect::<Vec<_>>()))
+        Ok(plan.units.iter().map(row).collect())
     }
 }

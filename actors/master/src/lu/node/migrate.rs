@@ -6,7 +6,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::objects::AdminState;
-use gantry_model::opcodes::{InstanceMigrate, NodeMigrate};
+use gantry_model::opcodes::{SubmittedJobs, InstanceMigrate, NodeMigrate};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::Value;
 
@@ -62,7 +62,7 @@ impl LogicalUnit for NodeMigrate {
         plan.steps()
     }
 
-    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(FollowUps::result())
+    fn result(&self, _plan: &FollowUps, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(SubmittedJobs::default())
     }
 }

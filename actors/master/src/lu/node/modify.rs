@@ -21,7 +21,7 @@ use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::{
     Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters, check_states,
 };
-use gantry_model::opcodes::{NodeSetParams, PARAMETER_DEFAULT};
+use gantry_model::opcodes::{ParameterChange, NodeSetParams, PARAMETER_DEFAULT};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -209,8 +209,8 @@ impl LogicalUnit for NodeSetParams {
         steps
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.result))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.result.iter().cloned().map(ParameterChange::from).collect())
     }
 }
 

@@ -20,7 +20,7 @@ use gantry_model::names::NodeName;
 use gantry_model::node_calls::{Answered, NodeOob};
 use gantry_model::objects::{Node, NodeChange, NodeRole};
 use gantry_model::oob::{OobAction, OobAnswer};
-use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand};
+use gantry_model::opcodes::{OobOutcome, OobReport, OOB_TIMEOUT_MAX, OobCommand};
 use gantry_model::query::Cell;
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
@@ -133,10 +133,10 @@ impl LogicalUnit for OobCommand {
         Walk::over(self, plan, done).steps
     }
 
-    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let told = Walk::over(self, plan, done).told;
         let answers = plan.machines.iter().zip(&told);
-        let unproven = |(_, told): &(&Machine, &Told)| !matches!(told, Told::Done(_));
+        let unproven = |(_, told): &(&Machine, &OobOutcome)| !matches!(told, OobOutcome::Done(_));
         if let Some((machine, _)) = answers.clone().find(unproven).filter(|_| self.prove) {
             let text = format!(
                 "node {} is not confirmed to be off: see the helper's output in the job log",
@@ -144,7 +144,7 @@ impl LogicalUnit for OobCommand {
             );
             return Err(Fault::new(FaultCode::EnvironmentError, text));
         }
-        Ok(answers.map(|(machine, told)| told.shown(&machine.name)).collect())
+        Ok(answers.map(|(machine, outcome)| OobReport { node: machine.name.clone(), outcome: outcome.clone() }).collect())
     }
 }
 
@@ -194,28 +194,6 @@ fn steps_of_one(op: &OobCommand) -> usize {
     if op.prove { 2 + 2 * LOOKS_MAX as usize } else { 3 }
 }
 
-/// What is known of a machine in the end.
-enum Told {
-    /// Nobody can reach it from outside.
-    NoHelper,
-    /// The helper has failed, or has said something without a meaning.
-    Failed,
-    /// The helper has done it, and said this.
-    Done(Option<OobAnswer>),
-}
-
-impl Told {
-    /// As Ganeti answers: `[[0, name], [status, data]]`.
-    fn shown(&self, name: &NodeName) -> Value {
-        let (status, data) = match self {
-            Self::NoHelper => (Cell::Unavailable.status_number(), Value::Null),
-            Self::Failed => (Cell::NoData.status_number(), Value::Null),
-            Self::Done(answer) => (0, answer.as_ref().map_or(Value::Null, OobAnswer::document)),
-        };
-        json!([[0, name], [status, data]])
-    }
-}
-
 /// Goes over the machines as far as is known how it went: what comes next follows from that.
 struct Walk<'a> {
     op: &'a OobCommand,
@@ -224,7 +202,7 @@ struct Walk<'a> {
     /// Those that are done, and the next.
     steps: Vec<Step>,
     /// Of the machines that are done with.
-    told: Vec<Told>,
+    told: Vec<OobOutcome>,
 }
 
 impl<'a> Walk<'a> {
@@ -239,14 +217,14 @@ impl<'a> Walk<'a> {
     }
 
     /// `None` where the next step has not ended yet.
-    fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<Told> {
-        let Some(program) = &machine.program else { return Some(Told::NoHelper) };
+    fn machine(&mut self, machine: &Machine, is_last: bool) -> Option<OobOutcome> {
+        let Some(program) = &machine.program else { return Some(OobOutcome::Unavailable) };
         let told = self.ask(machine, program, self.op.command)?;
         let told = match self.op.prove {
             true => self.look_until_off(machine, program)?,
             false => told,
         };
-        let (Told::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
+        let (OobOutcome::Done(_), Some(powered)) = (&told, self.op.command.leaves_powered()) else {
             return Some(told);
         };
         // What is proven dead is out of use with the same entry: nobody has to wait for a lock.
@@ -269,7 +247,7 @@ impl<'a> Walk<'a> {
 
     /// Its word counts, not that of who switched: many managements refuse to switch off what is
     /// off.
-    fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<Told> {
+    fn look_until_off(&mut self, machine: &Machine, program: &str) -> Option<OobOutcome> {
         for look in 0..LOOKS_MAX {
             if look > 0 {
                 let wait = Act::Wait { duration: LOOK_PAUSE };
@@ -279,22 +257,22 @@ impl<'a> Walk<'a> {
                 ))?;
             }
             match self.ask(machine, program, OobAction::PowerStatus)? {
-                Told::Done(Some(OobAnswer::Powered(false))) => return Some(Told::Done(None)),
-                Told::Done(Some(OobAnswer::Powered(true))) => {}
+                OobOutcome::Done(Some(OobAnswer::Powered(false))) => return Some(OobOutcome::Done(None)),
+                OobOutcome::Done(Some(OobAnswer::Powered(true))) => {}
                 _ => break,
             }
         }
-        Some(Told::Failed)
+        Some(OobOutcome::Failed)
     }
 
-    fn ask(&mut self, machine: &Machine, program: &str, action: OobAction) -> Option<Told> {
+    fn ask(&mut self, machine: &Machine, program: &str, action: OobAction) -> Option<OobOutcome> {
         let (program, about) = (program.to_owned(), machine.name.clone());
         let call = NodeOob { program, action, about, timeout: self.op.timeout.0 };
         let name = format!("{action} of node {} out of band", machine.name);
         let step = Step::new(name, Act::call(self.master, call)).may_fail();
         Some(match self.step(step)? {
-            StepResult::Done(outcome) => Told::Done(NodeOob::answer(outcome).cloned()),
-            StepResult::Failed(_) => Told::Failed,
+            StepResult::Done(outcome) => OobOutcome::Done(NodeOob::answer(outcome).cloned()),
+            StepResult::Failed(_) => OobOutcome::Failed,
         })
     }
 

@@ -10,7 +10,6 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::NodePowerCycle;
 use gantry_model::opcodes::NodePowercycle;
 use gantry_model::steps::{Act, Step, StepRecord};
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::find;
@@ -43,7 +42,7 @@ impl LogicalUnit for NodePowercycle {
         vec![Step::new(name, Act::call(node, NodePowerCycle { boot }))]
     }
 
-    fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, _plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         Ok("Reboot scheduled in 5 seconds".into())
     }
 }

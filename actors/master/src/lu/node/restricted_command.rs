@@ -8,7 +8,7 @@ use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::{NodeRunRestricted, Ran};
 use gantry_model::objects::Node;
-use gantry_model::opcodes::RestrictedCommand;
+use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
 use gantry_model::search_paths::is_program_name;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
@@ -60,21 +60,22 @@ impl LogicalUnit for RestrictedCommand {
         nodes.iter().filter(|node| !node.offline).map(step).collect()
     }
 
-    fn result(&self, nodes: &Vec<Node>, done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, nodes: &Vec<Node>, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let mut records = done.iter();
-        let pair = |node: &Node| {
+        let failure = |output| CommandOutput { has_succeeded: false, output };
+        let run_on = |node: &Node| {
             let Some(record) = (!node.offline).then(|| records.next()).flatten() else {
-                return json!([false, "the node is marked offline"]);
+                return failure("the node is marked offline".to_owned());
             };
             match (record.answer::<NodeRunRestricted>(), &record.result) {
-                (Some(Ran { status: 0, output }), _) => json!([true, output]),
+                (Some(Ran { status: 0, output }), _) => CommandOutput { has_succeeded: true, output: output.clone() },
                 (Some(Ran { status, output }), _) => {
-                    json!([false, format!("the command ended with status {status}\n{output}")])
+                    failure(format!("the command ended with status {status}\n{output}"))
                 }
-                (None, Some(StepResult::Failed(fault))) => json!([false, fault.one_line()]),
-                (None, _) => json!([false, "the node sent no output"]),
+                (None, Some(StepResult::Failed(fault))) => failure(fault.one_line()),
+                (None, _) => failure("the node sent no output".to_owned()),
             }
         };
-        Ok(nodes.iter().map(pair).collect())
+        Ok(nodes.iter().map(run_on).collect())
     }
 }

@@ -12,7 +12,7 @@ use gantry_model::opcodes::NodeQueryvols;
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::storage_units::VolumeReport;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::asked::{Asked, check_fields};
 use crate::lu::LogicalUnit;
@@ -76,8 +76,8 @@ impl LogicalUnit for NodeQueryvols {
         super::asked::warnings(&plan.silent)
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.rows))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.iter().map(|row| row.iter().map(|cell| json!(cell)).collect()).collect())
     }
 }
 

@@ -131,7 +131,7 @@ impl LogicalUnit for OsDiagnose {
         warnings(&plan.silent)
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.rows))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
     }
 }

@@ -8,7 +8,6 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::opcodes::RepositoryQuery;
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::{Value, json};
 
 use crate::lu::{LogicalUnit, one_stage};
 
@@ -29,7 +28,7 @@ impl LogicalUnit for RepositoryQuery {
         Vec::new()
     }
 
-    fn result(&self, plan: &Self::Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan))
+    fn result(&self, plan: &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.clone())
     }
 }

@@ -104,8 +104,8 @@ impl LogicalUnit for ExtStorageDiagnose {
         warnings(&plan.silent)
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(plan.rows))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.rows.clone())
     }
 }
 

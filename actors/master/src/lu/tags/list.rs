@@ -4,17 +4,16 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::opcodes::TagsGet;
-use serde_json::Value;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::wrong_input;
 
 impl Inquiry for TagsGet {
-    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Value, Fault> {
+    fn answer(&self, state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let name = self.name.as_ref().filter(|it| !it.is_empty());
         let object = serde_json::json!({ "kind": self.kind, "name": name });
         let object = serde_json::from_value(object)
             .map_err(|why| wrong_input(format!("kind and name: {why}")))?;
-        Ok(super::tags_of(super::resolve(&object, state)?, state).into())
+        Ok(super::tags_of(super::resolve(&object, state)?, state).into_iter().cloned().collect())
     }
 }

@@ -10,7 +10,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::objects::{DiskTemplate, Instance};
 use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, TestAllocator};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::lu::allocator::{self, Choice, Leaving, Wanted, check_iallocator, takers};
 use crate::lu::{LogicalUnit, evacuation, guest, one_stage, wrong_input, wrong_state};
@@ -130,8 +130,8 @@ impl LogicalUnit for TestAllocator {
         Vec::new()
     }
 
-    fn result(&self, text: &String, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(json!(text))
+    fn result(&self, text: &String, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(text.clone())
     }
 }
 
@@ -141,7 +141,12 @@ mod tests {
     use crate::lu::samples::model::{op, with_movable, with_rack};
     use crate::lu::samples::with_mirrored;
 
-    fn ask(mut rig: crate::lu::rig::Rig, direction: &str, mode: &str, name: &str) -> Value {
+    fn ask(
+        mut rig: crate::lu::rig::Rig,
+        direction: &str,
+        mode: &str,
+        name: &str,
+    ) -> serde_json::Value {
         let fields = json!({
             "direction": direction, "mode": mode, "name": name, "count": 2,
             "disks": [{ "size": 64 }], "evac_mode": "primary-only",

@@ -8,7 +8,6 @@ use gantry_model::locks::{LockMode, LockName};
 use gantry_model::opcodes::TestJqueue;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
-use serde_json::Value;
 
 use crate::lu::{LogicalUnit, one_stage};
 
@@ -44,10 +43,10 @@ impl LogicalUnit for TestJqueue {
         self.log_messages.iter().enumerate().map(say).collect()
     }
 
-    fn result(&self, (): &(), _done: &[StepRecord]) -> Result<Value, Fault> {
+    fn result(&self, (): &(), _done: &[StepRecord]) -> Result<Self::Output, Fault> {
         match self.fail {
             true => Err(Fault::new(FaultCode::WrongState, "the opcode was asked to fail")),
-            false => Ok(Value::Bool(true)),
+            false => Ok(true),
         }
     }
 }

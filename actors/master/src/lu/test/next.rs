@@ -8,7 +8,6 @@ use gantry_model::opcodes::TestNext;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::lu::{LogicalUnit, one_stage};
 
@@ -33,7 +32,7 @@ impl LogicalUnit for TestNext {
         vec![Step::new("wait on the master".to_owned(), Act::Wait { duration: Millis(1) })]
     }
 
-    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Value, Fault> {
-        Ok(Value::from(plan.note.as_str()))
+    fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+        Ok(plan.note.clone())
     }
 }

@@ -122,8 +122,12 @@ async fn existing(
     let table = ctx.client().await?.query(Resource::Instance, &["name"], &[]).await?;
     let instances = records(&table).map(|row| row.text("name")).filter(is_ours).collect();
     let ends = run_quietly(ctx, vec![vec![BackupQuery { nodes: Vec::new() }.into()]]).await?;
-    let rows = ends.iter().flat_map(|end| &end.results).flat_map(items);
-    Ok((instances, rows.map(|row| leaf(&row[1])).filter(is_ours).collect()))
+    let mut exports = Vec::new();
+    for end in &ends {
+        let entries = end.output::<BackupQuery>()?.unwrap_or_default();
+        exports.extend(entries.into_iter().map(|entry| entry.name).filter(is_ours));
+    }
+    Ok((instances, exports))
 }
 
 /// The instances, and the first one that is not running, with its status.

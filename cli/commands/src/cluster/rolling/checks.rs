@@ -66,7 +66,8 @@ pub(super) async fn await_health(
         let ends = run_quietly(ctx, groups.iter().map(job).collect()).await?;
         let mut checked = check_health(ctx, &ignored).await;
         // Only the job knows what the hooks have said.
-        let failed = ends.iter().find(|end| end.results.iter().any(|it| *it == false));
+        let failed =
+            ends.iter().find(|end| matches!(end.output::<ClusterVerifyGroup>(), Ok(Some(false))));
         if let (Ok(()), Some(end)) = (&checked, failed) {
             checked = Err(CommandError::failure("the verification has found an error")
                 .hint(format!("for details, run `gantry job info {}`", end.job)));
