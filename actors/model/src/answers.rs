@@ -216,7 +216,7 @@ impl Fact {
                 guest.machine.iter_mut().for_each(|machine| room.text(machine));
             }
             Self::Guests(guests) => shorten_guests(guests),
-            Self::CanRun { warnings: lines } | Self::Remarks(lines) => room.texts(lines),
+            Self::CanRun { warnings: lines } | Self::Remarks { lines, .. } => room.texts(lines),
             Self::StorageUnits(units) => {
                 units.truncate(VOLUMES_MAX);
                 units.iter_mut().for_each(|unit| cut(&mut unit.name, DETAIL_BYTES_MAX));
@@ -333,7 +333,7 @@ mod tests {
             CallOutcome {
                 notes: many(),
                 answer: Some(denials(vec![failure(); 3])),
-                warnings: Vec::new(),
+                ..CallOutcome::default()
             },
         ];
         for outcome in outcomes {
@@ -351,7 +351,7 @@ mod tests {
         let denial = HookFailure { node: "n".into(), script: "s".into(), output: "no".into() };
         let notes = vec!["x".repeat(ANSWER_BYTES_MAX); 9];
         let answer = CallAnswer::Denials(vec![denial]);
-        let outcome = CallOutcome { notes, answer: Some(answer.clone()), warnings: Vec::new() };
+        let outcome = CallOutcome { notes, answer: Some(answer.clone()), ..CallOutcome::default() };
         assert_eq!(outcome.shortened().answer, Some(answer));
     }
 

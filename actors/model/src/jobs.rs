@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::errors::{Fault, FaultCode};
 use crate::ids::{JobAttempt, JobId};
 use crate::opcodes::OpRequest;
+use crate::progress::Progress;
 use crate::steps::{Act, PlanRecord, StepRecord};
 use crate::units::Timestamp;
 
@@ -122,6 +123,9 @@ pub struct LogLine {
     pub at: Timestamp,
     pub kind: LogKind,
     pub text: String,
+    /// The data behind the text, if the line reports progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Box<Progress>>,
 }
 
 /// An opcode in a job (Q22).

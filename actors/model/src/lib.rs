@@ -34,6 +34,7 @@ pub mod opcodes;
 pub mod os;
 pub mod params;
 pub mod plan;
+pub mod progress;
 pub mod query;
 pub mod replicas;
 pub mod report;

@@ -8,7 +8,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// Longest answer of a helper. It stands in the log of the cluster; a machine with some hundred
 /// sensors needs 20 KiB. Lower refuses big machines, higher lets a broken helper fill the log.
@@ -167,7 +167,6 @@ impl OobAnswer {
             }
         }
     }
-
 }
 
 fn health_item((item, status): (String, Value)) -> Result<(String, HealthStatus), OobAnswerError> {
@@ -198,7 +197,12 @@ mod tests {
         assert_eq!(off, Some(OobAnswer::Powered(false)));
         let written = r#"[["temp", "OK"], ["disk0", "CRITICAL"]]"#;
         let health = read(OobAction::Health, written).expect("some");
-        assert_eq!(health.document().to_string(), written.replace(", ", ","));
+        let node = "node1".parse().expect("valid");
+        let report = crate::opcodes::OobReport {
+            node,
+            outcome: crate::opcodes::OobOutcome::Done(Some(health)),
+        };
+        assert_eq!(serde_json::json!(report)[1][1].to_string(), written.replace(", ", ","));
     }
 
     // covers: X201 T69

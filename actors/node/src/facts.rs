@@ -112,7 +112,10 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
             let find = move |it: Archive| Ok(Fact::Export(Some(Box::new(it.find(&instance, id)?))));
             Ok(look_at_repository(&env, repository, find).await)
         }
-        FactQuery::Remarks { instance } => Ok(Fact::Remarks(env.remarks.take(*instance))),
+        FactQuery::Remarks { instance } => {
+            let (lines, progress) = env.remarks.take(*instance);
+            Ok(Fact::Remarks { lines, progress })
+        }
         FactQuery::Volumes => volumes(&env).await,
         FactQuery::Image { path } => image(&env, path).await,
         FactQuery::DelaySocket => {

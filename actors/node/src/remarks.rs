@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
+use gantry_model::progress::Progress;
 use tokio::time::Instant;
 
 /// Most lines between two questions. The cluster keeps a job's log for weeks.
@@ -20,6 +21,7 @@ const REPORT_PAUSE: Duration = Duration::from_secs(5);
 struct Unheard {
     lines: VecDeque<String>,
     has_gap: bool,
+    progress: Option<Progress>,
 }
 
 /// By instance: its lock lets only one job work on it.
@@ -41,9 +43,11 @@ impl Remarks {
         }
     }
 
-    pub(crate) fn take(&self, instance: InstanceUuid) -> Vec<String> {
-        let Unheard { lines, has_gap } = self.all().remove(&instance).unwrap_or_default();
-        has_gap.then(|| "(some lines are left out)".to_owned()).into_iter().chain(lines).collect()
+    /// Removes the lines, and the latest progress, that the master has not fetched yet.
+    pub(crate) fn take(&self, instance: InstanceUuid) -> (Vec<String>, Option<Progress>) {
+        let Unheard { lines, has_gap, progress } = self.all().remove(&instance).unwrap_or_default();
+        let gap = has_gap.then(|| "(some lines are left out)".to_owned());
+        (gap.into_iter().chain(lines).collect(), progress)
     }
 }
 
@@ -60,17 +64,19 @@ impl<'a> Reporter<'a> {
         Self { remarks, instance, begun: Instant::now(), next: REPORT_PAUSE }
     }
 
-    pub(crate) fn report(&mut self, line: impl FnOnce() -> String) {
+    pub(crate) fn report(&mut self, progress: Progress) {
         let elapsed = self.begun.elapsed();
         if elapsed >= self.next {
             self.next = elapsed + elapsed / 4 + REPORT_PAUSE;
-            self.remarks.say(self.instance, &line());
+            self.remarks.all().entry(self.instance).or_default().progress = Some(progress);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::progress::Activity;
+
     use super::*;
 
     const WEB: InstanceUuid = InstanceUuid(uuid::Uuid::nil());
@@ -79,20 +85,21 @@ mod tests {
     fn a_flood_keeps_its_last_lines_and_shows_the_gap() {
         let remarks = Remarks::default();
         (0..100).for_each(|number| remarks.say(WEB, &number.to_string()));
-        let lines = remarks.take(WEB);
+        let (lines, _) = remarks.take(WEB);
         assert_eq!([&lines[0], &lines[1], &lines[40]], ["(some lines are left out)", "60", "99"]);
-        assert!(remarks.take(WEB).is_empty());
+        assert!(remarks.take(WEB).0.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_hour_of_work_has_few_reports() {
         let remarks = Remarks::default();
         let mut reporter = Reporter::new(&remarks, WEB);
+        let mut reported = Vec::new();
         for second in 0..3600 {
-            reporter.report(|| second.to_string());
+            reporter.report(Progress::new(Activity::Download, second, 3600));
+            reported.extend(remarks.take(WEB).1.map(|progress| progress.done));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        let lines = remarks.take(WEB);
-        assert!(lines[0] == "5" && (20..30).contains(&lines.len()), "{lines:?}");
+        assert!(reported[0] == 5 && (20..30).contains(&reported.len()), "{reported:?}");
     }
 }

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use gantry_model::objects::{
-    CLUSTER_NODE_PARAMETERS, DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides, NodeParams,
-};
 use gantry_model::disks::{DiskOverrides, disk_parameters_of};
+use gantry_model::objects::{
+    CLUSTER_NODE_PARAMETERS, DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides,
+    NodeParams,
+};
 use gantry_model::params::{InheritedOverrides, InheritedSpec, PARAMETER_DEFAULT};
 
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -223,7 +224,9 @@ pub(crate) fn disk_states(given: &[(String, KeyValues)]) -> Result<States, Comma
 }
 
 fn without_defaults(known: &[InheritedSpec], mut set: Plain) -> Plain {
-    set.retain(|name, value| !known.iter().any(|spec| spec.name == name && (spec.default)() == *value));
+    set.retain(|name, value| {
+        !known.iter().any(|spec| spec.name == name && (spec.default)() == *value)
+    });
     set
 }
 

@@ -13,6 +13,7 @@ use gantry_model::exports::ExportConfig;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::Capture;
+use gantry_model::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::map::{BLOB_BYTES, DiskMap, Extent};
@@ -309,6 +310,6 @@ impl Work for Create {
             self.cutters.push_front(cutter);
         }
         let left: u64 = self.cutters.iter().map(|it| it.length.saturating_sub(it.position)).sum();
-        Ok(Progress::of(self.total_bytes - left, self.total_bytes))
+        Ok(Progress::of(Activity::Backup, self.total_bytes - left, self.total_bytes))
     }
 }

@@ -60,15 +60,15 @@ pub trait Work: Send {
 /// How far [`Work`] is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// In hundredths of a percent.
-    Part(u64),
+    /// The work has come this far.
+    Part(gantry_model::progress::Progress),
     /// With a summary for people.
     Done(String),
 }
 
 impl Progress {
-    fn of(done: u64, all: u64) -> Self {
-        Self::Part((u128::from(done) * 10_000 / u128::from(all.max(1))).min(10_000) as u64)
+    fn of(activity: gantry_model::progress::Activity, done: u64, total: u64) -> Self {
+        Self::Part(gantry_model::progress::Progress::new(activity, done.min(total), total))
     }
 }
 

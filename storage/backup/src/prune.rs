@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use gantry_model::backups::{BackupId, Retention, Victims};
+use gantry_model::progress::Activity;
 use uuid::Uuid;
 
 use crate::error::{BackupError, failed};
@@ -291,7 +292,11 @@ impl Work for Prune {
             ));
         }
         let all = self.n_kept + 256;
-        Ok(Progress::of((all - self.unmarked.len() - self.unswept.len()) as u64, all as u64))
+        Ok(Progress::of(
+            Activity::RepositoryScan,
+            (all - self.unmarked.len() - self.unswept.len()) as u64,
+            all as u64,
+        ))
     }
 
     fn abandon(&mut self) -> Result<(), BackupError> {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use gantry_host::BulkWriter;
 use gantry_model::backups::BackupId;
 use gantry_model::names::InstanceName;
+use gantry_model::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::map::DiskMap;
@@ -28,6 +29,10 @@ pub struct Restore {
     /// Its extents are sorted by blob.
     map: DiskMap,
     n_done: usize,
+    /// The length of the first `n_done` extents.
+    done_bytes: u64,
+    /// The length of all extents.
+    total_bytes: u64,
     zeros: Vec<Range<u64>>,
 }
 
@@ -56,7 +61,8 @@ impl Restore {
         let zeros = gaps.filter(|gap| !is_blank && !gap.is_empty()).collect();
         map.extents.sort_by_key(|extent| extent.blob);
         let entry = archive.chosen(Some(instance), Some(id))?.pop();
-        Ok(Self { archive, entry, target, map, n_done: 0, zeros })
+        let total_bytes = map.extents.iter().map(|extent| u64::from(extent.length)).sum();
+        Ok(Self { archive, entry, target, map, n_done: 0, done_bytes: 0, total_bytes, zeros })
     }
 
     fn write_blobs(&mut self) -> Result<(), BackupError> {
@@ -79,6 +85,7 @@ impl Restore {
                 let part = extent.within(&content);
                 let part = part.ok_or_else(|| BackupError::Damaged(blob_name(id)))?;
                 writer.write(extent.start, part).map_err(failed("write", "the disk"))?;
+                self.done_bytes += u64::from(extent.length);
             }
             self.n_done += extents.len();
         }
@@ -105,10 +112,9 @@ impl Work for Restore {
             self.write_zeros()?;
         } else {
             self.target.sync_all().map_err(failed("flush", "the disk"))?;
-            let bytes = self.map.extents.iter().map(|it| u64::from(it.length)).sum();
-            return Ok(Progress::Done(format!("Restored {} of data", in_mib(bytes))));
+            return Ok(Progress::Done(format!("Restored {} of data", in_mib(self.total_bytes))));
         }
         self.target.sync_data().map_err(failed("flush", "the disk"))?;
-        Ok(Progress::of(self.n_done as u64, self.map.extents.len() as u64))
+        Ok(Progress::of(Activity::Restore, self.done_bytes, self.total_bytes))
     }
 }

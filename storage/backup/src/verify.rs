@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::backups::BackupId;
 use gantry_model::names::InstanceName;
+use gantry_model::progress::Activity;
 
 use crate::error::{BackupError, failed};
 use crate::repository::{Archive, Entry, Header};
@@ -137,6 +138,6 @@ impl Work for Verify {
         }
         let (each, all) = (self.current.1.max(1) as u64, self.n_backups as u64);
         let left = self.waiting.len() as u64 * each + self.current.2.len() as u64;
-        Ok(Progress::of(all * each - left, all * each))
+        Ok(Progress::of(Activity::RepositoryScan, all * each - left, all * each))
     }
 }

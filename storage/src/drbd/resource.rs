@@ -287,8 +287,7 @@ impl<'a> Resource<'a> {
     }
 
     pub(super) async fn load_module(&self) -> Result<(), StorageError> {
-        load(self.runner, self.link.usermode_helper.as_deref().unwrap_or(HELPER))
-            .await
+        load(self.runner, self.link.usermode_helper.as_deref().unwrap_or(HELPER)).await
     }
 
     /// Does not load the module: `drbdsetup` would do that with the wrong helper.

@@ -113,7 +113,11 @@ fn a_token_for_a_node_that_cannot_be_is_refused_at_once() {
         let n_tokens = cluster.state().tokens.len();
         let mut wanted = TokenIssue::new(ops::node_name(NEWCOMER), Millis(60_000));
         wanted.terms.ndparams.exclusive_storage = Some(true);
-        let refused = cluster.client().issue_token(&wanted).await.expect_err("not a parameter of a single node");
+        let refused = cluster
+            .client()
+            .issue_token(&wanted)
+            .await
+            .expect_err("not a parameter of a single node");
         assert_eq!(refused.fault().expect("an answer").code, FaultCode::WrongInput);
         assert_eq!(cluster.state().tokens.len(), n_tokens);
     });

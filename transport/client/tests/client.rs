@@ -78,6 +78,7 @@ fn change(status: JobStatus, serials: &[u64]) -> JobChange {
         at: Timestamp(*serial),
         kind: LogKind::Message,
         text: format!("line {serial}"),
+        progress: None,
     };
     JobChange {
         status,

@@ -196,6 +196,9 @@ impl JobMachine {
                 for note in outcome.notes {
                     self.log(LogKind::Info, note, now);
                 }
+                if let Some(progress) = outcome.progress {
+                    self.pending.push(JobFact::progress(op_idx, now, *progress));
+                }
                 for warning in outcome.warnings {
                     self.log(LogKind::Warning, warning, now);
                 }

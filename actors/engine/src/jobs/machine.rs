@@ -380,7 +380,7 @@ impl JobMachine {
 
     pub(super) fn log(&mut self, kind: LogKind, text: String, at: Timestamp) {
         let op_idx = self.op_number();
-        self.pending.push(JobFact::Log { op_idx, at, kind, text });
+        self.pending.push(JobFact::log(op_idx, at, kind, text));
     }
 
     pub(super) fn commit(&mut self, after: After) -> Vec<JobEffect> {

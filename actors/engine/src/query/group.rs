@@ -1,11 +1,8 @@
 //! Columns of node groups (X53).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::objects::{
-    DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides,
-};
+use gantry_model::objects::{DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::{Value, json};

@@ -9,6 +9,7 @@ use gantry_model::jobs::{JobStatus, LogKind};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::NewJob;
 use gantry_model::objects::{Cluster, Node, NodeGroup};
+use gantry_model::progress::Progress;
 use gantry_model::steps::{PlanRecord, Step, StepResult};
 use gantry_model::transitions::GuestSeen;
 use gantry_model::trust::{SealedSecret, SecretName};
@@ -176,6 +177,9 @@ pub enum JobFact {
         at: Timestamp,
         kind: LogKind,
         text: String,
+        /// The data behind the text, if the line reports progress.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        progress: Option<Box<Progress>>,
     },
     /// A step begins. A change of the configuration is made by this very entry, and its step is
     /// done with it.
@@ -214,4 +218,24 @@ pub enum Applied {
     Jobs(Vec<JobId>),
     /// A precondition did not hold; nothing has changed.
     Refused(Fault),
+}
+
+impl JobFact {
+    /// A line for the log of an opcode.
+    #[must_use]
+    pub fn log(op_idx: u32, at: Timestamp, kind: LogKind, text: String) -> Self {
+        Self::Log { op_idx, at, kind, text, progress: None }
+    }
+
+    /// A line that reports progress, as text and as data.
+    #[must_use]
+    pub fn progress(op_idx: u32, at: Timestamp, progress: Progress) -> Self {
+        Self::Log {
+            op_idx,
+            at,
+            kind: progress.log_kind(),
+            text: progress.to_string(),
+            progress: Some(Box::new(progress)),
+        }
+    }
 }

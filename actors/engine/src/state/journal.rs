@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use gantry_model::opcodes::{SubmittedJob, SubmittedJobs};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobRecord, JobStatus, LogLine, OpRecord};
 use gantry_model::node_calls::CallOutcome;
+use gantry_model::opcodes::{SubmittedJob, SubmittedJobs};
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
@@ -67,12 +67,20 @@ impl ClusterState {
                 op.plan = Some(plan.clone());
                 Ok(())
             }),
-            JobFact::Log { op_idx, at: said_at, kind, text } => self.with_job(entry, |job| {
-                let serial = job.log_serial() + 1;
-                let line = LogLine { serial, at: *said_at, kind: *kind, text: text.clone() };
-                op_of(job, *op_idx)?.log.push(line);
-                Ok(())
-            }),
+            JobFact::Log { op_idx, at: said_at, kind, text, progress } => {
+                self.with_job(entry, |job| {
+                    let serial = job.log_serial() + 1;
+                    let line = LogLine {
+                        serial,
+                        at: *said_at,
+                        kind: *kind,
+                        text: text.clone(),
+                        progress: progress.clone(),
+                    };
+                    op_of(job, *op_idx)?.log.push(line);
+                    Ok(())
+                })
+            }
             JobFact::StepBegan { op_idx, seq, step } => {
                 self.begin_step(entry, *op_idx, *seq, step, at)
             }

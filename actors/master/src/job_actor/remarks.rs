@@ -34,10 +34,16 @@ impl JobActor {
         let hear = async move |keeps_all: bool| {
             let question = vec![(node, FactQuery::Remarks { instance })];
             let mut facts = gather_facts(context.clone(), question).await;
-            let Some((_, _, Fact::Remarks(mut lines))) = facts.answers.pop() else { return false };
-            let Some(last) = lines.len().checked_sub(1) else { return false };
-            let log = |text| JobFact::Log { op_idx, at: facts.now, kind: LogKind::Info, text };
-            let lines = lines.drain(if keeps_all { 0 } else { last }..).map(log).collect();
+            let Some((_, _, Fact::Remarks { lines, progress })) = facts.answers.pop() else {
+                return false;
+            };
+            let n_skipped = if keeps_all { 0 } else { lines.len().saturating_sub(1) };
+            let log = |text| JobFact::log(op_idx, facts.now, LogKind::Info, text);
+            let mut lines: Vec<_> = lines.into_iter().skip(n_skipped).map(log).collect();
+            lines.extend(progress.map(|progress| JobFact::progress(op_idx, facts.now, progress)));
+            if lines.is_empty() {
+                return false;
+            }
             // If the job has lost its place, its next own commit finds out.
             side.commit(&context, placement, lines).await.is_ok()
         };

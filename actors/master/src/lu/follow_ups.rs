@@ -6,7 +6,6 @@ use gantry_model::messages::NewJob;
 use gantry_model::opcodes::OpRequest;
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::log_entry;
 
@@ -28,5 +27,4 @@ impl FollowUps {
         let step = Step::new(format!("submit {} job(s)", self.jobs.len()), submit);
         vec![step.says_if(log_entry(&self.lines)).settles()]
     }
-
 }

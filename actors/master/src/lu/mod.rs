@@ -54,7 +54,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::node_calls::CallOutcome;
 use gantry_model::objects::Node;
 use gantry_model::on_opcode;
-use gantry_model::opcodes::{Operation, OpCode};
+use gantry_model::opcodes::{OpCode, Operation};
 use gantry_model::sabotage;
 use gantry_model::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;

@@ -9,7 +9,9 @@ use gantry_model::objects::{
     Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, States, check_states,
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides};
+use gantry_model::params::{
+    CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides,
+};
 
 use super::{some_names, wrong_input};
 

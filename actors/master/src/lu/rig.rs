@@ -408,7 +408,7 @@ impl Rig {
             FactQuery::Backup { .. } | FactQuery::Offered { .. } => {
                 Fact::Export(super::samples::backups::found())
             }
-            FactQuery::Remarks { .. } => Fact::Remarks(Vec::new()),
+            FactQuery::Remarks { .. } => Fact::Remarks { lines: Vec::new(), progress: None },
             FactQuery::Volumes => Fact::Volumes(Vec::new()),
             FactQuery::StorageRoom { .. } => Fact::StorageRoom { free: self.storage_free },
             FactQuery::Image { .. } if self.no_image_at == Some(node) => {

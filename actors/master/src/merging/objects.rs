@@ -113,8 +113,9 @@ impl Draft<'_> {
         let [own, other] = [ours, &theirs].map(|it| {
             let inherited = Defaults { cluster: &cluster, group: Some(it) };
             let templates = cluster.enabled_disk_templates.iter().map(|template| template.as_str());
-            let disks =
-                BTreeMap::from_iter(templates.map(|it| (it, inherited.disk_overrides().filled_json(it))));
+            let disks = BTreeMap::from_iter(
+                templates.map(|it| (it, inherited.disk_overrides().filled_json(it))),
+            );
             json!({
                 "alloc_policy": it.settings.alloc_policy,
                 "ndparams": inherited.node_parameters(&Default::default()).to_json(),

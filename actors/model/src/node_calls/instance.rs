@@ -102,8 +102,6 @@ pub enum MigrationStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Sending {
-    /// In hundredths of a percent; more than 100 % if the guest changes its memory meanwhile.
-    pub part: u64,
     /// Whether the guest writes faster than its memory is sent, and post-copy is allowed.
     pub is_behind: bool,
 }

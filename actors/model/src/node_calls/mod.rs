@@ -50,6 +50,7 @@ use crate::hooks::HookFailure;
 use crate::ids::{InstanceUuid, NodeUuid};
 use crate::objects::{Capture, Volume};
 use crate::oob::OobAnswer;
+use crate::progress::Progress;
 
 /// How long a call may take without making progress. The classes follow Ganeti's (appendix B).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -320,6 +321,9 @@ pub struct CallOutcome {
     pub notes: Vec<String>,
     /// What people should look at, for the job's log.
     pub warnings: Vec<String>,
+    /// How far the work has come of which this call was a part, for the job's log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Box<Progress>>,
     /// What the rest of the job depends on.
     pub answer: Option<CallAnswer>,
 }
@@ -342,7 +346,7 @@ pub enum CallAnswer {
     Sending(Sending),
     /// After a switch to post-copy: whether the guest still needs its old node.
     LacksMemory(bool),
-    /// A copy or a sync is still under way, this far, in hundredths of a percent. The same
+    /// A copy or a sync is still under way, and has reached this [`Progress::done`]. The same
     /// call, as another step, waits for the rest.
     Unfinished(u64),
     /// What became of a new image.
@@ -360,6 +364,12 @@ impl CallOutcome {
     #[must_use]
     pub fn with_notes(notes: Vec<String>) -> Self {
         Self { notes, ..Self::default() }
+    }
+
+    /// Adds a report of progress.
+    #[must_use]
+    pub fn with_progress(self, progress: impl Into<Option<Progress>>) -> Self {
+        Self { progress: progress.into().map(Box::new), ..self }
     }
 }
 

@@ -117,7 +117,8 @@ mod tests {
             plain(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
         group.settings.ndparams = plain(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
         let own = plain(&[("ssh_port", "3")]);
-        let all = Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
+        let all =
+            Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
         let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| all[name].clone());
         assert_eq!(values, [json!(3), json!(2.5), json!(true), json!("switch1")]);
     }

@@ -57,8 +57,8 @@ pub use network::{
 };
 pub use node::{
     EvacuationMode, NodeAdd, NodeEvacuate, NodeMigrate, NodeModifyStorage, NodePowercycle,
-    NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams,
-    RepairNodeStorage, RestrictedCommand,
+    NodeQueryStorage, NodeQueryvols, NodeRemove, NodeSetParams, RepairNodeStorage,
+    RestrictedCommand,
 };
 pub use oob::{OOB_POWER_DELAY, OOB_TIMEOUT, OOB_TIMEOUT_MAX, OobCommand};
 pub use queries::{
@@ -94,9 +94,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::backups::{BackupInfo, Repository};
-use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::levels::LEVEL_FIRST;
-use crate::names::{InstanceName, NodeName};
+use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::params::SecretParams;
 use crate::trust::SecretName;
 use declare::{Lacking, Parameters};

@@ -125,7 +125,7 @@ async fn advance(
     call: &NodeBackup,
     time: Duration,
     outcome: &mut CallOutcome,
-) -> Result<Option<u64>, Failure> {
+) -> Result<Option<gantry_model::progress::Progress>, Failure> {
     let begun = Instant::now();
     if let BackupAction::Live(live) = &call.action {
         if live.stage == LiveStage::End {
@@ -194,8 +194,9 @@ async fn act(env: &NodeEnv, call: &NodeBackup) -> Result<CallOutcome, Fault> {
             refuse_in_use(env, disk, &attempted).await?;
         }
         match advance(env, call, time.into(), &mut outcome).await {
-            Ok(Some(part)) => {
-                return Ok(CallOutcome { warnings: outcome.warnings, ..NodeBackup::outcome(part) });
+            Ok(Some(progress)) => {
+                let unfinished = NodeBackup::outcome(progress.done).with_progress(progress);
+                return Ok(CallOutcome { warnings: outcome.warnings, ..unfinished });
             }
             Ok(None) => {}
             Err(error) => {

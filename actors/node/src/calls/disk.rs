@@ -15,6 +15,7 @@ use gantry_model::node_calls::{
     DiskWipe, DiskWriteImage, Recovery,
 };
 use gantry_model::objects::Volume;
+use gantry_model::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
@@ -312,7 +313,7 @@ impl CallHandler for DiskWipe {
             let begun = Instant::now();
             let wiped = env.content.wipe(&*storage, &self.disk, self.offset, self.size).await;
             wiped.map_err(|error| fault(&error, &attempted))?;
-            Ok(CallOutcome::with_notes(progress(self, begun.elapsed())))
+            Ok(wipe_outcome(self, begun.elapsed()))
         }
         .boxed()
     }
@@ -322,34 +323,20 @@ impl CallHandler for DiskWipe {
     }
 }
 
-/// Ganeti's lines: how much is done, and how long the rest takes if it goes on like this.
-fn progress(wipe: &DiskWipe, took: Duration) -> Vec<String> {
-    let first = (wipe.offset.0 == 0).then(|| format!("* Wiping disk {}", wipe.disk.index));
-    first.into_iter().chain(how_far(&wipe.disk, (wipe.offset, wipe.size), took)).collect()
+fn wipe_outcome(wipe: &DiskWipe, elapsed: Duration) -> CallOutcome {
+    let DiskWipe { disk, offset, size } = wipe;
+    let heading = (offset.0 == 0).then(|| format!("* Wiping disk {}", disk.index));
+    let done = MiB(offset.0 + size.0);
+    let progress =
+        Progress::new(Activity::Wipe { disk: disk.index }, done.bytes(), disk.size.bytes())
+            .with_rate(size.bytes(), elapsed);
+    CallOutcome::with_notes(Vec::from_iter(heading))
+        .with_progress(is_worth_reporting(*offset, elapsed).then_some(progress))
 }
 
-/// The line for a part of a disk that is done, if it is the first or took long.
-pub(super) fn how_far(disk: &Volume, (offset, size): (MiB, MiB), took: Duration) -> Option<String> {
-    let (done, all) = (offset.0 + size.0, disk.size.0);
-    let rest = u128::from(all.saturating_sub(done));
-    let left_s = took.as_millis() * rest / u128::from(size.0.max(1)) / 1000;
-    let tenths = u128::from(done) * 1000 / u128::from(all.max(1));
-    let line = format!(" - done: {}.{}% ETA: {}", tenths / 10, tenths % 10, in_words(left_s));
-    (offset.0 == 0 || took >= WORTH_A_LINE).then_some(line)
-}
-
-/// As Ganeti says how long something takes.
-pub(super) fn in_words(seconds: u128) -> String {
-    let mut parts = Vec::new();
-    let mut rest = seconds;
-    for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60)] {
-        if rest >= length || !parts.is_empty() {
-            parts.push(format!("{}{unit}", rest / length));
-        }
-        rest %= length;
-    }
-    parts.push(format!("{rest}s"));
-    parts.join(" ")
+/// Whether the job's log reports the chunk of a disk at `offset`, which took `elapsed`.
+pub(super) fn is_worth_reporting(offset: MiB, elapsed: Duration) -> bool {
+    offset.0 == 0 || elapsed >= WORTH_A_LINE
 }
 
 #[cfg(test)]
@@ -373,6 +360,12 @@ mod tests {
             location: DiskLocation::Fake,
         };
         DiskWipe { disk, offset: MiB(offset), size: MiB(size) }
+    }
+
+    fn progress(wipe: &DiskWipe, elapsed: Duration) -> Vec<String> {
+        let CallOutcome { mut notes, progress, .. } = wipe_outcome(wipe, elapsed);
+        notes.extend(progress.map(|progress| progress.to_string()));
+        notes
     }
 
     // covers: D59

@@ -14,6 +14,7 @@ use futures_util::future::{BoxFuture, Shared};
 use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
 use gantry_model::ids::ImageUuid;
 use gantry_model::images::{ImageSource, file_name, is_download, without_query};
+use gantry_model::progress::{Activity, Progress};
 use gantry_storage::{check_checksum, listed_checksum};
 use gantry_wire::ErrorChain;
 
@@ -109,24 +110,22 @@ fn read_text(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn progress(files: &ImageFiles) -> String {
-    let done = files.path(IMAGE).metadata().map_or(0, |it| it.len()) >> 20;
+fn progress(files: &ImageFiles) -> Progress {
+    let done = files.path(IMAGE).metadata().map_or(0, |file| file.len());
     let headers = read_text(&files.path(HEADERS)).unwrap_or_default().to_lowercase();
     // After redirections, the last response counts.
     let mut last = headers.lines().rev().take_while(|line| !line.starts_with("http/"));
-    match last.find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<u64>().ok()) {
-        Some(all) => format!("Downloaded {done} of {} MiB", all >> 20),
-        None => format!("Downloaded {done} MiB"),
-    }
+    let total = last.find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+    Progress { activity: Activity::Download, done, total, seconds_left: None }
 }
 
-/// Returns a line for the job's log if the download is not over in that time.
+/// Returns the progress if the download has not ended after `time`.
 pub(super) async fn wait(
     env: &NodeEnv,
     image: ImageUuid,
     source: &ImageSource,
     time: Duration,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<Progress>, Failure> {
     let files = ImageFiles::of(&env.state_dir, image);
     let download =
         env.downloads.all().entry(image).or_insert_with(|| begin(env, &files, source)).clone();

@@ -21,6 +21,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::{
     CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
 };
+use gantry_model::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
 use gantry_wire::ErrorChain;
@@ -60,11 +61,12 @@ pub(super) enum Sink<'a> {
 pub(super) struct Canceled;
 
 /// Only a script knows how long its dump will be.
-fn progress(call: &InstanceDump, n_bytes: u64) -> String {
-    let (index, done) = (call.disk.index, n_bytes >> 20);
-    match call.script {
-        Some(_) => format!("disk/{index}: {done} MiB done"),
-        None => format!("disk/{index}: {done} of {} MiB done", call.size.0),
+fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
+    Progress {
+        activity: Activity::Dump { disk: call.disk.index },
+        done: n_bytes,
+        total: call.script.is_none().then(|| call.size.bytes()),
+        seconds_left: None,
     }
 }
 
@@ -134,7 +136,7 @@ pub(super) async fn carry(
             _ => 0,
         };
         if let Some((call, reporter)) = &mut reporter {
-            reporter.report(|| progress(call, n_bytes));
+            reporter.report(progress(call, n_bytes));
         }
     }
     match sink {

@@ -100,7 +100,9 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let limit = call.timeout();
     let ended = progress::unless_stalled(limit, handler(call).act(env)).await;
-    let unheard = call.remarks_on().map(|it| env.remarks.take(it)).unwrap_or_default();
+    // Progress that was not fetched is outdated now.
+    let (unheard, _) =
+        call.remarks_on().map(|instance| env.remarks.take(instance)).unwrap_or_default();
     match ended {
         Ok(outcome) => Ok(result_of(
             outcome.map(|it| CallOutcome { notes: [unheard, it.notes].concat(), ..it }),

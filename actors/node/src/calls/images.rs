@@ -138,8 +138,8 @@ async fn make_raw(
     let mut patience = env.stops.patience(instance, DUMP_TIME);
     let make = async {
         let mut reporter = crate::remarks::Reporter::new(&env.remarks, instance);
-        while let Some(line) = download::wait(env, image, &source, SPACE_PAUSE).await? {
-            reporter.report(|| line);
+        while let Some(progress) = download::wait(env, image, &source, SPACE_PAUSE).await? {
+            reporter.report(progress);
             if patience.left() == gantry_hv::Left::GivenUp {
                 return Err(Canceled.into());
             }
@@ -264,10 +264,9 @@ async fn perform(env: &NodeEnv, call: &NodeImage) -> Result<CallOutcome, Failure
     match &call.action {
         ImageAction::Download { source, report_after } => {
             Ok(match download::wait(env, image, source, (*report_after).into()).await? {
-                Some(line) => CallOutcome {
-                    notes: vec![line],
-                    ..NodeImage::outcome(ImageAnswer::Downloading)
-                },
+                Some(progress) => {
+                    NodeImage::outcome(ImageAnswer::Downloading).with_progress(progress)
+                }
                 None => CallOutcome::default(),
             })
         }

@@ -13,13 +13,14 @@ use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::{
     Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
 };
+use gantry_model::progress::{self, Activity};
 use gantry_wire::ErrorChain;
 
 use tokio::net::UnixStream;
 
 use super::instance::{attach, fault, hypervisor};
 use super::live_verify::Verifier;
-use super::migration::part_of;
+use super::migration::as_progress;
 use super::{CallHandler, disk, dump};
 use crate::arrivals::{Coming, GuestDisk};
 use crate::env::NodeEnv;
@@ -150,8 +151,9 @@ impl CallHandler for InstanceCopyDisks {
                 CopyStage::Run { to, report_after } => {
                     begin((env, hypervisor), self, to.as_ref()).await?;
                     let patience = env.stops.patience(instance, (*report_after).into());
-                    if let Some(progress) = await_copies(hypervisor, instance, patience).await? {
-                        return Ok(Self::outcome(part_of(progress)));
+                    if let Some(sent) = await_copies(hypervisor, instance, patience).await? {
+                        let progress = as_progress(Activity::LiveCopy, sent);
+                        return Ok(Self::outcome(progress.done).with_progress(progress));
                     }
                     if to.is_none() {
                         let copies = Vec::from_iter(self.disks.iter().map(|(_, to)| to.clone()));
@@ -166,7 +168,9 @@ impl CallHandler for InstanceCopyDisks {
                     let patience = env.stops.patience(instance, (*report_after).into());
                     let next = verifier.verify(&disks, *offset, patience).await;
                     if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
-                        return Ok(Self::outcome(next));
+                        let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
+                        let progress = progress::Progress::new(Activity::Compare, next, total);
+                        return Ok(Self::outcome(next).with_progress(progress));
                     }
                 }
                 CopyStage::Hold => {

@@ -10,12 +10,13 @@ use gantry_hv::{Left, Progress};
 use gantry_model::backups::Repository;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::node_calls::LiveRestore;
+use gantry_model::progress::{self, Activity};
 use tokio::time::Instant;
 
 use super::backup;
 use super::backup_sources::{check_scratch, scratch_files};
 use super::dump::{Canceled, DUMP_TIME};
-use super::migration::part_of;
+use super::migration::as_progress;
 use super::transfer::{Failure, on_thread};
 use crate::env::NodeEnv;
 
@@ -79,7 +80,7 @@ pub(super) async fn merge(
     env: &NodeEnv,
     live: &LiveRestore,
     time: Duration,
-) -> Result<Option<u64>, Failure> {
+) -> Result<Option<progress::Progress>, Failure> {
     let (hypervisor, begun) = (env.hypervisors.get(live.hypervisor)?, Instant::now());
     let (mut patience, mut last) =
         (env.stops.patience(live.instance, DUMP_TIME), Progress::default());
@@ -91,7 +92,7 @@ pub(super) async fn merge(
             if patience.left() == Left::GivenUp {
                 return Err(Canceled.into());
             } else if begun.elapsed() >= time {
-                return Ok(Some(part_of(progress)));
+                return Ok(Some(as_progress(Activity::Restore, progress)));
             }
             tokio::time::sleep(LOOK_PAUSE).await;
         }

@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_hv::{HvError, Hypervisor, MigrationIntent, Progress};
+use gantry_hv::{HvError, Hypervisor, MigrationIntent};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{
     Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
@@ -11,6 +11,7 @@ use gantry_model::node_calls::{
 };
 use gantry_model::objects::{GuestSpec, MirrorRole};
 use gantry_model::params::HypervisorKind;
+use gantry_model::progress::{Activity, Progress};
 use gantry_model::report::GuestState;
 use gantry_storage::StorageError;
 
@@ -122,7 +123,8 @@ impl CallHandler for InstanceMigrate {
             let under_way = env.departures.send(self, hypervisor, Tunnels::of(env)).await?;
             Ok(match under_way {
                 None => CallOutcome::default(),
-                Some(it) => Self::outcome(Sending { part: part_of(it), is_behind: it.is_behind }),
+                Some(sent) => Self::outcome(Sending { is_behind: sent.is_behind })
+                    .with_progress(as_progress(Activity::Migration, sent)),
             })
         }
         .boxed()
@@ -133,11 +135,8 @@ impl CallHandler for InstanceMigrate {
     }
 }
 
-/// In hundredths of a percent. It is more than 100 % if the guest changes its memory meanwhile.
-pub(super) fn part_of(progress: Progress) -> u64 {
-    let Progress { sent_bytes, total_bytes, .. } = progress;
-    // Nothing is sent before the total is known.
-    sent_bytes.saturating_mul(10_000).checked_div(total_bytes).unwrap_or_default()
+pub(super) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Progress {
+    Progress::new(activity, sent.sent_bytes, sent.total_bytes)
 }
 
 impl CallHandler for InstanceResume {

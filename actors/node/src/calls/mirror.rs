@@ -11,12 +11,13 @@ use gantry_model::node_calls::{
     Recovery, ReplicaChange,
 };
 use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;
 
 use super::CallHandler;
-use super::disk::{again, fault, in_words, name_of, storage_of};
+use super::disk::{again, fault, name_of, storage_of};
 use crate::env::NodeEnv;
 use crate::replicas;
 
@@ -159,13 +160,12 @@ impl CallHandler for NodeReportReplicas {
 
 /// The answer to a wait that ends before the sync, with Ganeti's line.
 fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> CallOutcome {
-    let done = disk.size.0.saturating_sub(missing.0) * 10_000 / disk.size.0.max(1);
-    let copied = before.0.saturating_sub(missing.0).max(1);
-    let left = in_words(took.as_millis() * u128::from(missing.0) / u128::from(copied) / 1000);
-    let (index, percent, rest) = (disk.index, done / 100, done % 100);
-    let line =
-        format!("- device disk/{index}: {percent}.{rest:02}% done, {left} remaining (estimated)");
-    CallOutcome { notes: vec![line], ..DiskAwaitSync::outcome(done) }
+    let done = MiB(disk.size.0.saturating_sub(missing.0));
+    let copied = MiB(before.0.saturating_sub(missing.0).max(1));
+    let progress =
+        Progress::new(Activity::Resync { disk: disk.index }, done.bytes(), disk.size.bytes())
+            .with_rate(copied.bytes(), took);
+    DiskAwaitSync::outcome(progress.done).with_progress(progress)
 }
 
 impl CallHandler for DiskAwaitSync {

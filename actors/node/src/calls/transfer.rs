@@ -17,6 +17,7 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::node_calls::{Answered, CallOutcome, DiskFetch, DiskOffer, Recovery};
 use gantry_model::objects::Volume;
+use gantry_model::progress::{Activity, Progress};
 use gantry_runtime::BulkKind;
 use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
 use gantry_wire::{Access, ErrorChain};
@@ -188,8 +189,13 @@ impl CallHandler for DiskFetch {
                 Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
                     .within(&*attempted)
             })?;
-            let line = super::disk::how_far(&self.disk, (self.offset, self.size), begun.elapsed());
-            Ok(CallOutcome { notes: Vec::from_iter(line), ..Self::outcome(sent) })
+            let elapsed = begun.elapsed();
+            let activity = Activity::Copy { disk: self.disk.index };
+            let done_bytes = self.offset.bytes() + self.size.bytes();
+            let progress = Progress::new(activity, done_bytes, self.disk.size.bytes())
+                .with_rate(self.size.bytes(), elapsed);
+            let is_reported = super::disk::is_worth_reporting(self.offset, elapsed);
+            Ok(Self::outcome(sent).with_progress(is_reported.then_some(progress)))
         }
         .boxed()
     }

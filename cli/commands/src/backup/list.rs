@@ -1,9 +1,8 @@
 //! `gantry backup list` (C1)
 
 use gantry_model::names::NodeName;
-use gantry_model::opcodes::{ExportEntry, BackupQuery};
+use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::query::{Cell, FieldKind, Resource};
-use serde_json::Value;
 
 use crate::context::Context;
 use crate::error::CommandError;

@@ -10,9 +10,9 @@ use gantry_model::exports::{HANDSHAKE, SECRET};
 use gantry_model::metadata::NIC_PREFIX;
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{Cluster, DiskTemplate};
-use gantry_model::opcodes::{MoveOffer, 
+use gantry_model::opcodes::{
     BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
-    InstanceStartup, OpRequest,
+    InstanceStartup, MoveOffer, OpRequest,
 };
 use gantry_model::params::{GivenParams, HvOverrides, PrivateParams};
 use gantry_model::query::Resource;

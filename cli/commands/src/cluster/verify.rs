@@ -2,7 +2,7 @@
 
 use gantry_model::jobs::follow_ups;
 use gantry_model::names::GroupName;
-use gantry_model::opcodes::{ClusterVerifyGroup, Operation, ClusterVerify, OpRequest};
+use gantry_model::opcodes::{ClusterVerify, ClusterVerifyGroup, OpRequest, Operation};
 use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
 use serde_json::{Value, json};
 

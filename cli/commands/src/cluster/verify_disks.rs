@@ -1,13 +1,11 @@
 //! `gantry cluster verify-disks` (C11, V57)
 
-use std::collections::BTreeMap;
-
-use gantry_model::names::{GroupName, InstanceName};
-use gantry_model::opcodes::{GroupVerifyDisks, ClusterVerifyDisks, InstanceActivateDisks};
+use gantry_model::names::GroupName;
+use gantry_model::opcodes::{ClusterVerifyDisks, GroupVerifyDisks, InstanceActivateDisks};
 
 use super::verify::{outcome, run_for_groups};
 use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
+use crate::error::CommandError;
 use crate::jobs::run_many;
 use crate::options::{DryRunArgs, JobArgs, PriorityArgs, SubmitArgs};
 

@@ -80,10 +80,7 @@ fn tree(cluster: &Cluster, group: &NodeGroup) -> Info {
     Info::map(vec![
         ("Node group", Info::text(&group.name)),
         ("Allocation policy", Info::text(own.alloc_policy.as_str())),
-        (
-            "Node parameters",
-            filled(&node_parameters.to_json(), Some(&own.ndparams.to_texts())),
-        ),
+        ("Node parameters", filled(&node_parameters.to_json(), Some(&own.ndparams.to_texts()))),
         ("Disk parameters", Info::map(of_disks.collect())),
         ("Instance policy", policy(defaults, group)),
     ])

@@ -1,7 +1,7 @@
 //! `gantry node info` (C110)
 
-use gantry_model::params::InheritedOverrides;
 use gantry_model::objects::NodeGroup;
+use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
 
 use crate::context::Context;
@@ -64,8 +64,9 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 fn node_parameters(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
     let mut all = filled(node, "ndparams", "custom_ndparams");
     if let (Info::Map(entries), Some(group)) = (&mut all, group) {
-        for (name, value) in
-            entries.iter_mut().filter(|(name, _)| group.settings.ndparams.to_texts().contains_key(name))
+        for (name, value) in entries
+            .iter_mut()
+            .filter(|(name, _)| group.settings.ndparams.to_texts().contains_key(name))
         {
             if node.value("custom_ndparams").is_none_or(|own| own.get(name.as_str()).is_none())
                 && let Info::Text(text) = value

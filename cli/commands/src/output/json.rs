@@ -55,12 +55,16 @@ pub fn fault_document(fault: &Fault) -> Value {
 #[must_use]
 pub fn log_document(lines: &[LogLine]) -> Value {
     let lines = lines.iter().map(|line| {
-        json!({
+        let mut document = json!({
             "serial": line.serial,
             "at_us": line.at.0,
             "kind": line.kind.as_str(),
             "text": line.text,
-        })
+        });
+        if let Some(progress) = &line.progress {
+            document["progress"] = json!(progress);
+        }
+        document
     });
     Value::Array(lines.collect())
 }

@@ -121,6 +121,7 @@ fn change(status: JobStatus, log: &[(LogKind, &str)], first: u64) -> JobChange {
         at: Timestamp(NOW.0 + serial * 1_000_000),
         kind: *kind,
         text: (*text).to_owned(),
+        progress: None,
     });
     JobChange { status, log: lines.collect(), fault: None, results: Vec::new(), waits_for: None }
 }

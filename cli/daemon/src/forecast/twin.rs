@@ -13,8 +13,8 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, SubmitJobs, cluster_path};
-use gantry_model::objects::{NodeOverrides, 
-    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup,
+use gantry_model::objects::{
+    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup, NodeOverrides,
 };
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpRequest};
 use gantry_model::params::HypervisorKind;

@@ -234,7 +234,7 @@ fn with_job() -> (View, JobId) {
     view.log.now = Timestamp(2_000);
     let job = view.log.submit(new_job(2));
     let (at, kind) = (Timestamp(9), LogKind::Message);
-    let line = JobFact::Log { op_idx: 0, at, kind, text: "said".into() };
+    let line = JobFact::log(0, at, kind, "said".into());
     let end = JobFact::OpEnded {
         op_idx: 0,
         status: JobStatus::Success,

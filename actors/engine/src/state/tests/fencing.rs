@@ -1,12 +1,14 @@
 //! Which silent nodes are given up, and what is submitted then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::objects::{AdminState, DiskTemplate, Instance, NodeChange, NodeOverrides, NodeRole};
+use gantry_model::objects::{
+    AdminState, DiskTemplate, Instance, NodeChange, NodeOverrides, NodeRole,
+};
 use gantry_model::opcodes::OpCode;
 use gantry_model::units::Timestamp;
 
@@ -42,7 +44,8 @@ fn cluster() -> Log {
         ConfigDelta::NodeAdd(Box::new(node(4))),
         ConfigDelta::InstanceAdd(Box::new(mirrored(1))),
     ]);
-    let ndparams = NodeOverrides { oob_program: Some("/bin/oob".into()), ..NodeOverrides::default() };
+    let ndparams =
+        NodeOverrides { oob_program: Some("/bin/oob".into()), ..NodeOverrides::default() };
     let helper = NodeChange { ndparams: Some(ndparams), ..NodeChange::default() };
     (1..=4).for_each(|number| change_node(&mut log, number, helper.clone()));
     log

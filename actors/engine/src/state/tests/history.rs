@@ -92,7 +92,7 @@ fn a_job_that_is_too_large_loses_its_log_first() {
     let mut log = Log::new();
     let job = log.submit(new_job(1));
     log.job(job, vec![began(0)]);
-    let line = |text| JobFact::Log { op_idx: 0, at: Timestamp(9), kind: LogKind::Info, text };
+    let line = |text| JobFact::log(0, Timestamp(9), LogKind::Info, text);
     for _ in 0..3 {
         log.job(job, vec![line("x".repeat(HISTORY_RECORD_BYTES_MAX / 2))]);
     }

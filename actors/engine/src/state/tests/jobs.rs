@@ -331,12 +331,7 @@ fn an_undo_that_failed_changes_nothing() {
 fn log_lines_are_numbered_through_the_job() {
     let mut log = Log::new();
     let job = log.submit(new_job(2));
-    let line = |op_idx| JobFact::Log {
-        op_idx,
-        at: Timestamp(9),
-        kind: LogKind::Message,
-        text: "said".into(),
-    };
+    let line = |op_idx| JobFact::log(op_idx, Timestamp(9), LogKind::Message, "said".into());
     log.job(job, vec![began(0), line(0), line(0), ended(0, JobStatus::Success)]);
     log.job(job, vec![began(1), line(1)]);
     let lines = record(&log, job).ops.iter().flat_map(|op| &op.log);

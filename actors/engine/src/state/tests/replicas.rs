@@ -75,12 +75,12 @@ fn any_fact() -> impl Strategy<Value = JobFact> {
     prop_oneof![
         any::<bool>().prop_map(|some| JobFact::Locks(if some { held() } else { Vec::new() })),
         op_idx.clone().prop_map(began),
-        op_idx.clone().prop_map(|op_idx| JobFact::Log {
+        op_idx.clone().prop_map(|op_idx| JobFact::log(
             op_idx,
-            at: Timestamp(7),
-            kind: LogKind::Info,
-            text: "said".into(),
-        }),
+            Timestamp(7),
+            LogKind::Info,
+            "said".into()
+        )),
         (op_idx.clone(), seq.clone(), any_act(), proptest::option::of(any_act())).prop_map(
             |(op_idx, seq, act, undo)| {
                 let step = Step::new("step", act).undone_by(undo);

@@ -14,7 +14,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
 use gantry_model::objects::{AdminState, Disk, DiskLocation, GuestSpec, Instance, Node, Volume};
-use gantry_model::opcodes::{ExportStatus, BackupExport, InstanceRemove};
+use gantry_model::opcodes::{BackupExport, ExportStatus, InstanceRemove};
 use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
@@ -342,7 +342,10 @@ impl LogicalUnit for BackupExport {
             Some(StepResult::Failed(fault)) => {
                 Err(fault.within("restart the instance; its export is complete"))
             }
-            _ => Ok(ExportStatus { is_finalized: true, disks: vec![true; plan.instance.disks.len()] }),
+            _ => Ok(ExportStatus {
+                is_finalized: true,
+                disks: vec![true; plan.instance.disks.len()],
+            }),
         }
     }
 }

@@ -5,10 +5,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::{ExportEntry, BackupQuery};
+use gantry_model::opcodes::{BackupQuery, ExportEntry};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::lu::node::asked::{Asked, warnings};
 use crate::lu::{LogicalUnit, one_stage};

@@ -12,10 +12,9 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::NodeExport;
 use gantry_model::objects::{AdminState, Instance};
-use gantry_model::opcodes::{MoveOffer, BackupPrepare};
+use gantry_model::opcodes::{BackupPrepare, MoveOffer};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::config::{Contents, of_instance};
 use super::export::check_readable;

@@ -18,7 +18,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::Cluster;
-use gantry_model::opcodes::{SubmittedJobs, ClusterSetParams};
+use gantry_model::opcodes::{ClusterSetParams, SubmittedJobs};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

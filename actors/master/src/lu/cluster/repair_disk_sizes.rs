@@ -11,7 +11,7 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::{Disk, DiskTemplate, Instance, Volume};
-use gantry_model::opcodes::{ResizedDisk, ClusterRepairDiskSizes};
+use gantry_model::opcodes::{ClusterRepairDiskSizes, ResizedDisk};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect};
@@ -122,7 +122,12 @@ impl LogicalUnit for ClusterRepairDiskSizes {
                             disk.size.0,
                             size.0
                         ));
-                        plan.rows.push(ResizedDisk { instance: instance.name.clone(), index: disk.index, attribute: "size".to_owned(), size });
+                        plan.rows.push(ResizedDisk {
+                            instance: instance.name.clone(),
+                            index: disk.index,
+                            attribute: "size".to_owned(),
+                            size,
+                        });
                         plan.changes.push(ConfigDelta::InstanceChange {
                             instance: instance.uuid,
                             expected: None,

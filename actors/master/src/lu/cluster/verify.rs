@@ -5,9 +5,10 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::names::GroupName;
-use gantry_model::opcodes::{SubmittedJobs, ClusterVerify, ClusterVerifyConfig, ClusterVerifyGroup};
+use gantry_model::opcodes::{
+    ClusterVerify, ClusterVerifyConfig, ClusterVerifyGroup, SubmittedJobs,
+};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use crate::lu::follow_ups::FollowUps;
 use crate::lu::{LogicalUnit, one_stage};

@@ -7,7 +7,6 @@ use gantry_model::facts::Facts;
 use gantry_model::opcodes::ClusterVerifyConfig;
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::verify::Wording;
-use serde_json::Value;
 
 use crate::lu::verify::{self, Work};
 use crate::lu::{LogicalUnit, one_stage};
@@ -39,7 +38,11 @@ impl LogicalUnit for ClusterVerifyConfig {
         vec![verify::report("report the findings", lines)]
     }
 
-    fn result(&self, (_, is_good): &Self::Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
+    fn result(
+        &self,
+        (_, is_good): &Self::Plan,
+        _done: &[StepRecord],
+    ) -> Result<Self::Output, Fault> {
         Ok(*is_good)
     }
 }

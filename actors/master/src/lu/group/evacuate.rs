@@ -6,9 +6,8 @@ use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::opcodes::{SubmittedJobs, Dependency, EvacuationMode, GroupEvacuate};
+use gantry_model::opcodes::{Dependency, EvacuationMode, GroupEvacuate, SubmittedJobs};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use crate::lu::allocator::{Leaving, check_iallocator, node_queries};
 use crate::lu::follow_ups::FollowUps;

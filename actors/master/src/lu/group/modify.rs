@@ -6,11 +6,11 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::objects::{AllocPolicy, NodeGroup};
-use gantry_model::opcodes::{ParameterChange, GroupSetParams};
+use gantry_model::opcodes::{GroupSetParams, ParameterChange};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::lu::instance::newly_violating;
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, guest, wrong_input};
@@ -68,8 +68,14 @@ impl LogicalUnit for GroupSetParams {
         let own = &plan.group.settings;
         let all = [
             ("alloc_policy", self.alloc_policy.map(|policy| policy.as_str().to_owned())),
-            ("ndparams", self.ndparams.as_ref().map(|_| json!(own.ndparams.to_texts()).to_string())),
-            ("diskparams", self.diskparams.as_ref().map(|_| json!(own.diskparams.to_texts()).to_string())),
+            (
+                "ndparams",
+                self.ndparams.as_ref().map(|_| json!(own.ndparams.to_texts()).to_string()),
+            ),
+            (
+                "diskparams",
+                self.diskparams.as_ref().map(|_| json!(own.diskparams.to_texts()).to_string()),
+            ),
             ("hv_state", self.hv_state.as_ref().map(|_| json!(own.hv_state).to_string())),
             ("disk_state", self.disk_state.as_ref().map(|_| json!(own.disk_state).to_string())),
             ("ipolicy", self.ipolicy.as_ref().map(|_| json!(own.policy).to_string())),

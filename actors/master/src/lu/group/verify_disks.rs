@@ -8,10 +8,9 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::{DiskCheck, MissingVolume, GroupVerifyDisks};
+use gantry_model::opcodes::{DiskCheck, GroupVerifyDisks, MissingVolume};
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::verify::DiskDefect;
-use serde_json::{Map, Value, json};
 
 use crate::lu::verify::{self, Depth, Evidence};
 use crate::lu::{LogicalUnit, one_stage};
@@ -39,8 +38,8 @@ impl LogicalUnit for GroupVerifyDisks {
         let mut missing = BTreeMap::new();
         for (node, examined) in &evidence.examined {
             if let Some(why) = examined.failure() {
- node_errors.insert(state.name_of_node(*node), why.to_owned());
-}
+                node_errors.insert(state.name_of_node(*node), why.to_owned());
+            }
         }
         let cut_off = cut_off_instances(state, &evidence.picture);
         for instance in state.instances_in(group) {
@@ -53,7 +52,10 @@ impl LogicalUnit for GroupVerifyDisks {
                 for disk in &instance.disks {
                     match examined.disks.get(&disk.uuid) {
                         Some(DiskDefect::Missing) => {
-                            lost.push(MissingVolume { node: state.name_of_node(node), volume: disk.location.to_string() });
+                            lost.push(MissingVolume {
+                                node: state.name_of_node(node),
+                                volume: disk.location.to_string(),
+                            });
                         }
                         Some(DiskDefect::Unknown(why)) => {
                             node_errors.entry(state.name_of_node(node)).or_insert(why.clone());
@@ -63,11 +65,11 @@ impl LogicalUnit for GroupVerifyDisks {
                 }
             }
             if cut_off.contains(&instance.uuid) {
-inactive.push(instance.name.clone());
-}
+                inactive.push(instance.name.clone());
+            }
             if !lost.is_empty() {
-missing.insert(instance.name.clone(), lost);
-}
+                missing.insert(instance.name.clone(), lost);
+            }
         }
         Ok(DiskCheck { node_errors, inactive, missing })
     }

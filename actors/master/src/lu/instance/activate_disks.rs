@@ -14,7 +14,6 @@ use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
 use gantry_model::replicas::Handover;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::lu::mirror::Replicas;
 use crate::lu::replica_checks::{self, Consent};
@@ -119,7 +118,11 @@ impl LogicalUnit for InstanceActivateDisks {
     fn result(&self, plan: &Plan, done: &[StepRecord]) -> Result<Self::Output, Fault> {
         let row = |record: &StepRecord| {
             let index = record.call::<DiskActivate>()?.disk.index;
-            Some(ActivatedDisk { node: plan.primary.to_string(), disk: format!("disk/{index}"), device: record.answer::<DiskActivate>().cloned() })
+            Some(ActivatedDisk {
+                node: plan.primary.to_string(),
+                disk: format!("disk/{index}"),
+                device: record.answer::<DiskActivate>().cloned(),
+            })
         };
         Ok(done.iter().filter_map(row).collect())
     }

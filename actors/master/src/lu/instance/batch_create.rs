@@ -11,7 +11,6 @@ use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, node_queries, takers};
 use crate::lu::follow_ups::FollowUps;
@@ -146,6 +145,10 @@ impl LogicalUnit for InstanceMultiAlloc {
     }
 
     fn result(&self, plan: &Plan, _done: &[StepRecord]) -> Result<Self::Output, Fault> {
-        Ok(BatchAllocation { jobs: Vec::new(), allocatable: plan.allocatable.clone(), failed: plan.failed.clone() })
+        Ok(BatchAllocation {
+            jobs: Vec::new(),
+            allocatable: plan.allocatable.clone(),
+            failed: plan.failed.clone(),
+        })
     }
 }

@@ -5,9 +5,8 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::opcodes::{SubmittedJobs, EvacuationMode, InstanceChangeGroup};
+use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup, SubmittedJobs};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use crate::lu::allocator::{Leaving, check_iallocator, node_queries};
 use crate::lu::follow_ups::FollowUps;

@@ -42,8 +42,8 @@ impl Copies<'_> {
         };
         let first = copy(0).says("* copying the disks while the guest runs");
         let mut steps = vec![first.undone_by(self.call(CopyStage::Abandon))];
-        for part in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
-            steps.push(copy(steps.len()).says(format!("* disk copy progress: {}", percent(part))));
+        for _ in reports(done, |stage| matches!(stage, CopyStage::Run { .. })) {
+            steps.push(copy(steps.len()));
         }
 
         let verify = |n_reports, offset| {
@@ -56,11 +56,8 @@ impl Copies<'_> {
             Step::new("verify the copies of the disks", self.call(stage))
         };
         steps.push(verify(steps.len(), 0).says("* comparing the copies with the originals"));
-        let total_bytes: u64 = self.new.disks.iter().map(|disk| disk.size.bytes()).sum();
         for offset in reports(done, |stage| matches!(stage, CopyStage::Verify { .. })) {
-            let part = offset.saturating_mul(10_000) / total_bytes.max(1);
-            let progress = format!("* comparison progress: {}", percent(part));
-            steps.push(verify(steps.len(), offset).says(progress));
+            steps.push(verify(steps.len(), offset));
         }
         steps
     }
@@ -74,9 +71,4 @@ fn reports(done: &[StepRecord], is_stage: fn(&CopyStage) -> bool) -> impl Iterat
         })
         .filter_map(StepRecord::answer::<InstanceCopyDisks>)
         .copied()
-}
-
-/// `part` is in hundredths of a percent.
-fn percent(part: u64) -> String {
-    format!("{}.{:02} %", part / 100, part % 100)
 }

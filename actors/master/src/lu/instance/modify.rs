@@ -20,12 +20,11 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
-use gantry_model::opcodes::{ParameterChange, PARAMETER_DEFAULT};
-use gantry_model::opcodes::{InstanceSetParams};
+use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::opcodes::{PARAMETER_DEFAULT, ParameterChange};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 pub(super) use self::balloon::step as balloon_step;
 use super::create::{create_disk, create_replica, wipe_disks, wipe_padding};

@@ -4,9 +4,8 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
-use gantry_model::opcodes::{SubmittedJobs, InstanceRelocate};
+use gantry_model::opcodes::{InstanceRelocate, SubmittedJobs};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use crate::lu::follow_ups::FollowUps;
 use crate::lu::mirror::check_usable;

@@ -10,9 +10,10 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::objects::Instance;
-use gantry_model::opcodes::{SubmittedJobs, Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest};
+use gantry_model::opcodes::{
+    Dependency, EvacuationMode, NodeEvacuate, OpCode, OpRequest, SubmittedJobs,
+};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use super::find;
 use crate::lu::allocator::{Leaving, check_iallocator, node_queries};

@@ -6,9 +6,8 @@ use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::facts::Facts;
 use gantry_model::objects::AdminState;
-use gantry_model::opcodes::{SubmittedJobs, InstanceMigrate, NodeMigrate};
+use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
 use gantry_model::steps::{Step, StepRecord};
-use serde_json::Value;
 
 use super::find;
 use crate::lu::allocator::check_iallocator;

@@ -8,7 +8,7 @@ mod returned;
 mod role;
 mod secondary;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use gantry_engine::jobs::LockStage;
@@ -19,12 +19,12 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, Serial};
 use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::objects::{
-    Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters, check_states,
+    Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters,
+    check_states,
 };
-use gantry_model::opcodes::{ParameterChange, NodeSetParams, PARAMETER_DEFAULT};
+use gantry_model::opcodes::{NodeSetParams, ParameterChange};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use self::returned::OldGuest;
 use self::role::{Case, might_demote};

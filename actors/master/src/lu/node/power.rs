@@ -20,12 +20,10 @@ use gantry_model::names::NodeName;
 use gantry_model::node_calls::{Answered, NodeOob};
 use gantry_model::objects::{Node, NodeChange, NodeRole};
 use gantry_model::oob::{OobAction, OobAnswer};
-use gantry_model::opcodes::{OobOutcome, OobReport, OOB_TIMEOUT_MAX, OobCommand};
-use gantry_model::query::Cell;
+use gantry_model::opcodes::{OOB_TIMEOUT_MAX, OobCommand, OobOutcome, OobReport};
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::lu::{LogicalUnit, one_stage};
 
@@ -144,7 +142,12 @@ impl LogicalUnit for OobCommand {
             );
             return Err(Fault::new(FaultCode::EnvironmentError, text));
         }
-        Ok(answers.map(|(machine, outcome)| OobReport { node: machine.name.clone(), outcome: outcome.clone() }).collect())
+        Ok(answers
+            .map(|(machine, outcome)| OobReport {
+                node: machine.name.clone(),
+                outcome: outcome.clone(),
+            })
+            .collect())
     }
 }
 
@@ -257,7 +260,9 @@ impl<'a> Walk<'a> {
                 ))?;
             }
             match self.ask(machine, program, OobAction::PowerStatus)? {
-                OobOutcome::Done(Some(OobAnswer::Powered(false))) => return Some(OobOutcome::Done(None)),
+                OobOutcome::Done(Some(OobAnswer::Powered(false))) => {
+                    return Some(OobOutcome::Done(None));
+                }
                 OobOutcome::Done(Some(OobAnswer::Powered(true))) => {}
                 _ => break,
             }

@@ -12,7 +12,6 @@ use gantry_model::opcodes::{CommandOutput, RestrictedCommand};
 use gantry_model::search_paths::is_program_name;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
-use serde_json::{Value, json};
 
 use super::find;
 use crate::lu::{LogicalUnit, one_stage, wrong_input};
@@ -68,7 +67,9 @@ impl LogicalUnit for RestrictedCommand {
                 return failure("the node is marked offline".to_owned());
             };
             match (record.answer::<NodeRunRestricted>(), &record.result) {
-                (Some(Ran { status: 0, output }), _) => CommandOutput { has_succeeded: true, output: output.clone() },
+                (Some(Ran { status: 0, output }), _) => {
+                    CommandOutput { has_succeeded: true, output: output.clone() }
+                }
                 (Some(Ran { status, output }), _) => {
                     failure(format!("the command ended with status {status}\n{output}"))
                 }

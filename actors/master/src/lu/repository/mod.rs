@@ -100,10 +100,7 @@ impl Task {
                 if matches!(&**call, NodeCall::NodeBackup(it) if it.work == self.call.work))
         };
         let reports = done.iter().filter(is_own).filter_map(StepRecord::answer::<NodeBackup>);
-        let next = |(n, part): (usize, &u64)| {
-            step(n + 1).says(format!(" - done: {}.{:02} %", part / 100, part % 100))
-        };
         let first = step(0).says(&self.says).undone_by(Act::call(self.node, self.call.clone()));
-        std::iter::once(first).chain(reports.enumerate().map(next)).collect()
+        std::iter::once(first).chain((1..=reports.count()).map(step)).collect()
     }
 }

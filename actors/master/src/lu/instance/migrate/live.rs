@@ -25,7 +25,7 @@ use super::super::live_copy::report_after;
 use super::super::modify::balloon_step;
 use super::super::moving::{Script, give, left_over, stop_old};
 use super::super::policy::check_new_group;
-use super::post_copy::{Split, progress, reports};
+use super::post_copy::{Split, reports};
 use crate::lu::mirror::Replicas;
 use crate::lu::{guest, mirror, need};
 
@@ -247,7 +247,6 @@ fn send_memory<'a>(
     script.say("* starting memory transfer");
     script.add(transfer(plan, 0));
     for (n_reports, report) in (1..).zip(reports(done, MigrationStage::Send)) {
-        script.say(progress(report));
         if report.is_behind {
             script.say(
                 "* the instance writes faster than its memory is sent: switching to post-copy",

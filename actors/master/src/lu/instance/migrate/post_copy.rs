@@ -36,11 +36,6 @@ pub(super) fn reports(done: &[StepRecord], stage: MigrationStage) -> impl Iterat
     done.iter().filter(is_of_stage).filter_map(StepRecord::answer::<InstanceMigrate>).copied()
 }
 
-/// Ganeti's line for a report.
-pub(super) fn progress(Sending { part, .. }: Sending) -> String {
-    format!("* memory transfer progress: {}.{:02} %", part / 100, part % 100)
-}
-
 impl Split<'_> {
     /// The call for a stage of a live migration without disks.
     pub(super) fn call(&self, stage: MigrationStage, report_after: Millis) -> InstanceMigrate {
@@ -86,8 +81,9 @@ impl Split<'_> {
                 break;
             }
             script.add(send(n_reports));
-            let Some(report) = reports.next() else { break };
-            script.say(progress(report));
+            if reports.next().is_none() {
+                break;
+            }
             script.add(self.resume().may_fail());
         }
         script.say("* memory transfer complete");

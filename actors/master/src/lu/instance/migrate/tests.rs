@@ -175,15 +175,12 @@ fn a_transfer_that_takes_long_is_waited_for_step_by_step() {
         let steps = op.steps(&plan, &done);
         assert_eq!(steps.iter().filter(|step| is_transfer(step)).count(), n_reports + 1);
         let n_done = steps.iter().rposition(is_transfer).expect("there is one") + 1;
-        let says = steps[n_done - 1].says.as_deref().expect("a line of the log");
+        // Later steps say nothing: the progress comes with the node's answer.
         let first = "* migrating instance to node3\n* starting memory transfer";
-        assert_eq!(
-            says,
-            if n_reports == 0 { first } else { "* memory transfer progress: 43.05 %" }
-        );
+        assert_eq!(steps[n_done - 1].says.as_deref(), (n_reports == 0).then_some(first));
         let result = |step: &Step| {
-            let answer = is_transfer(step)
-                .then_some(CallAnswer::Sending(Sending { part: 4_305, is_behind: false }));
+            let answer =
+                is_transfer(step).then_some(CallAnswer::Sending(Sending { is_behind: false }));
             Some(StepResult::Done(CallOutcome { answer, ..CallOutcome::default() }))
         };
         let record = |step: Step| StepRecord { result: result(&step), step, undone: None };
@@ -297,8 +294,8 @@ fn steps_with(mut answer: impl FnMut(&str) -> Option<CallAnswer>) -> Vec<(String
 fn after_the_switch_to_post_copy_the_old_guest_stays_until_the_new_one_needs_nothing() {
     let mut lacks = [true, true, false].into_iter();
     let steps = steps_with(|name| match name.split(' ').next()? {
-        "move" => Some(CallAnswer::Sending(Sending { part: 1, is_behind: true })),
-        "send" => Some(CallAnswer::Sending(Sending { part: 2, is_behind: false })),
+        "move" => Some(CallAnswer::Sending(Sending { is_behind: true })),
+        "send" => Some(CallAnswer::Sending(Sending { is_behind: false })),
         "resume" => lacks.next().map(CallAnswer::LacksMemory),
         _ => None,
     });

@@ -175,7 +175,13 @@ fn what_cannot_be_is_refused_before_and_when_the_node_comes() {
             "Node group '00000000-0000-0000-0000-000000000000' not found",
         ),
         (
-            NodeTerms { ndparams: NodeOverrides { exclusive_storage: Some(true), ..NodeOverrides::default() }, ..of("198.51.100.9") },
+            NodeTerms {
+                ndparams: NodeOverrides {
+                    exclusive_storage: Some(true),
+                    ..NodeOverrides::default()
+                },
+                ..of("198.51.100.9")
+            },
             FaultCode::WrongInput,
             "\"exclusive_storage\" is not a node parameter",
         ),

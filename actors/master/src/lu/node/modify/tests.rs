@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use gantry_model::errors::FaultCode;
 use gantry_model::facts::Fact;
 use gantry_model::objects::{Node, NodeRole};
-use gantry_model::params::InheritedOverrides;
 use gantry_model::opcodes::NodeSetParams;
+use gantry_model::params::InheritedOverrides;
 use serde_json::json;
 
 use crate::lu;
