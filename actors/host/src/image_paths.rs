@@ -3,12 +3,41 @@
 //! The administrator of the node says so, not the cluster. Links are followed first, so that a link
 //! in a directory of images cannot lead out of it.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::path_list::{PathList, listed};
 
 /// Where images may be if the node has no list.
 const USUAL: [&str; 4] = ["/srv", "/boot", "/usr/share", "/var/lib/gantry-images"];
+
+/// Why a file may not be given to a guest. Each message completes the sentence "it must be".
+#[derive(Debug, thiserror::Error)]
+pub enum ImagePathError {
+    /// The path leads to no file.
+    #[error("a file on this node")]
+    Unresolved(#[source] io::Error),
+    /// The list of allowed directories cannot be read.
+    #[error("in a directory that {} allows, but this file cannot be read", list.display())]
+    UnreadableList {
+        /// The path of the list.
+        list: PathBuf,
+        /// Why it cannot be read.
+        source: io::Error,
+    },
+    /// The file is outside the allowed directories.
+    #[error(
+        "a file below {}; the administrator of the node lists what is allowed in {}",
+        listed(allowed),
+        list.display()
+    )]
+    NotListed {
+        /// The allowed directories and files.
+        allowed: Vec<PathBuf>,
+        /// The path of the list.
+        list: PathBuf,
+    },
+}
 
 /// The rule of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,19 +64,16 @@ impl ImagePaths {
         Self(None)
     }
 
-    /// Whether this file may be given to a guest; otherwise what would be accepted.
+    /// Whether this file may be given to a guest.
     ///
     /// # Errors
     /// When it may not, does not exist, or the list cannot be read.
-    pub fn check(&self, image: &Path) -> Result<(), String> {
+    pub fn check(&self, image: &Path) -> Result<(), ImagePathError> {
         let Some(list) = &self.0 else { return Ok(()) };
-        let place =
-            image.canonicalize().map_err(|error| format!("a file on this node: {error}"))?;
-        let read = list.read().map_err(|error| {
-            format!(
-                "in a directory that {} allows, but this file cannot be read: {error}",
-                list.file().display()
-            )
+        let place = image.canonicalize().map_err(ImagePathError::Unresolved)?;
+        let read = list.read().map_err(|source| ImagePathError::UnreadableList {
+            list: list.file().to_owned(),
+            source,
         })?;
         let directories = read.unwrap_or_else(|| USUAL.map(PathBuf::from).to_vec());
         // The directories may be links, too. A single file may also be listed.
@@ -59,10 +85,7 @@ impl ImagePaths {
         if directories.iter().any(is_below) {
             return Ok(());
         }
-        let (file, allowed) = (list.file().display(), listed(&directories));
-        Err(format!(
-            "a file below {allowed}; the administrator of the node lists what is allowed in {file}"
-        ))
+        Err(ImagePathError::NotListed { allowed: directories, list: list.file().to_owned() })
     }
 }
 
@@ -95,7 +118,7 @@ mod tests {
         ] {
             assert_eq!(rule.check(&path(name)).is_ok(), is_allowed, "{name}");
         }
-        let refused = rule.check(&path("other/a.raw")).expect_err("elsewhere");
+        let refused = rule.check(&path("other/a.raw")).expect_err("elsewhere").to_string();
         assert!(refused.contains("also") && refused.contains("list"), "{refused}");
         rule.check(&path("images/none")).expect_err("nothing there");
     }
@@ -104,7 +127,7 @@ mod tests {
     fn without_a_list_the_usual_directories_are_allowed() {
         let dir = tempfile::tempdir().expect("tempdir");
         let rule = ImagePaths::listed_in(dir.path().join("none"));
-        let refused = rule.check(Path::new("/etc/hostname")).expect_err("not an image");
+        let refused = rule.check(Path::new("/etc/hostname")).expect_err("not an image").to_string();
         assert!(refused.contains("/srv"), "{refused}");
     }
 }

@@ -51,11 +51,11 @@ pub use command::{
 };
 pub use confined::{Confined, Progress};
 pub use device::{Device, RbdImage};
-pub use image_paths::ImagePaths;
+pub use image_paths::{ImagePathError, ImagePaths};
 pub use inject::{CrashHook, CrashPoint, Injector, Verdict};
 pub use meter::{Counters, Meter};
 pub use moving_address::{AddressError, MovingAddress};
-pub use network::may_make_taps;
+pub use network::{TapError, may_make_taps};
 pub use orphans::Orphans;
 pub use own_program::{own_program, start_again};
 pub use path_list::{PathList, listed};
@@ -68,5 +68,5 @@ pub use resources::{
     DiskSpace, NodeResources, ResourceError, cpu_level, has_loop_device, is_xen_dom0,
     occupied_memory_bytes, own_memory_bytes,
 };
-pub use runner::{CommandRunner, Connected, RealRunner};
+pub use runner::{CommandRunner, Connected, ConnectedError, RealRunner};
 pub use scripted::ScriptedRunner;

@@ -1,27 +1,42 @@
 //! Whether this process may make network interfaces.
 
 use std::fs::OpenOptions;
+use std::io;
 
 /// The device behind taps.
 const TUN: &str = "/dev/net/tun";
 
+/// Lists the capabilities of this process.
+const STATUS: &str = "/proc/self/status";
+
 /// CAP_NET_ADMIN (capability.h).
 const CAP_NET_ADMIN: u32 = 12;
+
+/// Why this process cannot make taps.
+#[derive(Debug, thiserror::Error)]
+pub enum TapError {
+    /// Its capabilities cannot be read.
+    #[error("{STATUS}")]
+    Status(#[source] io::Error),
+    /// It lacks the capability.
+    #[error("the daemon may not change the node's network (no CAP_NET_ADMIN)")]
+    NoCapability,
+    /// It cannot open the device behind taps.
+    #[error("{TUN}")]
+    Tun(#[source] io::Error),
+}
 
 /// Whether taps can be made here and connected.
 ///
 /// # Errors
-/// Says why not, for people.
-pub fn may_make_taps() -> Result<(), String> {
-    let status = std::fs::read_to_string("/proc/self/status")
-        .map_err(|error| format!("/proc/self/status: {error}"))?;
+/// When the process lacks `CAP_NET_ADMIN`, or cannot open `/dev/net/tun`.
+pub fn may_make_taps() -> Result<(), TapError> {
+    let status = std::fs::read_to_string(STATUS).map_err(TapError::Status)?;
     if !has_capability(&status, CAP_NET_ADMIN) {
-        return Err("the daemon may not change the node's network (no CAP_NET_ADMIN)".into());
+        return Err(TapError::NoCapability);
     }
-    match OpenOptions::new().read(true).write(true).open(TUN) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(format!("{TUN}: {error}")),
-    }
+    OpenOptions::new().read(true).write(true).open(TUN).map_err(TapError::Tun)?;
+    Ok(())
 }
 
 /// What `/proc/<pid>/status` says of a capability that is in effect.

@@ -93,6 +93,22 @@ pub struct Connected {
     log: PathBuf,
 }
 
+/// Why a [`Connected`] program did not end successfully.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectedError {
+    /// It has failed.
+    #[error("{log_tail} ({status})")]
+    Failed {
+        /// The last lines of its log.
+        log_tail: String,
+        /// How it ended.
+        status: std::process::ExitStatus,
+    },
+    /// It could not be waited for.
+    #[error(transparent)]
+    Wait(std::io::Error),
+}
+
 impl Connected {
     /// Starts it. Its errors are written to `log`, which unlike a pipe outlives us.
     ///
@@ -110,16 +126,14 @@ impl Connected {
     /// Waits for its end. Cancel-safe.
     ///
     /// # Errors
-    /// The end of its log, if it has failed.
-    pub async fn ended(&mut self) -> Result<(), String> {
-        match self.child.wait().await {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => {
-                let said = tail(&std::fs::read(&self.log).unwrap_or_default());
-                Err(format!("{said} ({status})"))
-            }
-            Err(error) => Err(error.to_string()),
+    /// When it has failed, or cannot be waited for.
+    pub async fn ended(&mut self) -> Result<(), ConnectedError> {
+        let status = self.child.wait().await.map_err(ConnectedError::Wait)?;
+        if status.success() {
+            return Ok(());
         }
+        let log_tail = tail(&std::fs::read(&self.log).unwrap_or_default());
+        Err(ConnectedError::Failed { log_tail, status })
     }
 }
 

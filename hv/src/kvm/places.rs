@@ -6,6 +6,7 @@ use std::path::Path;
 
 use gantry_host::ImagePaths;
 use gantry_model::params::{CpuMask, CpuSet, KvmParams, is_url};
+use gantry_wire::ErrorChain;
 
 use crate::error::HvError;
 use crate::kvm::command_line::invalid;
@@ -35,7 +36,7 @@ pub(super) fn check_places(params: &KvmParams, images: &ImagePaths) -> Result<()
         // Who may open a file of passwords is a matter of that file.
         if !field.ends_with("_password_file") {
             let allowed = images.check(Path::new(path));
-            allowed.map_err(|accepted| invalid(field, path, &accepted))?;
+            allowed.map_err(|error| invalid(field, path, &ErrorChain(&error).to_string()))?;
         }
     }
     let mut directories = vec![

@@ -12,6 +12,7 @@ use gantry_host::netlink::Netlink;
 use gantry_host::{Command, may_execute, may_make_taps};
 use gantry_model::objects::{GuestSpec, Nic};
 use gantry_model::params::{KvmParams, NicType};
+use gantry_wire::ErrorChain;
 
 use super::command_line::invalid;
 use super::network::{Cable, n_queues, tap_name};
@@ -50,6 +51,7 @@ impl Wiring<'_> {
     ) -> Result<Cables, HvError> {
         let wanted = spec.nics.iter().any(|nic| nic.nicparams.mode.is_some());
         let denied = if wanted { may_make_taps().err() } else { None };
+        let denied = denied.map(|error| ErrorChain(&error).to_string());
         let vhost = params.nic_type == NicType::Paravirtual
             && params.vhost_net
             && Path::new(VHOST).exists();

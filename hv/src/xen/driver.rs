@@ -14,6 +14,7 @@ use gantry_host::{
 use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind, XenDiskType};
 use gantry_model::units::MiB;
+use gantry_wire::ErrorChain;
 use tokio::sync::OnceCell;
 
 use super::config::{self, Plan, text};
@@ -382,8 +383,8 @@ fn check_files(spec: &GuestSpec, base: &Path) -> Result<(), HvError> {
                 let accepted = format!("one of Xen's own, or listed in {}", list.file().display());
                 return Err(invalid(field, path, &accepted));
             }
-        } else if let Err(accepted) = ImagePaths::of_node(base).check(Path::new(path)) {
-            return Err(invalid(field, path, &accepted));
+        } else if let Err(error) = ImagePaths::of_node(base).check(Path::new(path)) {
+            return Err(invalid(field, path, &ErrorChain(&error).to_string()));
         }
     }
     vnc_password(spec).map(drop)

@@ -158,7 +158,7 @@ impl Xen {
             biased;
             carried = carry(&mut ours, &mut to, tell) => carried,
             // Its transport may keep the socket open.
-            Err(why) = xl.ended() => return Err(failed(why)),
+            Err(error) = xl.ended() => return Err(failed(error.to_string())),
             () = canceled => Err(SendError::Canceled),
         };
         if let Err(error) = carried {
@@ -178,7 +178,8 @@ impl Xen {
             self.xl("pause a domain", &["pause", &id]).await?;
         } else {
             let ended = tokio::time::timeout(STALLED_MAX, xl.ended()).await;
-            ended.unwrap_or_else(|_| Err("xl does not end".to_owned())).map_err(failed)?;
+            let ended = ended.map_err(|_| failed("xl does not end".to_owned()))?;
+            ended.map_err(|error| failed(error.to_string()))?;
         }
         match self.domain(guest).await?.is_paused {
             true => Ok(Box::new(ours)),
@@ -230,7 +231,7 @@ impl Mover for Xen {
         Box::pin(async move {
             self.write_files(guest).await?;
             let mut xl = start(RECEIVE, &config_path(guest).to_string_lossy(), from, guest)?;
-            xl.ended().await.map_err(|why| HvError::Unexpected { why })?;
+            xl.ended().await.map_err(|error| HvError::Unexpected { why: error.to_string() })?;
             self.connect(guest).await
         })
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::ImagePaths;
 use gantry_model::units::MiB;
+use gantry_wire::ErrorChain;
 
 use super::convert::read_full;
 use super::format::{HEAD_BYTES, ImageFormat, ImageProblem, describe, is_disk, recognise};
@@ -56,8 +57,10 @@ impl ImageFile {
         }
         let unfit = |problem| StorageError::UnfitImage { path: path.to_owned(), problem };
         let check = |place: &Path| {
-            let checked = images.check(place);
-            checked.map_err(|accepted| unfit(ImageProblem::NotAllowed { accepted }))
+            images.check(place).map_err(|error| {
+                let accepted = ErrorChain(&error).to_string();
+                unfit(ImageProblem::NotAllowed { accepted })
+            })
         };
         check(path)?;
         let file = File::open(path).map_err(|source| bad(Some(source)))?;

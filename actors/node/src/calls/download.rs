@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use gantry_host::{BulkWriter, Command, CommandError, ImagePaths};
+use gantry_host::{BulkWriter, Command, CommandError, ImagePathError, ImagePaths};
 use gantry_model::ids::ImageUuid;
 use gantry_model::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::progress::{Activity, Progress};
@@ -140,14 +140,18 @@ pub(super) async fn wait(
 
 /// The path is checked again once it is open, so that no link can be changed in between.
 pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
-    let refuse = |accepted| io::Error::other(format!("{} must be {accepted}", path.display()));
-    allowed.check(path).map_err(refuse)?;
+    let refuse =
+        |accepted: &str| io::Error::other(format!("{} must be {accepted}", path.display()));
+    let not_allowed = |error: ImagePathError| refuse(&ErrorChain(&error).to_string());
+    allowed.check(path).map_err(not_allowed)?;
     // Opening a pipe would wait.
     if !path.is_file() {
-        return Err(refuse("a regular file".into()));
+        return Err(refuse("a regular file"));
     }
     let file = File::open(path)?;
-    allowed.check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd()))).map_err(refuse)?;
+    allowed
+        .check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))
+        .map_err(not_allowed)?;
     Ok(file)
 }
 
