@@ -35,11 +35,26 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long the devices of a guest may take to come up after its memory has arrived.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(120);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why an accepted guest cannot execute on this node.
+#[derive(Clone, Debug, thiserror::Error)]
+enum ArrivalError {
+    #[error("nothing was sent")]
+    NothingSent,
+    #[error(transparent)]
+    NotReceived(Arc<HvError>),
+    #[error("it was not loaded within {} s", LOAD_TIME_MAX.as_secs())]
+    NotLoaded,
+    #[error("the daemon was restarted meanwhile")]
+    DaemonRestarted,
+    #[error("it has disappeared")]
+    Disappeared,
+}
+
+#[derive(Debug)]
 enum Stage {
     Waiting,
     Receiving,
-    Over(Result<(), String>),
+    Over(Result<(), ArrivalError>),
 }
 
 /// The task that receives a guest.
@@ -65,16 +80,17 @@ impl Arrival {
                 mover(&*driver)?.receive(&guest, stream).await?;
                 on_path("write", guest.dir.join(ARRIVED), |path| std::fs::write(path, "")).await
             };
-            let result = received.await.map_err(|error| ErrorChain(&error).to_string());
+            let result = received.await.map_err(|error| ArrivalError::NotReceived(Arc::new(error)));
             tell.send_replace(Stage::Over(result));
         });
         Self { task, stage }
     }
 
+    /// Why the guest was not received, as the record of its end says it.
     pub(super) fn failure(&self) -> Option<String> {
         match &*self.stage.borrow() {
-            Stage::Over(result) => result.clone().err(),
-            Stage::Waiting | Stage::Receiving => None,
+            Stage::Over(Err(error)) => Some(ErrorChain(error).to_string()),
+            Stage::Over(Ok(())) | Stage::Waiting | Stage::Receiving => None,
         }
     }
 
@@ -82,15 +98,15 @@ impl Arrival {
         self.task.shutdown().await;
     }
 
-    async fn wait(&mut self) -> Result<(), String> {
-        let connected = self.stage.wait_for(|stage| *stage != Stage::Waiting);
+    async fn wait(&mut self) -> Result<(), ArrivalError> {
+        let connected = self.stage.wait_for(|stage| !matches!(stage, Stage::Waiting));
         if tokio::time::timeout(CONNECT_TIME_MAX, connected).await.is_err() {
-            return Err("nothing was sent".to_owned());
+            return Err(ArrivalError::NothingSent);
         }
         let over = self.stage.wait_for(|stage| matches!(stage, Stage::Over(_)));
         match tokio::time::timeout(LOAD_TIME_MAX, over).await.ok().and_then(Result::ok).as_deref() {
             Some(Stage::Over(result)) => result.clone(),
-            _ => Err(format!("it was not loaded within {} s", LOAD_TIME_MAX.as_secs())),
+            _ => Err(ArrivalError::NotLoaded),
         }
     }
 }
@@ -191,13 +207,14 @@ impl Managed {
             Some(arrival) => arrival.wait().await,
             None => match on_path("read", guest.dir.join(ARRIVED), durable::read).await? {
                 Some(_) => Ok(()),
-                None => Err("the daemon was restarted meanwhile".to_owned()),
+                None => Err(ArrivalError::DaemonRestarted),
             },
         };
         if arrived.is_ok() && self.core.observe(guest).await? != Seen::Paused {
-            arrived = Err("it has disappeared".to_owned());
+            arrived = Err(ArrivalError::Disappeared);
         }
-        if let Err(why) = arrived {
+        if let Err(error) = arrived {
+            let why = ErrorChain(&error).to_string();
             locked.end(guest, Seen::Absent, &why).await?;
             return Err(HvError::NotArrived { instance, why });
         }
