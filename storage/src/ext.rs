@@ -69,28 +69,54 @@ struct Attached {
     found: Found,
 }
 
+/// Why a provider cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum ProviderError {
+    #[error("there is no storage provider {name} in {}", any_of(search_path))]
+    NotFound { name: String, search_path: Vec<PathBuf> },
+    #[error("storage provider {name} lacks {}", file.display())]
+    MissingFile { name: String, file: PathBuf },
+    #[error("{} of storage provider {name} is not executable", script.display())]
+    NotExecutable { name: String, script: PathBuf },
+    #[error("parameters.list of provider {name}")]
+    UnreadableParameters { name: String, source: io::Error },
+}
+
+fn any_of(directories: &[PathBuf]) -> String {
+    let paths: Vec<_> = directories.iter().map(|path| path.display().to_string()).collect();
+    paths.join(" or ")
+}
+
 /// The directory of a provider, and the names of its parameters.
-fn find_provider(search_path: &[PathBuf], name: &str) -> Result<(PathBuf, Vec<String>), String> {
+fn find_provider(
+    search_path: &[PathBuf],
+    name: &str,
+) -> Result<(PathBuf, Vec<String>), ProviderError> {
     let mut places = search_path.iter().filter(|_| is_program_name(name)).map(|it| it.join(name));
     let Some(directory) = places.find(|place| place.is_dir()) else {
-        let places: Vec<_> = search_path.iter().map(|place| place.display().to_string()).collect();
-        return Err(format!("there is no storage provider {name} in {}", places.join(" or ")));
+        return Err(ProviderError::NotFound {
+            name: name.to_owned(),
+            search_path: search_path.to_vec(),
+        });
     };
     let names = parameters_of(&directory, name)?.into_iter().map(|(name, _)| name.to_lowercase());
     Ok((directory, names.collect()))
 }
 
 /// The names and descriptions in `parameters.list`, if the provider is complete.
-fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, String> {
+fn parameters_of(directory: &Path, name: &str) -> Result<Vec<(String, String)>, ProviderError> {
     if let Some(file) = REQUIRED.iter().find(|file| !directory.join(file).is_file()) {
-        return Err(format!("storage provider {name} lacks {}", directory.join(file).display()));
+        return Err(ProviderError::MissingFile {
+            name: name.to_owned(),
+            file: directory.join(file),
+        });
     }
     let scripts = REQUIRED.iter().filter(|file| !file.contains('.')).map(|it| directory.join(it));
     if let Some(script) = scripts.into_iter().find(|script| !gantry_host::may_execute(script)) {
-        return Err(format!("{} of storage provider {name} is not executable", script.display()));
+        return Err(ProviderError::NotExecutable { name: name.to_owned(), script });
     }
-    let list = std::fs::read_to_string(directory.join("parameters.list"));
-    let list = list.map_err(|error| format!("parameters.list of provider {name}: {error}"))?;
+    let list = std::fs::read_to_string(directory.join("parameters.list"))
+        .map_err(|source| ProviderError::UnreadableParameters { name: name.to_owned(), source })?;
     let split = |line: &str| {
         let (name, text) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
         (name.to_owned(), text.trim().to_owned())
@@ -107,7 +133,8 @@ fn all_providers(search_path: &[PathBuf]) -> Result<Vec<ProviderReport>, Storage
             let (directory, name) = (entry.path(), entry.file_name().display().to_string());
             if directory.is_dir() && is_program_name(&name) {
                 let found = parameters_of(&directory, &name);
-                let (problem, path) = (found.clone().err(), directory.display().to_string());
+                let problem = found.as_ref().err().map(|error| ErrorChain(error).to_string());
+                let path = directory.display().to_string();
                 all.push(ProviderReport {
                     name,
                     path,
@@ -157,7 +184,8 @@ impl ExtStorage {
         }
         let (search_path, wanted) = (self.search_path.clone(), provider.clone());
         let found = self.work(move || find_provider(&search_path, &wanted)).await?;
-        let (directory, known) = found.map_err(|why| StorageError::NotSetUp { why })?;
+        let (directory, known) = found
+            .map_err(|error| StorageError::NotSetUp { why: ErrorChain(&error).to_string() })?;
         let own =
             parameters.iter().map(|(key, it)| (format!("EXTP_{}", key.to_uppercase()), it.clone()));
         let ids = [("VOL_NAME".into(), name.clone()), ("VOL_UUID".into(), disk.uuid.to_string())];
