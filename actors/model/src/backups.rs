@@ -44,16 +44,19 @@ impl fmt::Display for BackupId {
     }
 }
 
-impl FromStr for BackupId {
-    type Err = String;
+/// A text is not a [`BackupId`] as people see it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:.40} is not the id of a backup; `gantry backup catalog INSTANCE` lists them")]
+pub struct InvalidBackupId {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for BackupId {
+    type Err = InvalidBackupId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidBackupId> {
         let id = u64::from_str_radix(text, 16).ok().map(Self).filter(|id| id.to_string() == text);
-        id.ok_or_else(|| {
-            format!(
-                "{text:.40} is not the id of a backup; `gantry backup catalog INSTANCE` lists them"
-            )
-        })
+        id.ok_or_else(|| InvalidBackupId { text: text.to_owned() })
     }
 }
 
@@ -141,10 +144,15 @@ pub struct S3Place<'a> {
     pub prefix: &'a str,
 }
 
+/// A text is not a [`Place`]. The error does not repeat the text, which may contain a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]")]
+pub struct InvalidPlace;
+
 impl<'a> Place<'a> {
     /// # Errors
-    /// What is accepted, for people. It does not repeat the text, which may have a password.
-    pub fn parse(text: &'a str) -> Result<Self, String> {
+    /// When the text is neither an absolute path nor the address of a bucket.
+    pub fn parse(text: &'a str) -> Result<Self, InvalidPlace> {
         let is_plain = |part: &str| {
             let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
             !part.trim_matches('.').is_empty() && part.chars().all(is_allowed)
@@ -159,9 +167,7 @@ impl<'a> Place<'a> {
                 .then_some(Self::S3(S3Place { endpoint, bucket, prefix }))
         };
         let found = if text.starts_with('/') { Some(Self::Directory(text)) } else { s3() };
-        found.filter(|_| text.len() <= 512 && !text.contains(char::is_control)).ok_or_else(|| {
-            "place must be an absolute path, or s3:https://HOST[:PORT]/BUCKET[/PREFIX]".to_owned()
-        })
+        found.filter(|_| text.len() <= 512 && !text.contains(char::is_control)).ok_or(InvalidPlace)
     }
 }
 

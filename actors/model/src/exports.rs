@@ -82,13 +82,21 @@ pub struct FoundExport {
     pub config: ExportConfig,
 }
 
+/// A line of a `config.ini` cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} must be [SECTION], or KEY = VALUE in one")]
+pub struct ConfigSyntaxError {
+    /// The number of the line, counted from 1.
+    pub line: usize,
+}
+
 impl ExportConfig {
     /// Reads what Python's `configparser` writes. Libraries for INI files change some values, such
     /// as scripts with comments or passwords that end with a blank, so none is used.
     ///
     /// # Errors
-    /// What is wrong with which line, for people.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// When a line is neither the header of a section nor a key in one.
+    pub fn parse(text: &str) -> Result<Self, ConfigSyntaxError> {
         let mut sections: BTreeMap<String, Section> = BTreeMap::new();
         let (mut section, mut last) = (None, None);
         for (number, line) in (1..).zip(text.split('\n')) {
@@ -111,7 +119,7 @@ impl ExportConfig {
                     let value = unescaped(value.strip_prefix(' ').unwrap_or(value));
                     own.insert(key.trim().to_owned(), value);
                 }
-                _ => return Err(format!("line {number} must be [SECTION], or KEY = VALUE in one")),
+                _ => return Err(ConfigSyntaxError { line: number }),
             }
         }
         let private = sections.remove(PRIVATE).into_iter().flatten().collect();

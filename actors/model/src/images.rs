@@ -12,6 +12,9 @@ use crate::units::{MiB, Timestamp};
 /// Most images of a cluster. Higher makes every answer with the cluster's configuration longer.
 pub const IMAGES_MAX: usize = 256;
 
+/// Longest path or URL of an image. The configuration keeps it.
+const PLACE_BYTES_MAX: usize = 2048;
+
 /// The OS `image:NAME` is installed from an image. This prefix alone stands for all of them in the
 /// cluster's settings. `image` is the name of an OS definition for Ganeti.
 pub const IMAGE_OS: &str = "image:";
@@ -83,19 +86,38 @@ pub fn is_download(place: &str) -> bool {
     ["https://", "http://", "ftp://"].iter().any(|scheme| place.starts_with(scheme))
 }
 
-/// Checks the path or URL of an image. The error is what it must be.
-pub fn check_place(place: &str) -> Result<(), &'static str> {
-    Err(match is_download(place) {
-        // The configuration keeps it.
-        _ if place.len() > 2048 => "at most 2048 bytes long",
-        _ if place.contains(char::is_control) => "free of control characters",
-        // Anywhere: a password can have slashes, and curl accepts a third one after the scheme.
-        true if place.contains('@') => {
-            "a URL without a password, because jobs and lists show it (write any other @ as %40)"
-        }
-        false if !place.starts_with('/') => "an absolute path, or an http, https or ftp URL",
-        _ => return Ok(()),
-    })
+/// Why the path or URL of an image is refused. Each message completes the sentence "it must be".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ImagePlaceError {
+    #[error("at most {PLACE_BYTES_MAX} bytes long")]
+    TooLong,
+    #[error("free of control characters")]
+    ControlCharacter,
+    #[error("a URL without a password, because jobs and lists show it (write any other @ as %40)")]
+    Password,
+    #[error("an absolute path, or an http, https or ftp URL")]
+    NotAbsolute,
+}
+
+/// Checks the path or URL of an image.
+///
+/// # Errors
+/// When it is neither, or cannot be stored and shown safely.
+pub fn check_place(place: &str) -> Result<(), ImagePlaceError> {
+    if place.len() > PLACE_BYTES_MAX {
+        return Err(ImagePlaceError::TooLong);
+    }
+    if place.contains(char::is_control) {
+        return Err(ImagePlaceError::ControlCharacter);
+    }
+    // Anywhere: a password can have slashes, and curl accepts a third one after the scheme.
+    if is_download(place) && place.contains('@') {
+        return Err(ImagePlaceError::Password);
+    }
+    if !is_download(place) && !place.starts_with('/') {
+        return Err(ImagePlaceError::NotAbsolute);
+    }
+    Ok(())
 }
 
 /// A place as lists and logs show it: the query of a URL may contain a token.

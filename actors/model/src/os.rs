@@ -50,18 +50,31 @@ pub fn split_variant(os: &str) -> (&str, &str) {
     os.split_once('+').unwrap_or((os, ""))
 }
 
+/// Why a node cannot use an OS.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OsError {
+    #[error("OS {name:?} is not in the search path; see `gnt-os diagnose`")]
+    NotFound { name: String },
+    #[error("OS {name:?} is invalid: {problem}")]
+    Invalid {
+        name: String,
+        /// What the node has reported in [`OsDefinition::problem`].
+        problem: String,
+    },
+}
+
 /// The definition that a node uses for `os`, which may have a variant. `all` is in the order of
 /// the search path. Names are only compared, so none can lead out of that path.
 ///
 /// # Errors
-/// Why there is none that works, for people.
-pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, String> {
+/// When there is no definition of that name, or the first one is invalid.
+pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
     let name = split_variant(os).0;
     let Some(found) = all.iter().find(|it| it.name == name) else {
-        return Err(format!("OS {name:?} is not in the search path; see `gnt-os diagnose`"));
+        return Err(OsError::NotFound { name: name.to_owned() });
     };
     match &found.problem {
-        Some(problem) => Err(format!("OS {name:?} is invalid: {problem}")),
+        Some(problem) => Err(OsError::Invalid { name: name.to_owned(), problem: problem.clone() }),
         None => Ok(found),
     }
 }

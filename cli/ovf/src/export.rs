@@ -23,7 +23,7 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     let dir = path.parent().unwrap_or(&path);
     let file = File::open(&path).map_err(OvfError::io("open", &path))?;
     let config = ExportConfig::parse(&files::read_text(file, &path, CONFIG_BYTES_MAX)?);
-    let config = config.map_err(|why| OvfError::invalid(&path, why))?;
+    let config = config.map_err(|error| OvfError::invalid(&path, error.to_string()))?;
     let mut machine = describe(args, &config).map_err(|why| OvfError::invalid(&path, why))?;
     let is_raw = config::has_whole_disks(&config);
     let dumps = machine.disks.iter_mut().map(|disk| open_dump(dir, disk, is_raw));

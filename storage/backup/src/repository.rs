@@ -134,7 +134,7 @@ impl Archive {
                 let made = S3::new(&place, &repository.region, keys);
                 Box::new(made.map_err(failed("use", &repository.place))?)
             }
-            Err(why) => return Err(BackupError::Settings(why)),
+            Err(error) => return Err(BackupError::Settings(error.to_string())),
         };
         Ok(Self {
             store,

@@ -23,13 +23,19 @@ fn path(location: &DiskLocation) -> &str {
     if let DiskLocation::Blockdev { path } = location { path } else { "" }
 }
 
+/// A device has no stable name. The message follows the path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("is not a path below {STABLE_NAMES}")]
+pub struct InvalidDevicePath;
+
 /// Whether a device of this path may become a disk.
 ///
 /// # Errors
-/// Why not, to go after the path.
-pub fn check_device_path(path: &str) -> Result<(), &'static str> {
-    match path.starts_with(STABLE_NAMES) && is_plain_path(path) {
-        true => Ok(()),
-        false => Err("is not a path below /dev/disk/"),
+/// When it is not a plain path below `/dev/disk/`.
+pub fn check_device_path(path: &str) -> Result<(), InvalidDevicePath> {
+    if path.starts_with(STABLE_NAMES) && is_plain_path(path) {
+        Ok(())
+    } else {
+        Err(InvalidDevicePath)
     }
 }

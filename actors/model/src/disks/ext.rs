@@ -47,19 +47,32 @@ fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
     vec![("DRIVER", provider.clone()), ("ID", name.clone())]
 }
 
+/// Why the parameters of an `ext` disk are refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExtParamsError {
+    #[error("template ext needs provider=NAME")]
+    NoProvider,
+    #[error("{name:?} is no provider's name")]
+    InvalidProvider { name: String },
+    #[error("parameter {key:?} cannot be passed to a script")]
+    InvalidParameter { key: String },
+}
+
 /// Whether these name a provider, and can be given to its scripts as variables.
 ///
 /// # Errors
-/// Why not, as a sentence.
-pub fn check_ext_params(parameters: &BTreeMap<String, String>) -> Result<(), String> {
+/// When the provider is missing, or a name or value is not valid.
+pub fn check_ext_params(parameters: &BTreeMap<String, String>) -> Result<(), ExtParamsError> {
     let is_word = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
     let is_bad = |(key, value): &(&String, &String)| {
         key.is_empty() || !is_word(key) || value.len() > 4096 || value.contains('\0')
     };
     match (parameters.get(PROVIDER), parameters.iter().find(is_bad)) {
-        (None, _) => Err("template ext needs provider=NAME".to_owned()),
-        (Some(name), _) if !is_program_name(name) => Err(format!("{name:?} is no provider's name")),
-        (_, Some((key, _))) => Err(format!("parameter {key:?} cannot be passed to a script")),
+        (None, _) => Err(ExtParamsError::NoProvider),
+        (Some(name), _) if !is_program_name(name) => {
+            Err(ExtParamsError::InvalidProvider { name: name.clone() })
+        }
+        (_, Some((key, _))) => Err(ExtParamsError::InvalidParameter { key: key.clone() }),
         _ => Ok(()),
     }
 }

@@ -23,16 +23,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::blockdev::check_device_path;
+pub use self::blockdev::{InvalidDevicePath, check_device_path};
 pub use self::drbd::{
     DrbdBarriers, DrbdLink, DrbdOverrides, DrbdParams, DrbdProtocol, PORT_FIRST, PORT_LAST,
     PORT_SPARE_LAST, SharedSecret, drbd_metadata_for, drbd_size_max,
 };
-pub use self::ext::{ExtOverrides, ExtParams, PROVIDER, check_ext_params};
+pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskTrouble;
 pub use self::parameters::{DISK_PARAMETERS, DiskAccess, DiskOverrides, disk_parameters_of};
-pub use self::plain::{PlainOverrides, PlainParams, check_group_name, check_volume_name};
+pub use self::plain::{LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name};
 pub use self::rbd::{RbdOverrides, RbdParams};
 pub use self::thin::THIN_POOL;
 

@@ -57,23 +57,36 @@ const RESERVED_PARTS: [&str; 17] = [
     "_rimage", "_rmeta", "_vorigin", "_vdata", "_pmspare", "_iorig", "_imeta", "_wcorig",
 ];
 
+/// Why a volume or a volume group cannot have a name. Each message follows the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LvmNameError {
+    #[error("is not a valid LVM name: only letters, digits and + _ . - are allowed")]
+    InvalidCharacters,
+    #[error("is reserved by LVM")]
+    Reserved,
+    #[error("is too long for LVM")]
+    TooLong,
+    #[error("is too long: the names of its volumes would exceed LVM's limit")]
+    NoRoomForVolumes,
+}
+
 /// Whether LVM can have a volume of this name.
 ///
 /// # Errors
-/// Why not, to go after the name.
-pub fn check_volume_name(name: &str) -> Result<(), &'static str> {
+/// When the name has other characters than LVM allows, is reserved, or is too long.
+pub fn check_volume_name(name: &str) -> Result<(), LvmNameError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
     if name.is_empty() || !name.chars().all(allowed) || name.starts_with('-') {
-        return Err("is not a valid LVM name: only letters, digits and + _ . - are allowed");
+        return Err(LvmNameError::InvalidCharacters);
     }
     let is_reserved = [".", ".."].contains(&name)
         || RESERVED_BEGINNINGS.iter().any(|reserved| name.starts_with(reserved))
         || RESERVED_PARTS.iter().any(|reserved| name.contains(reserved));
     if is_reserved {
-        return Err("is reserved by LVM");
+        return Err(LvmNameError::Reserved);
     }
     if length(name) > BOTH_NAMES_MAX {
-        return Err("is too long for LVM");
+        return Err(LvmNameError::TooLong);
     }
     Ok(())
 }
@@ -81,13 +94,13 @@ pub fn check_volume_name(name: &str) -> Result<(), &'static str> {
 /// Whether a volume group of this name can have disks of instances.
 ///
 /// # Errors
-/// Why not, to go after the name.
-pub fn check_group_name(name: &str) -> Result<(), &'static str> {
+/// As [`check_volume_name`], and when the name leaves no room for those of volumes.
+pub fn check_group_name(name: &str) -> Result<(), LvmNameError> {
     check_volume_name(name)?;
-    match length(name) + OWN_NAME > BOTH_NAMES_MAX {
-        true => Err("is too long: the names of its volumes would exceed LVM's limit"),
-        false => Ok(()),
+    if length(name) + OWN_NAME > BOTH_NAMES_MAX {
+        return Err(LvmNameError::NoRoomForVolumes);
     }
+    Ok(())
 }
 
 fn length(name: &str) -> usize {

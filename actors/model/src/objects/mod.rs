@@ -38,11 +38,13 @@ pub use node::{
 pub use node_change::{NodeChange, NodeRole};
 pub use node_params::{CLUSTER_NODE_PARAMETERS, NodeOverrides, NodeParams};
 pub use policy::{
-    InstancePolicy, InstanceSpec, Measured, PolicyChange, PolicyError, Ratio, SPEC_NAMES,
-    SpecBounds,
+    InstancePolicy, InstanceSpec, InvalidRatio, Measured, PolicyChange, PolicyError, Ratio,
+    SPEC_NAMES, SpecBounds,
 };
 pub use settings::{
     COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,
     JobPlacement, WatcherPause,
 };
-pub use snapshot::{Capture, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name};
+pub use snapshot::{
+    Capture, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+};

@@ -121,15 +121,20 @@ impl From<Ratio> for f64 {
     }
 }
 
+/// A number is outside the range of a [`Ratio`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a ratio must be a number from 0 to {RATIO_MAX}")]
+pub struct InvalidRatio;
+
 impl TryFrom<f64> for Ratio {
-    type Error = &'static str;
+    type Error = InvalidRatio;
 
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "within bounds")]
     fn try_from(ratio: f64) -> Result<Self, Self::Error> {
-        match (0.0..=RATIO_MAX).contains(&ratio) {
-            true => Ok(Self((ratio * 1000.0).round() as u64)),
-            false => Err("a ratio must be a number from 0 to 1000000"),
+        if !(0.0..=RATIO_MAX).contains(&ratio) {
+            return Err(InvalidRatio);
         }
+        Ok(Self((ratio * 1000.0).round() as u64))
     }
 }
 

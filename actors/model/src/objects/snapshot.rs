@@ -53,17 +53,22 @@ pub enum Capture {
     Running,
 }
 
+/// A snapshot cannot have this name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the name of a snapshot has up to {NAME_BYTES_MAX} letters, digits, dots, hyphens and \
+     underscores, and starts with a letter or digit"
+)]
+pub struct InvalidSnapshotName;
+
 /// Checks a name that a user has chosen.
 ///
 /// # Errors
-/// Says what is allowed.
-pub fn check_snapshot_name(name: &str) -> Result<(), String> {
+/// When it is empty, too long, or has characters that are not allowed.
+pub fn check_snapshot_name(name: &str) -> Result<(), InvalidSnapshotName> {
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
     if is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
-    Err(format!(
-        "the name of a snapshot has up to {NAME_BYTES_MAX} letters, digits, dots, hyphens and \
-         underscores, and starts with a letter or digit"
-    ))
+    Err(InvalidSnapshotName)
 }

@@ -68,8 +68,8 @@ pub(super) async fn run_on_disks(
     pipe: Option<Pipe>,
 ) -> Result<CallOutcome, Fault> {
     let all = definitions(env).await?;
-    let definition =
-        usable(&all, &call.os).map_err(|why| Fault::new(FaultCode::UnknownEntity, why))?;
+    let definition = usable(&all, &call.os)
+        .map_err(|error| Fault::new(FaultCode::UnknownEntity, error.to_string()))?;
     let ran = match attach(call, env, &attempt(call)).await {
         Ok(paths) => run(call, env, definition, (&paths, pipe)).await,
         Err(fault) => Err(fault),

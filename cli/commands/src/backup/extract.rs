@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use gantry_model::backups::{BackupId, KEY, Place, Repository};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::RepositoryQuery;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -62,7 +62,11 @@ fn extraction(args: &Args) -> Result<Extraction, CommandError> {
     if let Some(device) = args.file_system.as_ref().filter(|it| !it.starts_with("/dev/")) {
         return refuse(format!("--file-system: {device} is not a device such as /dev/sda1"));
     }
-    args.place.as_deref().map(Place::parse).transpose().map_err(CommandError::argument)?;
+    args.place
+        .as_deref()
+        .map(Place::parse)
+        .transpose()
+        .map_err(|error| CommandError::argument(error.to_string()))?;
     match (args.path.clone(), args.output.clone()) {
         (None, _) => Ok(Extraction::FileSystems),
         (Some(path), _) if !path.starts_with('/') => refuse(format!("PATH {path} is not absolute")),

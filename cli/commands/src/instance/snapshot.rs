@@ -1,7 +1,7 @@
 //! `gantry instance snapshot`
 
 use gantry_model::names::InstanceName;
-use gantry_model::objects::check_snapshot_name;
+use gantry_model::objects::{InvalidSnapshotName, check_snapshot_name};
 use gantry_model::opcodes::InstanceTakeSnapshot;
 
 use crate::context::Context;
@@ -9,7 +9,7 @@ use crate::error::CommandError;
 use crate::jobs::run_op;
 use crate::options::JobArgs;
 
-pub(super) fn name_argument(text: &str) -> Result<String, String> {
+pub(super) fn name_argument(text: &str) -> Result<String, InvalidSnapshotName> {
     check_snapshot_name(text).map(|()| text.to_owned())
 }
 

@@ -73,7 +73,7 @@ pub(super) fn add_key(
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    Place::parse(&args.place).map_err(CommandError::argument)?;
+    Place::parse(&args.place).map_err(|error| CommandError::argument(error.to_string()))?;
     let (mut op, path) = (args.settings.opcode(args.name)?, args.key_file.as_path());
     let is_new = !path.exists();
     add_key(&mut op, "--key-file", path, args.job.takes_effect())?;

@@ -18,11 +18,17 @@ use crate::lu::node::asked::usable;
 use crate::lu::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
 
 fn check_place(field: &str, place: &str) -> Result<(), Fault> {
-    let checked = match field == "keyring" && is_download(place) {
-        true => Err("a file on the node: a downloaded one would prove nothing"),
-        false => gantry_model::images::check_place(place),
-    };
-    checked.map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
+    gantry_model::images::check_place(place)
+        .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
+}
+
+fn check_keyring(place: &str) -> Result<(), Fault> {
+    if is_download(place) {
+        return Err(wrong_input(
+            "keyring must be a file on the node: a downloaded one would prove nothing",
+        ));
+    }
+    check_place("keyring", place)
 }
 
 fn node_of<'a>(op: &ImageAdd, state: &'a ClusterState) -> Result<&'a Node, Fault> {
@@ -44,15 +50,17 @@ impl LogicalUnit for ImageAdd {
 
     fn arguments(&self) -> Result<(), Fault> {
         check_place("source", &self.source)?;
-        let proofs = [
-            ("checksums", &self.checksums),
-            ("signature", &self.signature),
-            ("keyring", &self.keyring),
-        ];
-        for (field, place) in proofs {
-            place.iter().try_for_each(|place| check_place(field, place))?;
+        if let Some(checksums) = &self.checksums {
+            check_place("checksums", checksums)?;
         }
-        let has_proof = self.checksum.is_some() || proofs.iter().any(|(_, it)| it.is_some());
+        if let Some(signature) = &self.signature {
+            check_place("signature", signature)?;
+        }
+        if let Some(keyring) = &self.keyring {
+            check_keyring(keyring)?;
+        }
+        let proofs = [&self.checksum, &self.checksums, &self.signature, &self.keyring];
+        let has_proof = proofs.iter().any(|proof| proof.is_some());
         Err(wrong_input(if self.checksum.as_deref().is_some_and(|it| !is_checksum(it)) {
             "checksum must be a SHA-256 or SHA-512: 64 or 128 hexadecimal digits"
         } else if self.signature.is_some() != self.keyring.is_some() {

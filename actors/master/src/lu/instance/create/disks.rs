@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
 use gantry_model::disks::{
-    ACCESS, DiskKind, NewDisk, check_device_path, check_ext_params, check_group_name,
+    ACCESS, DiskKind, LvmNameError, NewDisk, check_device_path, check_ext_params, check_group_name,
     check_volume_name,
 };
 use gantry_model::errors::{Fault, FaultCode};
@@ -78,7 +78,7 @@ pub(in crate::lu) fn check_disk(
         Some(other) => return refuse(format!("access {other:?} is not kernelspace or userspace")),
     }
     if template == DiskTemplate::Ext {
-        check_ext_params(&disk.ext_params).or_else(refuse)?;
+        check_ext_params(&disk.ext_params).or_else(|error| refuse(error.to_string()))?;
     } else if let Some(key) = disk.ext_params.keys().find(|key| *key != ACCESS) {
         return refuse(format!("{key} is only for template ext"));
     }
@@ -90,7 +90,7 @@ pub(in crate::lu) fn check_disk(
         };
         return check_device_path(path).or_else(|why| refuse(format!("{path:?} {why}")));
     }
-    let named = |name: &Option<String>, check: fn(&str) -> Result<(), &'static str>| {
+    let named = |name: &Option<String>, check: fn(&str) -> Result<(), LvmNameError>| {
         let name = name.as_deref().unwrap_or("usable");
         check(name).or_else(|why| refuse(format!("{name:?} {why}")))
     };

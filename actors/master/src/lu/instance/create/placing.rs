@@ -77,7 +77,9 @@ fn fit_nodes(
     for node in allocator::eligible(op, state)? {
         let problem = queries.iter().find_map(|query| match facts.get(node.uuid, query) {
             Some(Fact::No { reason } | Fact::Unreachable { reason }) => Some(reason.clone()),
-            Some(Fact::OsDefinitions(all)) => usable(all, op.os_type.as_deref()?).err(),
+            Some(Fact::OsDefinitions(all)) => {
+                usable(all, op.os_type.as_deref()?).err().map(|error| error.to_string())
+            }
             Some(answer) => disks::lacks(op, cluster, query, answer),
             None => Some("it was not asked".to_owned()),
         });
