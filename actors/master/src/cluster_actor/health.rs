@@ -16,7 +16,7 @@ use gantry_model::messages::{Event, Happening, QueryHealth, cluster_path};
 use gantry_model::names::InstanceName;
 use gantry_model::plan::ChangedObject;
 use gantry_model::units::{Millis, Timestamp};
-use gantry_model::verify::{Checkup, Code, Finding, Verdict, VerdictPart};
+use gantry_model::verify::{Checkup, Code, Finding, ObjectType, Verdict, VerdictPart};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 
@@ -263,7 +263,7 @@ fn suspects(state: &ClusterState, parts: &[VerdictPart]) -> BTreeSet<NodeUuid> {
                 | Code::ClusterClientCert => {
                     nodes.extend(part.nodes.iter().filter_map(|(it, _)| state.node_names.get(it)));
                 }
-                code if code.object_type() == "node" => {
+                code if code.object_type() == ObjectType::Node => {
                     nodes.extend(state.find_node(object).map(|node| node.uuid));
                 }
                 _ => {}

@@ -22,8 +22,30 @@ pub enum Section {
     Hooks,
 }
 
+/// The kind of object that a code is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectType {
+    Cluster,
+    Group,
+    Node,
+    Instance,
+}
+
+impl ObjectType {
+    /// Ganeti's word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Group => "group",
+            Self::Node => "node",
+            Self::Instance => "instance",
+        }
+    }
+}
+
 macro_rules! codes {
-    ($($name:ident $word:literal $object:literal $section:ident;)*) => {
+    ($($name:ident $word:literal $object:ident $section:ident;)*) => {
         /// A kind of problem.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[derive(Serialize, Deserialize)]
@@ -36,55 +58,55 @@ macro_rules! codes {
             /// All of them.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
-            fn row(self) -> (&'static str, &'static str, Section) {
-                match self { $(Self::$name => ($word, $object, Section::$section),)* }
+            fn row(self) -> (&'static str, ObjectType, Section) {
+                match self { $(Self::$name => ($word, ObjectType::$object, Section::$section),)* }
             }
         }
     };
 }
 
 codes! {
-    ClusterCfg "ECLUSTERCFG" "cluster" Config;
-    ClusterDanglingNodes "ECLUSTERDANGLINGNODES" "node" Config;
-    ClusterDanglingInst "ECLUSTERDANGLINGINST" "node" Config;
-    ClusterFileCheck "ECLUSTERFILECHECK" "cluster" Config;
-    ClusterCert "ECLUSTERCERT" "cluster" Certificates;
-    ClusterClientCert "ECLUSTERCLIENTCERT" "cluster" Nodes;
-    NodeDrbd "ENODEDRBD" "node" Nodes;
-    NodeDrbdVersion "ENODEDRBDVERSION" "node" Nodes;
-    NodeDrbdHelper "ENODEDRBDHELPER" "node" Nodes;
-    NodeFileCheck "ENODEFILECHECK" "node" Nodes;
-    NodeHv "ENODEHV" "node" Nodes;
-    NodeLvm "ENODELVM" "node" Nodes;
-    NodeNet "ENODENET" "node" Nodes;
-    NodeOs "ENODEOS" "node" Nodes;
-    NodeOrphanInstance "ENODEORPHANINSTANCE" "node" Nodes;
-    NodeRpc "ENODERPC" "node" Nodes;
-    NodeSsh "ENODESSH" "node" Nodes;
-    NodeVersion "ENODEVERSION" "node" Nodes;
-    NodeSetup "ENODESETUP" "node" Nodes;
-    NodeTime "ENODETIME" "node" Nodes;
-    NodeOobPath "ENODEOOBPATH" "node" Nodes;
-    NodeUserScripts "ENODEUSERSCRIPTS" "node" Nodes;
-    NodeFileStoragePaths "ENODEFILESTORAGEPATHS" "node" Nodes;
-    NodeFileStoragePathUnusable "ENODEFILESTORAGEPATHUNUSABLE" "node" Nodes;
-    NodeSharedFileStoragePathUnusable "ENODESHAREDFILESTORAGEPATHUNUSABLE" "node" Nodes;
-    NodeGlusterStoragePathUnusable "ENODEGLUSTERSTORAGEPATHUNUSABLE" "node" Nodes;
-    GroupDifferentPvSize "EGROUPDIFFERENTPVSIZE" "group" Nodes;
-    ExTags "EEXTAGS" "node" Nodes;
-    InstanceBadNode "EINSTANCEBADNODE" "instance" Instances;
-    InstanceDown "EINSTANCEDOWN" "instance" Instances;
-    InstanceLayout "EINSTANCELAYOUT" "instance" Instances;
-    InstanceMissingDisk "EINSTANCEMISSINGDISK" "instance" Instances;
-    InstanceFaultyDisk "EINSTANCEFAULTYDISK" "instance" Instances;
-    InstanceWrongNode "EINSTANCEWRONGNODE" "instance" Instances;
-    InstanceSplitGroups "EINSTANCESPLITGROUPS" "instance" Instances;
-    InstancePolicy "EINSTANCEPOLICY" "instance" Instances;
-    InstanceUnsuitableNode "EINSTANCEUNSUITABLENODE" "instance" Instances;
-    InstanceMissingCfgParameter "EINSTANCEMISSINGCFGPARAMETER" "instance" Instances;
-    NodeOrphanLv "ENODEORPHANLV" "node" Orphans;
-    NodeN1 "ENODEN1" "node" Redundancy;
-    NodeHooks "ENODEHOOKS" "node" Hooks;
+    ClusterCfg "ECLUSTERCFG" Cluster Config;
+    ClusterDanglingNodes "ECLUSTERDANGLINGNODES" Node Config;
+    ClusterDanglingInst "ECLUSTERDANGLINGINST" Node Config;
+    ClusterFileCheck "ECLUSTERFILECHECK" Cluster Config;
+    ClusterCert "ECLUSTERCERT" Cluster Certificates;
+    ClusterClientCert "ECLUSTERCLIENTCERT" Cluster Nodes;
+    NodeDrbd "ENODEDRBD" Node Nodes;
+    NodeDrbdVersion "ENODEDRBDVERSION" Node Nodes;
+    NodeDrbdHelper "ENODEDRBDHELPER" Node Nodes;
+    NodeFileCheck "ENODEFILECHECK" Node Nodes;
+    NodeHv "ENODEHV" Node Nodes;
+    NodeLvm "ENODELVM" Node Nodes;
+    NodeNet "ENODENET" Node Nodes;
+    NodeOs "ENODEOS" Node Nodes;
+    NodeOrphanInstance "ENODEORPHANINSTANCE" Node Nodes;
+    NodeRpc "ENODERPC" Node Nodes;
+    NodeSsh "ENODESSH" Node Nodes;
+    NodeVersion "ENODEVERSION" Node Nodes;
+    NodeSetup "ENODESETUP" Node Nodes;
+    NodeTime "ENODETIME" Node Nodes;
+    NodeOobPath "ENODEOOBPATH" Node Nodes;
+    NodeUserScripts "ENODEUSERSCRIPTS" Node Nodes;
+    NodeFileStoragePaths "ENODEFILESTORAGEPATHS" Node Nodes;
+    NodeFileStoragePathUnusable "ENODEFILESTORAGEPATHUNUSABLE" Node Nodes;
+    NodeSharedFileStoragePathUnusable "ENODESHAREDFILESTORAGEPATHUNUSABLE" Node Nodes;
+    NodeGlusterStoragePathUnusable "ENODEGLUSTERSTORAGEPATHUNUSABLE" Node Nodes;
+    GroupDifferentPvSize "EGROUPDIFFERENTPVSIZE" Group Nodes;
+    ExTags "EEXTAGS" Node Nodes;
+    InstanceBadNode "EINSTANCEBADNODE" Instance Instances;
+    InstanceDown "EINSTANCEDOWN" Instance Instances;
+    InstanceLayout "EINSTANCELAYOUT" Instance Instances;
+    InstanceMissingDisk "EINSTANCEMISSINGDISK" Instance Instances;
+    InstanceFaultyDisk "EINSTANCEFAULTYDISK" Instance Instances;
+    InstanceWrongNode "EINSTANCEWRONGNODE" Instance Instances;
+    InstanceSplitGroups "EINSTANCESPLITGROUPS" Instance Instances;
+    InstancePolicy "EINSTANCEPOLICY" Instance Instances;
+    InstanceUnsuitableNode "EINSTANCEUNSUITABLENODE" Instance Instances;
+    InstanceMissingCfgParameter "EINSTANCEMISSINGCFGPARAMETER" Instance Instances;
+    NodeOrphanLv "ENODEORPHANLV" Node Orphans;
+    NodeN1 "ENODEN1" Node Redundancy;
+    NodeHooks "ENODEHOOKS" Node Hooks;
 }
 
 impl Code {
@@ -94,9 +116,9 @@ impl Code {
         self.row().0
     }
 
-    /// What it is about: `cluster`, `group`, `node` or `instance`.
+    /// What it is about.
     #[must_use]
-    pub fn object_type(self) -> &'static str {
+    pub fn object_type(self) -> ObjectType {
         self.row().1
     }
 

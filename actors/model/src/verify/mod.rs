@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::codes::{Code, Section};
+pub use self::codes::{Code, ObjectType, Section};
 pub use self::wording::{Skippable, Wording};
 use crate::disks::DiskTemplate;
 use crate::ids::{DiskUuid, NodeUuid};

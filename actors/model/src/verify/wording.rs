@@ -125,7 +125,8 @@ impl Wording<'_> {
     #[must_use]
     pub fn line(&self, finding: &Finding) -> String {
         let Finding { object, problem: Problem { code, is_error, text, fix }, .. } = finding;
-        let (level, kind) = (if *is_error { "ERROR" } else { "WARNING" }, code.object_type());
+        let level = if *is_error { "ERROR" } else { "WARNING" };
+        let kind = code.object_type().as_str();
         let text = if fix.is_empty() { text.clone() } else { format!("{text}; {fix}") };
         printable(&match self.error_codes {
             true => format!("  - {level}:{}:{kind}:{object}:{text}", code.as_str()),

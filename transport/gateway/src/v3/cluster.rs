@@ -45,7 +45,7 @@ pub(crate) async fn health(call: Call) -> Outcome {
             json!({
                 "code": problem.code.as_str(),
                 "severity": if problem.is_error { "error" } else { "warning" },
-                "type": problem.code.object_type(),
+                "type": problem.code.object_type().as_str(),
                 "object": object,
                 "text": problem.text,
                 "fix": problem.fix,
