@@ -81,6 +81,17 @@ pub(crate) struct IncomingDisks {
     pub(crate) devices: BTreeMap<DiskUuid, PathBuf>,
 }
 
+/// What a peer wants to send or read, although this node does not expect it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotExpected {
+    #[error("instance {0} is not expected from that node")]
+    Instance(InstanceUuid),
+    #[error("instance {0} is expected without disks")]
+    AnyDisk(InstanceUuid),
+    #[error("disk {0} is not expected from that node")]
+    Disk(DiskUuid),
+}
+
 /// At most one per guest.
 #[derive(Default)]
 pub(crate) struct Arrivals(Mutex<BTreeMap<InstanceUuid, Arrival>>);
@@ -96,26 +107,30 @@ impl Arrivals {
     }
 
     /// Whether this peer may send this guest.
-    pub(crate) fn check(&self, from: &Peer, coming: &Coming) -> Result<(), String> {
+    pub(crate) fn check(&self, from: &Peer, coming: &Coming) -> Result<(), NotExpected> {
         self.with(|awaited| match awaited.get(&coming.instance) {
             Some(arrival) if arrival.epoch == coming.epoch && from.node == arrival.from.into() => {
                 Ok(())
             }
-            _ => Err(format!("instance {} is not expected from that node", coming.instance)),
+            _ => Err(NotExpected::Instance(coming.instance)),
         })
     }
 
     /// The disks of this guest, if this peer may write them.
-    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<IncomingDisks, String> {
+    pub(crate) fn disks(&self, from: &Peer, coming: &Coming) -> Result<IncomingDisks, NotExpected> {
         self.check(from, coming)?;
         let found = self.with(|awaited| awaited.get(&coming.instance)?.disks.clone());
-        found.ok_or_else(|| format!("instance {} is expected without disks", coming.instance))
+        found.ok_or(NotExpected::AnyDisk(coming.instance))
     }
 
     /// The device whose checksums this peer may ask for.
-    pub(crate) fn device(&self, from: &Peer, request: &ChecksumRequest) -> Result<PathBuf, String> {
+    pub(crate) fn device(
+        &self,
+        from: &Peer,
+        request: &ChecksumRequest,
+    ) -> Result<PathBuf, NotExpected> {
         let device = self.disks(from, &request.coming)?.devices.remove(&request.disk);
-        device.ok_or_else(|| format!("disk {} is not expected from that node", request.disk))
+        device.ok_or(NotExpected::Disk(request.disk))
     }
 
     /// An endpoint takes only one stream.

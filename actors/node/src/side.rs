@@ -1,10 +1,10 @@
 //! The node side as a whole: started and stopped by the daemon.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gantry_host::{Blocking, BlockingLost};
-use gantry_link::{BulkError, Peer};
+use gantry_link::{BulkError, BulkRefusal, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{local_path, master_ip_path};
@@ -68,6 +68,17 @@ impl std::fmt::Debug for NodeSide {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeSide").field("node", &self.env.node).finish_non_exhaustive()
     }
+}
+
+/// Decides about a bulk transfer with `check`, unless the node is shutting down.
+fn admit<T, E: std::error::Error>(
+    env: &Weak<NodeEnv>,
+    check: impl FnOnce(&NodeEnv) -> Result<T, E>,
+) -> Result<(), BulkRefusal> {
+    let Some(env) = env.upgrade() else {
+        return Err(BulkRefusal::Declined { reason: "the node is shutting down".to_owned() });
+    };
+    check(&env).map(drop).map_err(|error| BulkRefusal::declined(&error))
 }
 
 impl NodeSide {
@@ -160,21 +171,15 @@ impl NodeSide {
         Ok(())
     }
 
-    fn admit_arrivals(&self) -> impl Fn(&Peer, &Coming) -> Result<(), String> + use<> {
+    fn admit_arrivals(&self) -> impl Fn(&Peer, &Coming) -> Result<(), BulkRefusal> + use<> {
         let env = Arc::downgrade(&self.env);
-        move |peer, coming| match env.upgrade() {
-            Some(env) => env.arrivals.check(peer, coming),
-            None => Err("the node is shutting down".to_owned()),
-        }
+        move |peer, coming| admit(&env, |env| env.arrivals.check(peer, coming))
     }
 
     fn receive_disks(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<crate::arrivals::GuestDisk>(
-            move |peer, coming| match check.upgrade() {
-                Some(env) => env.arrivals.disks(peer, coming).map(drop),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            move |peer, coming| admit(&check, |env| env.arrivals.disks(peer, coming)),
             move |peer, coming, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Ok(disks) = env.arrivals.disks(peer, &coming) else { return };
@@ -186,10 +191,7 @@ impl NodeSide {
     fn serve_checksums(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<ChecksumRequest>(
-            move |peer, request| match check.upgrade() {
-                Some(env) => env.arrivals.device(peer, request).map(drop),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            move |peer, request| admit(&check, |env| env.arrivals.device(peer, request)),
             move |peer, request, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
@@ -215,10 +217,7 @@ impl NodeSide {
     fn serve_dumps(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<DumpFile>(
-            move |peer, dump| match check.upgrade() {
-                Some(env) => env.grants.check(peer.node.into(), dump).map(drop),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            move |peer, dump| admit(&check, |env| env.grants.check(peer.node.into(), dump)),
             move |peer, dump, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
@@ -232,10 +231,7 @@ impl NodeSide {
     fn serve_abroad(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<crate::calls::Wanted>(
-            move |_, wanted| match check.upgrade() {
-                Some(env) => env.abroad.check(wanted).map(drop),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            move |_, wanted| admit(&check, |env| env.abroad.check(wanted)),
             move |_, wanted, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };
@@ -263,10 +259,7 @@ impl NodeSide {
     fn offer_disks(&self) -> Result<(), BulkError> {
         let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
         self.system.bulk().accept::<DiskPart>(
-            move |peer, part| match check.upgrade() {
-                Some(env) => env.offers.device(peer, part).map(drop),
-                None => Err("the node is shutting down".to_owned()),
-            },
+            move |peer, part| admit(&check, |env| env.offers.device(peer, part)),
             move |peer, part, stream| {
                 let Some(env) = take.upgrade() else { return };
                 let Some(actor) = env.node_actor.get().cloned() else { return };

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gantry_link::{
     BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkRefusal, BulkStream, Link, Peer,
 };
-use gantry_wire::{Access, ErrorChain, NodeId};
+use gantry_wire::{Access, CodecError, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -67,15 +67,15 @@ impl Bulk {
         link.open_bulk(node, BulkOpen { kind: K::KIND.into(), header: header.into() }).await
     }
 
-    /// Takes transfers of a kind from now on. `check` decides from the header alone, with the words
-    /// that the opener will read; `take` hands a good one on. Both run on the network thread and
-    /// return at once.
+    /// Takes transfers of a kind from now on. `check` decides from the header alone, and the opener
+    /// gets its refusal; `take` hands a good one on. Both run on the network thread and return at
+    /// once.
     ///
     /// # Errors
     /// When the system has no link yet.
     pub fn accept<K: BulkKind>(
         &self,
-        check: impl Fn(&Peer, &K::Header) -> Result<(), String> + Send + Sync + 'static,
+        check: impl Fn(&Peer, &K::Header) -> Result<(), BulkRefusal> + Send + Sync + 'static,
         take: impl Fn(&Peer, K::Header, BulkStream) + Send + Sync + 'static,
     ) -> Result<(), BulkError> {
         let link = self.link("this one")?;
@@ -100,22 +100,26 @@ struct Typed<K, C, T> {
     kind: PhantomData<fn(K)>,
 }
 
-fn decoded<K: BulkKind>(header: &[u8]) -> Result<K::Header, String> {
-    gantry_wire::decode(header)
-        .map_err(|error| format!("its header was not understood: {}", ErrorChain(&error)))
+/// The header of a transfer cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+#[error("its header was not understood")]
+struct InvalidHeader(#[source] CodecError);
+
+fn decoded<K: BulkKind>(header: &[u8]) -> Result<K::Header, BulkRefusal> {
+    gantry_wire::decode(header).map_err(|error| BulkRefusal::declined(&InvalidHeader(error)))
 }
 
 impl<K, C, T> BulkAcceptor for Typed<K, C, T>
 where
     K: BulkKind,
-    C: Fn(&Peer, &K::Header) -> Result<(), String> + Send + Sync + 'static,
+    C: Fn(&Peer, &K::Header) -> Result<(), BulkRefusal> + Send + Sync + 'static,
     T: Fn(&Peer, K::Header, BulkStream) + Send + Sync + 'static,
 {
     fn access(&self) -> Access {
         K::ACCESS
     }
 
-    fn check(&self, from: &Peer, header: &Bytes) -> Result<(), String> {
+    fn check(&self, from: &Peer, header: &Bytes) -> Result<(), BulkRefusal> {
         (self.check)(from, &decoded::<K>(header)?)
     }
 
@@ -123,7 +127,6 @@ where
         match decoded::<K>(&header) {
             Ok(header) => (self.take)(from, header, stream),
             Err(why) => {
-                let why = BulkRefusal::Declined { reason: why };
                 tracing::warn!(peer = %from.node, kind = K::KIND, %why, "bulk transfer aborted");
             }
         }

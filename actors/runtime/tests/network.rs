@@ -160,7 +160,7 @@ fn bulk_data_goes_beside_the_messages_with_a_typed_header() {
         let (taken, mut streams) = tokio::sync::mpsc::unbounded_channel();
         let check = |_: &Peer, name: &String| match name.as_str() {
             "disk0" => Ok(()),
-            other => Err(format!("no volume {other}")),
+            other => Err(BulkRefusal::Declined { reason: format!("no volume {other}") }),
         };
         let take = move |peer: &Peer, name: String, stream| {
             taken.send((peer.node, name, stream)).expect("the test waits");

@@ -49,6 +49,11 @@ pub(crate) struct Offer {
     disks: Vec<Volume>,
 }
 
+/// The secret of a request matches no offer.
+#[derive(Debug, thiserror::Error)]
+#[error("no instance is offered with this secret; its daemon may have restarted")]
+pub(crate) struct UnknownSecret;
+
 /// They end with the daemon; the move then fails.
 #[derive(Default)]
 pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
@@ -74,11 +79,10 @@ impl OffersAbroad {
         self.all().remove(&instance);
     }
 
-    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Arc<Offer>, String> {
+    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Arc<Offer>, UnknownSecret> {
         let fits =
             |it: &&Arc<Offer>| JoinToken::secret_matches(wanted.secret.as_bytes(), &it.secret_hash);
-        let why = "no instance is offered with this secret; its daemon may have restarted";
-        self.all().values().find(fits).cloned().ok_or_else(|| why.to_owned())
+        self.all().values().find(fits).cloned().ok_or(UnknownSecret)
     }
 }
 

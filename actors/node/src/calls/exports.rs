@@ -43,6 +43,11 @@ pub(crate) enum Grant {
     Read { path: String, stamp: u64 },
 }
 
+/// A peer has no [`Grant`] for the dump that it wants to read or write.
+#[derive(Debug, thiserror::Error)]
+#[error("the node of the export does not expect this dump; its daemon may have restarted")]
+pub(crate) struct NotGranted;
+
 /// They end with the daemon; the job then fails.
 #[derive(Default)]
 pub(crate) struct Grants(Mutex<BTreeMap<InstanceUuid, (NodeUuid, Grant)>>);
@@ -52,12 +57,11 @@ impl Grants {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, String> {
+    pub(crate) fn check(&self, peer: NodeUuid, dump: &DumpFile) -> Result<Grant, NotGranted> {
         let found = self.all().get(&dump.instance).cloned().filter(|(node, grant)| {
             *node == peer && matches!(grant, Grant::Write(_)) == dump.is_written
         });
-        let why = "the node of the export does not expect this dump; its daemon may have restarted";
-        found.map(|(_, grant)| grant).ok_or_else(|| why.to_owned())
+        found.map(|(_, grant)| grant).ok_or(NotGranted)
     }
 }
 

@@ -47,16 +47,23 @@ impl BulkKind for DiskPart {
     type Header = Self;
 }
 
+/// A peer asks for a disk that it may not read.
+#[derive(Debug, thiserror::Error)]
+#[error("disk {disk} is not offered to that node")]
+pub(crate) struct NotOffered {
+    disk: DiskUuid,
+}
+
 /// For each disk that is offered: to whom, and its device.
 #[derive(Default)]
 pub(crate) struct Offers(Mutex<BTreeMap<DiskUuid, (NodeUuid, PathBuf)>>);
 
 impl Offers {
     /// The device that this peer may read.
-    pub(crate) fn device(&self, peer: &Peer, part: &DiskPart) -> Result<PathBuf, String> {
+    pub(crate) fn device(&self, peer: &Peer, part: &DiskPart) -> Result<PathBuf, NotOffered> {
         match self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&part.disk) {
             Some((to, device)) if peer.node == (*to).into() => Ok(device.clone()),
-            _ => Err(format!("disk {} is not offered to that node", part.disk)),
+            _ => Err(NotOffered { disk: part.disk }),
         }
     }
 

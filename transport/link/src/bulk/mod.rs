@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
-use gantry_wire::{Access, WireName};
+use gantry_wire::{Access, ErrorChain, WireName};
 
 pub(crate) use rate::RateLimiter;
 pub use rate::{BULK_RATE_DEFAULT, BulkRate, BulkRateError};
@@ -64,6 +64,14 @@ pub enum BulkRefusal {
         /// Its words.
         reason: String,
     },
+}
+
+impl BulkRefusal {
+    /// Declines a transfer because of this error. The opener reads its message and its causes.
+    #[must_use]
+    pub fn declined(error: &dyn std::error::Error) -> Self {
+        Self::Declined { reason: ErrorChain(error).to_string() }
+    }
 }
 
 /// Why a transfer was not opened, or ended before its end.
@@ -119,8 +127,8 @@ pub trait BulkAcceptor: Send + Sync + 'static {
     /// a stream: it decides from memory.
     ///
     /// # Errors
-    /// With the words that the opener will read.
-    fn check(&self, from: &Peer, header: &Bytes) -> Result<(), String>;
+    /// The refusal that the opener gets, usually [`BulkRefusal::declined`].
+    fn check(&self, from: &Peer, header: &Bytes) -> Result<(), BulkRefusal>;
 
     /// Takes a transfer that was found good. Called on the network thread: it hands the stream on
     /// and returns.
@@ -150,7 +158,7 @@ impl Acceptors {
         if !from.role.may(acceptor.access()) {
             return Err(BulkRefusal::Forbidden { role: from.role.to_string(), kind: kind() });
         }
-        acceptor.check(from, &open.header).map_err(|reason| BulkRefusal::Declined { reason })?;
+        acceptor.check(from, &open.header)?;
         Ok(acceptor.clone())
     }
 }

@@ -39,8 +39,11 @@ impl BulkAcceptor for Taker {
         self.access
     }
 
-    fn check(&self, _from: &Peer, header: &Bytes) -> Result<(), String> {
-        if header == "no" { Err("not today".to_owned()) } else { Ok(()) }
+    fn check(&self, _from: &Peer, header: &Bytes) -> Result<(), BulkRefusal> {
+        if header == "no" {
+            return Err(BulkRefusal::Declined { reason: "not today".to_owned() });
+        }
+        Ok(())
     }
 
     fn accept(&self, from: &Peer, header: Bytes, stream: BulkStream) {
