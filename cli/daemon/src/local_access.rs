@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::accounts::{self, Account};
-use gantry_link::local::{LocalConfig, LocalCredentials, LocalGate, LocalListener};
+use gantry_link::local::{GateError, LocalConfig, LocalCredentials, LocalGate, LocalListener};
 use gantry_runtime::{BlockingClass, Platform, System};
 use gantry_wire::{ErrorChain, Role};
 use tokio::sync::Semaphore;
@@ -205,8 +205,8 @@ impl LocalGate for GroupGate {
         uid == 0 || uid == self.own
     }
 
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, String>> {
-        Box::pin(self.judge(who))
+    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
+        Box::pin(async move { self.judge(who).await.map_err(GateError::from) })
     }
 }
 

@@ -255,7 +255,7 @@ impl CertificateAuthority {
     /// When the text lacks a part or is no authority of `cluster`.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason: String| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(refuse)?;
+        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
         let [certificate] = parsed.certificates.as_slice() else {
             return Err(refuse("not exactly one certificate".to_owned()));
         };

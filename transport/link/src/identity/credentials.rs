@@ -119,7 +119,7 @@ impl Credentials {
     /// When the text lacks a part, or the parts do not belong together.
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(refuse)?;
+        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
         let key = parsed.key.ok_or_else(|| refuse("no private key".to_owned()))?;
         Self::new(parsed.certificates, key)
     }
@@ -210,7 +210,7 @@ impl Trust {
     /// When there is no certificate, or one is not an authority of `cluster`.
     pub fn from_pem(cluster: ClusterUuid, text: &str) -> Result<Self, IdentityError> {
         let refuse = |reason: String| IdentityError::Certificate { reason };
-        let parsed = PemText::parse(text).map_err(refuse)?;
+        let parsed = PemText::parse(text).map_err(|error| refuse(error.to_string()))?;
         if parsed.certificates.is_empty() || parsed.key.is_some() {
             return Err(refuse("not a list of authorities".to_owned()));
         }

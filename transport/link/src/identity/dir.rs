@@ -6,6 +6,7 @@
 //! takes; async callers use a blocking pool.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -76,6 +77,25 @@ impl std::fmt::Debug for EndpointKeys {
     }
 }
 
+/// What is wrong with the text of a file of keys.
+#[derive(Debug, thiserror::Error)]
+enum KeyFileError {
+    #[error("not lines of a generation and a key")]
+    NotClusterKeys,
+    #[error("there is no key in it")]
+    Empty,
+    #[error("not two keys")]
+    NotEndpointKeys,
+}
+
+fn damaged(path: &Path, error: &dyn Error) -> IdentityError {
+    IdentityError::Damaged { path: path.to_owned(), reason: ErrorChain(error).to_string() }
+}
+
+fn parse_cluster_keys(text: &str) -> Result<BTreeMap<u64, ClusterKey>, KeyFileError> {
+    text.lines().map(|line| cluster_key_line(line).ok_or(KeyFileError::NotClusterKeys)).collect()
+}
+
 /// A directory of identities.
 #[derive(Clone, Debug)]
 pub struct IdentityDir(PathBuf);
@@ -119,7 +139,7 @@ impl IdentityDir {
     /// When the file cannot be read, is damaged, or is readable by others.
     pub fn load_credentials(&self, role: Role) -> Result<Option<Credentials>, IdentityError> {
         let file = credentials_file(role);
-        self.load(file, |text| Credentials::from_pem(text).map_err(|e| ErrorChain(&e).to_string()))
+        self.load(file, Credentials::from_pem)
     }
 
     /// Stores whom to trust.
@@ -135,9 +155,7 @@ impl IdentityDir {
     /// # Errors
     /// When the file cannot be read, is damaged, or speaks for another cluster.
     pub fn load_trust(&self, cluster: ClusterUuid) -> Result<Option<Trust>, IdentityError> {
-        self.load(TRUST_FILE, |text| {
-            Trust::from_pem(cluster, text).map_err(|e| ErrorChain(&e).to_string())
-        })
+        self.load(TRUST_FILE, |text| Trust::from_pem(cluster, text))
     }
 
     /// Stores the authority with its key.
@@ -156,9 +174,7 @@ impl IdentityDir {
         &self,
         cluster: ClusterUuid,
     ) -> Result<Option<CertificateAuthority>, IdentityError> {
-        self.load(AUTHORITY_FILE, |text| {
-            CertificateAuthority::from_pem(cluster, text).map_err(|e| ErrorChain(&e).to_string())
-        })
+        self.load(AUTHORITY_FILE, |text| CertificateAuthority::from_pem(cluster, text))
     }
 
     /// Removes the authority: this node is no candidate any more.
@@ -185,20 +201,16 @@ impl IdentityDir {
     /// # Errors
     /// When they are none, or the disk refuses.
     pub fn take_cluster_keys(&self, copy: &Path) -> Result<(), IdentityError> {
-        let damaged = |reason: &str| IdentityError::Damaged {
-            path: copy.to_owned(),
-            reason: reason.to_owned(),
-        };
         let text = std::fs::read_to_string(copy).map_err(|source| IdentityError::File {
             action: "read",
             path: copy.to_owned(),
             source,
         })?;
-        let keys = text.lines().map(cluster_key_line).collect::<Option<BTreeMap<_, _>>>();
-        match keys.ok_or_else(|| damaged("not lines of a generation and a key"))? {
-            keys if keys.is_empty() => Err(damaged("there is no key in it")),
-            keys => self.save_cluster_keys(&keys),
+        let keys = parse_cluster_keys(&text).map_err(|error| damaged(copy, &error))?;
+        if keys.is_empty() {
+            return Err(damaged(copy, &KeyFileError::Empty));
         }
+        self.save_cluster_keys(&keys)
     }
 
     /// The stored cluster keys; none if there is no file.
@@ -206,12 +218,7 @@ impl IdentityDir {
     /// # Errors
     /// When the file cannot be read, is damaged, or is readable by others.
     pub fn load_cluster_keys(&self) -> Result<BTreeMap<u64, ClusterKey>, IdentityError> {
-        let keys = self.load(CLUSTER_KEY_FILE, |text| {
-            text.lines()
-                .map(cluster_key_line)
-                .collect::<Option<BTreeMap<_, _>>>()
-                .ok_or_else(|| "not lines of a generation and a key".to_owned())
-        })?;
+        let keys = self.load(CLUSTER_KEY_FILE, parse_cluster_keys)?;
         Ok(keys.unwrap_or_default())
     }
 
@@ -221,7 +228,7 @@ impl IdentityDir {
     /// When the file cannot be read or written, or is damaged.
     pub fn endpoint_keys(&self) -> Result<EndpointKeys, IdentityError> {
         let stored = self.load(ENDPOINT_KEYS_FILE, |text| {
-            EndpointKeys::from_text(text).ok_or_else(|| "not two keys".to_owned())
+            EndpointKeys::from_text(text).ok_or(KeyFileError::NotEndpointKeys)
         })?;
         if let Some(keys) = stored {
             return Ok(keys);
@@ -231,10 +238,10 @@ impl IdentityDir {
         Ok(keys)
     }
 
-    fn load<T>(
+    fn load<T, E: Error>(
         &self,
         file: &str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
+        parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, IdentityError> {
         let path = self.0.join(file);
         let text = match std::fs::read_to_string(&path) {
@@ -248,7 +255,7 @@ impl IdentityDir {
             source,
         })?;
         refuse_open_to_others(&path, &found)?;
-        parse(&text).map(Some).map_err(|reason| IdentityError::Damaged { path, reason })
+        parse(&text).map(Some).map_err(|error| damaged(&path, &error))
     }
 
     fn write(&self, file: &str, text: &str) -> Result<(), IdentityError> {

@@ -5,6 +5,17 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 
+/// Why a text is not a [`PemText`].
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PemError {
+    #[error("not PEM")]
+    NotPem,
+    #[error("more than one private key")]
+    SeveralKeys,
+    #[error("unexpected block {tag:?}")]
+    UnexpectedBlock { tag: String },
+}
+
 /// What a PEM file of ours may hold.
 #[derive(Default)]
 pub(super) struct PemText {
@@ -13,15 +24,15 @@ pub(super) struct PemText {
 }
 
 impl PemText {
-    /// Reads every block. The reason of a refusal is for people.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    /// Reads every block.
+    pub(super) fn parse(text: &str) -> Result<Self, PemError> {
         let mut parsed = Self::default();
-        for block in pem::parse_many(text).map_err(|_| "not PEM".to_owned())? {
+        for block in pem::parse_many(text).map_err(|_| PemError::NotPem)? {
             match (block.tag(), &parsed.key) {
                 (CERTIFICATE, _) => parsed.certificates.push(block.into_contents().into()),
                 (PRIVATE_KEY, None) => parsed.key = Some(block.into_contents().into()),
-                (PRIVATE_KEY, Some(_)) => return Err("more than one private key".to_owned()),
-                (tag, _) => return Err(format!("unexpected block {tag:?}")),
+                (PRIVATE_KEY, Some(_)) => return Err(PemError::SeveralKeys),
+                (tag, _) => return Err(PemError::UnexpectedBlock { tag: tag.to_owned() }),
             }
         }
         Ok(parsed)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_wire::{BootId, NodeId};
+use gantry_wire::{BootId, ErrorChain, NodeId};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -17,6 +17,7 @@ use super::seats::{Seat, Seats};
 use super::serving::serve;
 use super::{LocalCredentials, LocalGate, fits};
 use crate::contract::Inbound;
+use crate::hello::HelloRefused;
 use crate::identity::ClusterUuid;
 use crate::limits::HELLO_TIMEOUT;
 
@@ -192,10 +193,13 @@ async fn accept_all(listener: UnixListener, shared: Arc<Shared>, tasks: TaskTrac
 
 async fn admit(shared: Arc<Shared>, stream: UnixStream, who: LocalCredentials, seat: &Seat) {
     let verdict = match timeout(HELLO_TIMEOUT, shared.gate.role_of(who)).await {
-        Ok(verdict) => verdict,
-        Err(_) => Err("its groups could not be looked up in time".to_owned()),
+        Ok(Ok(role)) => Ok(role),
+        Ok(Err(error)) => Err(HelloRefused { reason: ErrorChain(&*error).to_string() }),
+        Err(_) => {
+            Err(HelloRefused { reason: "its groups could not be looked up in time".to_owned() })
+        }
     };
-    if let Err(reason) = &verdict
+    if let Err(HelloRefused { reason }) = &verdict
         && let Some(n_refused) = seat.refused()
     {
         tracing::warn!(%who, reason, n_refused, "a local process was refused");

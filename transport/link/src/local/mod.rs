@@ -53,14 +53,17 @@ impl std::fmt::Display for LocalCredentials {
     }
 }
 
+/// Why a [`LocalGate`] gives a process no role. The process is told the message and its causes.
+pub type GateError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Says which role a local process has.
 pub trait LocalGate: Send + Sync + 'static {
     /// Whether the daemon is this user's, who must get in whatever others do: root, and the user
     /// that it runs as.
     fn is_owner(&self, uid: u32) -> bool;
 
-    /// Its role, or for people why it has none and how it gets one.
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, String>>;
+    /// Its role. The error says why it has none, and how it gets one.
+    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>>;
 }
 
 /// Whether the kernel can have a socket there.

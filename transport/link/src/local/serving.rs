@@ -53,7 +53,7 @@ pub(super) async fn serve(
     shared: Arc<Shared>,
     stream: UnixStream,
     who: LocalCredentials,
-    verdict: Result<Role, String>,
+    verdict: Result<Role, HelloRefused>,
     seat: &Seat,
 ) {
     let (mut read, mut write) = stream.into_split();
@@ -61,7 +61,7 @@ pub(super) async fn serve(
     let greeting = async {
         let role = match verdict {
             Ok(role) => role,
-            Err(reason) => return refuse(&mut write, reason).await,
+            Err(HelloRefused { reason }) => return refuse(&mut write, reason).await,
         };
         match next_frame(&mut read, &mut reader).await? {
             Frame::Hello(hello) => greet(&shared, &mut write, &hello, (who.uid, role)).await,

@@ -174,12 +174,12 @@ impl Hub {
 /// Whether a connection made with `made_with` has to end under `tls`.
 fn judge(connection: &Connection, made_with: &Tls, tls: &Tls, now: UnixTime) -> Option<Ended> {
     let trust = tls.trust()?;
-    if accepts(trust, made_with.own_chain(), now).is_err() {
+    if !accepts(trust, made_with.own_chain(), now) {
         return Some(Ended::Ours);
     }
     // A joiner shows none and is not trusted anyway.
     let chain = chain_of(connection)?;
-    accepts(trust, &chain, now).is_err().then_some(Ended::Theirs)
+    if accepts(trust, &chain, now) { None } else { Some(Ended::Theirs) }
 }
 
 /// What the other end has shown.

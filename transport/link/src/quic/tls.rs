@@ -110,23 +110,16 @@ impl Tls {
             return name.role;
         };
         // The clock of the handshake itself.
-        match accepts(trust, chain, UnixTime::now()) {
-            Ok(()) => name.role,
-            Err(_) => Role::Lapsed,
-        }
+        if accepts(trust, chain, UnixTime::now()) { name.role } else { Role::Lapsed }
     }
 }
 
 /// Whether `trust` believes in full a chain that a client or a node shows.
-pub(super) fn accepts(
-    trust: &Trust,
-    chain: &[CertificateDer<'static>],
-    now: UnixTime,
-) -> Result<(), String> {
-    let (own, rest) = chain.split_first().ok_or("no certificate")?;
+pub(super) fn accepts(trust: &Trust, chain: &[CertificateDer<'static>], now: UnixTime) -> bool {
+    let Some(chain) = chain.split_first() else { return false };
+    let Ok(roots) = roots_of(&trust.authorities) else { return false };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let roots = roots_of(&trust.authorities).map_err(|error| error.to_string())?;
-    signed_by(&roots, &provider, Side::Client, (own, rest), now).map_err(|error| error.to_string())
+    signed_by(&roots, &provider, Side::Client, chain, now).is_ok()
 }
 
 /// The server name by which our verifier learns whom to expect.
@@ -433,7 +426,7 @@ mod tests {
         let node = authority.issue_new(Role::Node, id, ahead).expect("issues");
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let accepted = |seconds| accepts(&authority.trust(), node.chain(), at(seconds));
-        assert_eq!(accepted(NOW), Ok(()));
-        assert!(accepted(ahead + 400 * DAY).is_err(), "but not after its end");
+        assert!(accepted(NOW));
+        assert!(!accepted(ahead + 400 * DAY), "but not after its end");
     }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_link::identity::ClusterUuid;
 use gantry_link::local::{
-    LocalClient, LocalConfig, LocalCredentials, LocalDialError, LocalGate, LocalListener,
-    LocalStartError,
+    GateError, LocalClient, LocalConfig, LocalCredentials, LocalDialError, LocalGate,
+    LocalListener, LocalStartError,
 };
 use gantry_link::{Answer, Inbound, Peer};
 use gantry_wire::{ActorPath, AskError, BootId, Envelope, NodeId, NotDelivered, Role};
@@ -54,9 +54,9 @@ impl LocalGate for Says {
         false
     }
 
-    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, String>> {
+    fn role_of(&self, who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
         assert_eq!(who.pid, Some(i32::try_from(std::process::id()).expect("a pid")));
-        Box::pin(std::future::ready(self.0.clone()))
+        Box::pin(std::future::ready(self.0.clone().map_err(GateError::from)))
     }
 }
 

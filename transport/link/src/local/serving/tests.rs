@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::identity::ClusterUuid;
-use crate::local::{LocalClient, LocalConfig, LocalGate, LocalListener};
+use crate::local::{GateError, LocalClient, LocalConfig, LocalGate, LocalListener};
 use crate::quic::RefuseInbound;
 
 struct Everybody;
@@ -18,7 +18,7 @@ impl LocalGate for Everybody {
         false
     }
 
-    fn role_of(&self, _who: LocalCredentials) -> BoxFuture<'_, Result<Role, String>> {
+    fn role_of(&self, _who: LocalCredentials) -> BoxFuture<'_, Result<Role, GateError>> {
         Box::pin(std::future::ready(Ok(Role::Admin)))
     }
 }
