@@ -14,11 +14,12 @@ use futures_util::future::BoxFuture;
 use gantry_link::identity::{Credentials, PeerName, Trust};
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{Link, Peer};
+use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{QueryDistrust, cluster_path};
 use gantry_model::trust::Distrust;
 use gantry_wire::{
-    Access, AskError, BootId, Envelope, ErrorChain, Message, NodeId, NotDelivered, Role,
+    Access, AskError, BootId, CodecError, Envelope, ErrorChain, Message, NodeId, NotDelivered, Role,
 };
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -33,6 +34,17 @@ const DISTRUST_TIME_MAX: Duration = Duration::from_secs(2);
 /// How old that may be. Commands end before. Lower makes a program that runs for long ask more
 /// often, higher lets it send more to a node that was removed meanwhile.
 const DISTRUST_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// Why the master did not say which certificates are revoked.
+#[derive(Debug, thiserror::Error)]
+enum DistrustQueryError {
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    #[error("{}", .0.one_line())]
+    Refused(Fault),
+}
 
 /// A link to one node at a time. When that node cannot be reached, the next attempt of the caller
 /// finds whichever of the known addresses answers.
@@ -173,7 +185,7 @@ impl Shared {
                     self.keep(&mut heard.distrust, now);
                 }
                 Err(reason) => {
-                    tracing::debug!(reason, "could not refresh the list of revoked certificates");
+                    tracing::debug!(%reason, "could not refresh the list of revoked certificates");
                 }
             }
         }
@@ -187,14 +199,14 @@ impl Shared {
         Err(NotDelivered::Forbidden { role, message: message.to_owned() })
     }
 
-    async fn ask_distrust(&self, node: NodeId) -> Result<Distrust, String> {
-        let body = QueryDistrust {}.to_wire().map_err(|error| error.to_string())?;
+    async fn ask_distrust(&self, node: NodeId) -> Result<Distrust, DistrustQueryError> {
+        let body = QueryDistrust {}.to_wire()?;
         let deadline_ms = u32::try_from(DISTRUST_TIME_MAX.as_millis()).unwrap_or(u32::MAX);
         let name = QueryDistrust::WIRE_NAME.into();
         let envelope = Envelope::new(cluster_path(), name, body, deadline_ms);
-        let answer = self.link().ask(node, envelope).await.map_err(|error| error.to_string())?;
-        let answer = QueryDistrust::reply_from_wire(&answer).map_err(|error| error.to_string())?;
-        answer.map_err(|fault| fault.one_line())
+        let answer = self.link().ask(node, envelope).await?;
+        let answer = QueryDistrust::reply_from_wire(&answer)?;
+        answer.map_err(DistrustQueryError::Refused)
     }
 
     fn keep(&self, known: &mut Distrust, now: Distrust) {
