@@ -255,8 +255,16 @@ pub(crate) fn ending_with<T>(reason: &str, f: impl FnOnce() -> T) -> T {
     f()
 }
 
-/// Runs code of an actor; a panic becomes its text, also for the askers it leaves behind.
-pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, String> {
+/// A panic that [`catch`] has stopped.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub(crate) struct Panic {
+    /// The message of the panic, truncated if it is long.
+    pub(crate) text: String,
+}
+
+/// Runs code of an actor. A panic becomes an error, also for the askers that it leaves behind.
+pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, Panic> {
     TURNS.set(TURNS.get() + 1);
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(f));
     TURNS.set(TURNS.get() - 1);
@@ -269,7 +277,7 @@ pub(crate) fn catch<T>(f: impl FnOnce() -> T) -> Result<T, String> {
             for way in UNANSWERED.take() {
                 way.unknown(format!("the handler panicked: {text}"));
             }
-            Err(text)
+            Err(Panic { text })
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::context::{Context, Step};
 use crate::mailbox::{Asleep, Batch, Fetched, Mailbox, Orders, Queued, SLOTS_KEPT};
 use crate::names::NameId;
 use crate::platform::Pulse;
-use crate::reply::{catch, ending_with};
+use crate::reply::{Panic, catch, ending_with};
 use crate::supervision::{RestartHistory, Supervision, Verdict};
 use crate::system::{Ending, System};
 
@@ -286,7 +286,7 @@ impl<A: Actor> Core<A> {
                 self.context.holds.pop_front();
                 step.map_or(Next::Again, |step| self.continue_with(step))
             }
-            Err(text) => self.fail(NameId::HOLD.as_str(), text),
+            Err(Panic { text }) => self.fail(NameId::HOLD.as_str(), text),
         })
     }
 
@@ -303,7 +303,7 @@ impl<A: Actor> Core<A> {
                 self.context.tasks = None;
                 None
             }
-            Err(text) => Some(self.fail(NameId::THEN.as_str(), text)),
+            Err(Panic { text }) => Some(self.fail(NameId::THEN.as_str(), text)),
         }
     }
 
@@ -322,7 +322,7 @@ impl<A: Actor> Core<A> {
     fn turn(&mut self, name: NameId, run: impl FnOnce(&mut A, &mut Context<A>) -> Opened) -> Next {
         match self.timed(name, run) {
             None | Some(Ok(())) => Next::Again,
-            Some(Err(text)) => self.fail(name.as_str(), text),
+            Some(Err(Panic { text })) => self.fail(name.as_str(), text),
         }
     }
 
@@ -332,7 +332,7 @@ impl<A: Actor> Core<A> {
         &mut self,
         name: NameId,
         run: impl FnOnce(&mut A, &mut Context<A>) -> Opened,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), Panic>> {
         let Phase::Up(actor) = &mut self.phase else { return None };
         self.pulse.begin(self.mailbox.facts.order, name);
         let flight = &self.mailbox.facts.flight;
@@ -357,7 +357,7 @@ impl<A: Actor> Core<A> {
         self.occupy(NameId::STARTED);
         let made = match catch(&self.factory) {
             Ok(actor) => actor,
-            Err(text) => return self.fail("factory", text),
+            Err(Panic { text }) => return self.fail("factory", text),
         };
         self.phase = Phase::Up(made);
         self.context.enter(crate::delivery::Terms::PLAIN, Instant::now());
@@ -417,7 +417,7 @@ impl<A: Actor> Core<A> {
             let actor = catch(|| drop(phase));
             futures.and(actor)
         });
-        if let Err(text) = dropped {
+        if let Err(Panic { text }) = dropped {
             let path = self.mailbox.facts.path.as_str();
             tracing::error!(path, text, "an actor panicked while it was dropped");
         }
@@ -466,7 +466,7 @@ impl<A: Actor> Core<A> {
             actor.stopping(ctx);
             Opened::Handled
         });
-        if let Some(Err(text)) = stopped {
+        if let Some(Err(Panic { text })) = stopped {
             self.system.actor_failed(&self.mailbox.facts, NameId::STOPPING.as_str(), &text);
         }
     }
@@ -489,7 +489,7 @@ impl<A: Actor> Core<A> {
             std::mem::replace(&mut self.batch, Batch::new()).into_iter().chain(queued)
         {
             self.mailbox.settle(cost_bytes);
-            if let Err(text) = ending_with(&reason, || catch(|| drop(letter))) {
+            if let Err(Panic { text }) = ending_with(&reason, || catch(|| drop(letter))) {
                 tracing::error!(text, "a message panicked while it was dropped");
             }
         }

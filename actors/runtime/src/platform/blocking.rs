@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::PlatformError;
 use super::random::Random;
+use crate::reply::{Panic, catch};
 
 /// What kind of blocking work it is; each has threads and a queue of its own, so that stuck
 /// commands do not stop the disk.
@@ -206,18 +207,18 @@ impl Pools {
             let latency_us = limits.latency_max.as_micros() as u64;
             let latency = simulated.map_or(0, |random| random.below(latency_us));
             tokio::time::sleep(Duration::from_micros(latency)).await;
-            let result = crate::reply::catch(work);
+            let result = catch(work);
             drop((watch, place));
-            return result.map_err(|text| BlockingError::Panicked { name, text });
+            return result.map_err(|Panic { text }| BlockingError::Panicked { name, text });
         };
         let done = runtime.handle().spawn_blocking(move || {
             // Held by the work, not by who waits for it: giving up frees no thread.
             let _held = (watch, place);
-            crate::reply::catch(work)
+            catch(work)
         });
         match done.await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(text)) => Err(BlockingError::Panicked { name, text }),
+            Ok(Err(Panic { text })) => Err(BlockingError::Panicked { name, text }),
             Err(_) => Err(BlockingError::Ended { name }),
         }
     }

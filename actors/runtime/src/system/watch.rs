@@ -86,6 +86,15 @@ struct Watched {
     node: Option<NodeId>,
 }
 
+/// Why another node cannot watch an actor on this one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum WatchRefusal {
+    #[error("too many actors are watched there, {own} by the same node")]
+    TooMany { own: usize },
+    #[error(transparent)]
+    NoActor(#[from] NotDelivered),
+}
+
 impl Watches {
     /// The channel of a path. Watches that nobody holds any more are swept when the table is full.
     fn channel(&mut self, path: &ActorPath) -> &mut Watched {
@@ -105,13 +114,13 @@ impl Watches {
         }
     }
 
-    fn add_remote(&mut self, path: &ActorPath, node: NodeId) -> Result<(), String> {
+    fn add_remote(&mut self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
         if self.remote.get(path).is_some_and(|nodes| nodes.contains(&node)) {
             return Ok(());
         }
         let own = self.n_remote.get(&node).copied().unwrap_or_default();
         if own >= WATCHES_PER_NODE_MAX || self.n_remote.values().sum::<usize>() >= WATCHES_MAX {
-            return Err(format!("too many actors are watched there, {own} by the same node"));
+            return Err(WatchRefusal::TooMany { own });
         }
         self.remote.entry(path.clone()).or_default().insert(node);
         self.n_remote.insert(node, own + 1);
@@ -205,8 +214,8 @@ impl System {
     }
 
     /// Another node watches an actor that lives here.
-    fn watch_for(&self, path: &ActorPath, node: NodeId) -> Result<(), String> {
-        let nobody = || Err(NotDelivered::NoSuchActor(path.to_string()).to_string());
+    fn watch_for(&self, path: &ActorPath, node: NodeId) -> Result<(), WatchRefusal> {
+        let nobody = || Err(NotDelivered::NoSuchActor(path.to_string()).into());
         if !self.is_live(path) {
             return nobody();
         }
@@ -383,7 +392,7 @@ impl Handler<WatchActor> for RuntimeActor {
         let (system, node) = (ctx.system(), peer.node);
         reply.send(match system.watch_for(&message.path, node) {
             Ok(()) => WatchAccepted { is_live: true, reason: String::new() },
-            Err(reason) => WatchAccepted { is_live: false, reason },
+            Err(refusal) => WatchAccepted { is_live: false, reason: refusal.to_string() },
         });
     }
 }
