@@ -37,6 +37,25 @@ enum Resource<'a> {
     Script(&'a str),
 }
 
+/// The status of an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Ok,
+    NotFound,
+    MethodNotAllowed,
+}
+
+impl Status {
+    /// The code and the reason phrase (RFC 9112, section 4).
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "200 OK",
+            Self::NotFound => "404 Not Found",
+            Self::MethodNotAllowed => "405 Method Not Allowed",
+        }
+    }
+}
+
 /// Each with its value and its visibility.
 fn parameters(answers: &Answers) -> String {
     let public = answers.metadata.public.iter().map(|(name, it)| (&**name, json!([it, "public"])));
@@ -49,11 +68,7 @@ fn parameters(answers: &Answers) -> String {
 }
 
 /// The error is the status of the answer.
-fn route<'a>(
-    answers: &'a Answers,
-    method: &str,
-    target: &'a str,
-) -> Result<Resource<'a>, &'static str> {
+fn route<'a>(answers: &'a Answers, method: &str, target: &'a str) -> Result<Resource<'a>, Status> {
     let path = target.split('?').next().and_then(|it| it.strip_prefix("/ganeti/latest/"));
     let named = |name| answers.metadata.public.get(name).map(|it| Resource::NamedFile(it.as_ref()));
     let found = match path.unwrap_or_default() {
@@ -70,8 +85,8 @@ fn route<'a>(
             .map(Resource::Script),
     };
     let allowed = if path == Some("write") { "POST" } else { "GET" };
-    let found = found.ok_or("404 Not Found")?;
-    if method == allowed { Ok(found) } else { Err("405 Method Not Allowed") }
+    let found = found.ok_or(Status::NotFound)?;
+    if method == allowed { Ok(found) } else { Err(Status::MethodNotAllowed) }
 }
 
 /// The method and the target.
@@ -87,7 +102,8 @@ async fn read_request(stream: &mut TcpStream) -> io::Result<[String; 2]> {
     Err(io::ErrorKind::InvalidData.into())
 }
 
-fn head(status: &str, length: u64) -> String {
+fn head(status: Status, length: u64) -> String {
+    let status = status.as_str();
     format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")
 }
 
@@ -127,19 +143,19 @@ impl Server {
     async fn answer(&self, stream: &mut TcpStream) -> io::Result<()> {
         let [method, target] = timeout(REQUEST_TIME, read_request(stream)).await??;
         let (status, text) = match route(&self.answers, &method, &target) {
-            Ok(Resource::Text(text)) => ("200 OK", text),
+            Ok(Resource::Text(text)) => (Status::Ok, text),
             Ok(resource) => match self.open(&resource).await {
                 Some((file, length)) => {
                     self.answers.was_asked.store(true, Ordering::Relaxed);
-                    stream.write_all(head("200 OK", length).as_bytes()).await?;
+                    stream.write_all(head(Status::Ok, length).as_bytes()).await?;
                     let mut file = tokio::fs::File::from_std(file).take(length);
                     return tokio::io::copy(&mut file, stream).await.map(drop);
                 }
-                None => ("404 Not Found", String::new()),
+                None => (Status::NotFound, String::new()),
             },
             Err(status) => (status, String::new()),
         };
-        self.answers.was_asked.fetch_or(status == "200 OK", Ordering::Relaxed);
+        self.answers.was_asked.fetch_or(status == Status::Ok, Ordering::Relaxed);
         stream.write_all((head(status, text.len() as u64) + &text).as_bytes()).await
     }
 
@@ -194,8 +210,8 @@ mod tests {
         let script = route(&answers, "GET", "/ganeti/latest/os/scripts/create");
         assert_eq!(script, Ok(Resource::Script("create")));
         for target in ["/ganeti/latest/os/scripts/../hooks", "/ganeti/latest/os/package", "/"] {
-            assert_eq!(route(&answers, "GET", target), Err("404 Not Found"));
+            assert_eq!(route(&answers, "GET", target), Err(Status::NotFound));
         }
-        assert_eq!(route(&answers, "GET", "/ganeti/latest/write"), Err("405 Method Not Allowed"));
+        assert_eq!(route(&answers, "GET", "/ganeti/latest/write"), Err(Status::MethodNotAllowed));
     }
 }
