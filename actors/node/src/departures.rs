@@ -241,7 +241,7 @@ async fn depart(
         }
         (Ok(()), Err(why)) => {
             // The new node is asked, and will say that the guest has not arrived.
-            tracing::warn!(%instance, why, "not all of a guest's memory was sent");
+            tracing::warn!(%instance, %why, "not all of a guest's memory was sent");
             Ok(())
         }
         (Err(error), _) if error.code() == FaultCode::Canceled => {
@@ -249,30 +249,48 @@ async fn depart(
         }
         (Err(error), carried) => {
             let mut fault = guest_fault(&error, &attempted);
-            fault.chain.extend(carried.err());
+            fault.chain.extend(carried.err().map(|error| error.to_string()));
             Err(fault)
         }
     }
 }
 
+/// Why the memory of a guest did not reach the other node.
+#[derive(Debug, thiserror::Error)]
+enum CarryError {
+    /// It could not be read from the hypervisor.
+    #[error(transparent)]
+    Read(std::io::Error),
+    /// The transfer has ended, and the other node gave no reason.
+    #[error(transparent)]
+    Write(BulkError),
+    /// The other node has ended the transfer with this text.
+    #[error("{reason}")]
+    RefusedByPeer { reason: String },
+}
+
 /// Carries what a hypervisor writes to the other node until it has closed its end.
 async fn carry(
     way: oneshot::Receiver<(UnixStream, BulkStream)>,
-) -> Result<Option<BulkStream>, String> {
+) -> Result<Option<BulkStream>, CarryError> {
     let Ok((mut socket, mut stream)) = way.await else { return Ok(None) };
     loop {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
         match socket.read_buf(&mut piece).await {
             Ok(0) => return Ok(Some(stream)),
             Ok(_) => {}
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(CarryError::Read(error)),
         }
         if let Err(error) = stream.writer.write(piece.into()).await {
             // The hypervisor hears of it at once.
             drop(socket);
             let reason = tokio::time::timeout(REASON_TIME_MAX, reason(stream)).await;
             let reason = reason.unwrap_or_default();
-            return Err(if reason.is_empty() { error.to_string() } else { reason });
+            return Err(if reason.is_empty() {
+                CarryError::Write(error)
+            } else {
+                CarryError::RefusedByPeer { reason }
+            });
         }
     }
 }

@@ -41,5 +41,5 @@ pub use config::{
 };
 pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
 pub use crash::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
-pub use scripts::{FakeScripts, Script, ScriptDirectories, Scripts};
+pub use scripts::{FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts};
 pub use side::{ADOPT_DEADLINE, NodeSide, PlatformBlocking, StartError};

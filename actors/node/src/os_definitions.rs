@@ -1,15 +1,33 @@
 //! Reads OS definitions from disk (X70 to X74).
 
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use gantry_host::may_execute;
 use gantry_model::os::{API_VERSIONS, API_WITH_PARAMETERS, API_WITH_VARIANTS, OsDefinition};
+use gantry_wire::ErrorChain;
 
 /// Most directories that are read, and the longest list in one. All of it is in an answer to the
 /// master, and real ones have a few lines.
 const DEFINITIONS_MAX: usize = 256;
 const LIST_BYTES_MAX: u64 = 16 * 1024;
+
+/// Why a definition cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum DefinitionError {
+    #[error("{file} is missing")]
+    MissingFile { file: &'static str },
+    #[error("{file} cannot be read")]
+    Unreadable { file: &'static str, source: io::Error },
+    #[error("{file} is not a file of at most {LIST_BYTES_MAX} bytes")]
+    NotASmallFile { file: &'static str },
+    #[error("ganeti_api_version has {line:?} instead of a number")]
+    InvalidVersion { line: String },
+    #[error("ganeti_api_version has none of the versions {API_VERSIONS:?}")]
+    NoCommonVersion,
+    #[error("script {script} is missing or not executable")]
+    MissingScript { script: &'static str },
+}
 
 /// The directories in these places, in their order and then by name. Blocks.
 pub(crate) fn read_all(places: &[PathBuf]) -> Vec<OsDefinition> {
@@ -24,29 +42,30 @@ pub(crate) fn read_all(places: &[PathBuf]) -> Vec<OsDefinition> {
     let read = |(dir, name): (PathBuf, String)| {
         let path = dir.display().to_string();
         let mut definition = OsDefinition { name, path, trusted: true, ..OsDefinition::default() };
-        definition.problem = fill(&dir, &mut definition).err();
+        definition.problem =
+            fill(&dir, &mut definition).err().map(|error| ErrorChain(&error).to_string());
         definition
     };
     dirs.take(DEFINITIONS_MAX).map(read).collect()
 }
 
-fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), String> {
-    let required = |file| lines(dir, file)?.ok_or_else(|| format!("{file} is missing"));
+fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), DefinitionError> {
+    let required = |file| lines(dir, file)?.ok_or(DefinitionError::MissingFile { file });
     let number = |line: &String| {
-        line.parse().map_err(|_| format!("ganeti_api_version has {line:?} instead of a number"))
+        line.parse().map_err(|_| DefinitionError::InvalidVersion { line: line.clone() })
     };
     definition.api_versions =
         required("ganeti_api_version")?.iter().map(number).collect::<Result<_, _>>()?;
     let version = definition.api_version();
     if version == 0 {
-        return Err(format!("ganeti_api_version has none of the versions {API_VERSIONS:?}"));
+        return Err(DefinitionError::NoCommonVersion);
     }
     definition.trusted = !dir.join("create_untrusted").exists();
     let create = if definition.trusted { "create" } else { "create_untrusted" };
     let verify = (version >= API_WITH_PARAMETERS).then_some("verify");
     let mut scripts = [create, "export", "import", "rename"].into_iter().chain(verify);
     if let Some(script) = scripts.find(|script| !may_execute(&dir.join(script))) {
-        return Err(format!("script {script} is missing or not executable"));
+        return Err(DefinitionError::MissingScript { script });
     }
     if version >= API_WITH_VARIANTS {
         definition.variants = lines(dir, "variants.list")?.unwrap_or_default();
@@ -62,14 +81,14 @@ fn fill(dir: &Path, definition: &mut OsDefinition) -> Result<(), String> {
 }
 
 /// Without empty lines and comments; nothing if there is no such file.
-fn lines(dir: &Path, file: &str) -> Result<Option<Vec<String>>, String> {
+fn lines(dir: &Path, file: &'static str) -> Result<Option<Vec<String>>, DefinitionError> {
     let (path, mut text) = (dir.join(file), String::new());
-    let unreadable = |error| format!("{file} cannot be read: {error}");
+    let unreadable = |source| DefinitionError::Unreadable { file, source };
     match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error)),
         Ok(about) if about.is_file() && about.len() <= LIST_BYTES_MAX => {}
-        Ok(_) => return Err(format!("{file} is not a file of at most {LIST_BYTES_MAX} bytes")),
+        Ok(_) => return Err(DefinitionError::NotASmallFile { file }),
     }
     std::fs::File::open(path)
         .and_then(|mut it| it.read_to_string(&mut text))

@@ -38,6 +38,20 @@ pub struct Script {
     pub path: PathBuf,
 }
 
+/// Why a restricted command may not be run.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestrictedCommandError {
+    /// The machine has no restricted commands.
+    #[error("there is no restricted command {name}")]
+    Unknown { name: String },
+    /// No directory of the search path has it; `directory` is the first one.
+    #[error("there is no executable {name} in {}", directory.display())]
+    NoExecutable { name: String, directory: PathBuf },
+    /// The command or its directory is not protected.
+    #[error("{} may be changed by other users than root", path.display())]
+    WritableByOthers { path: PathBuf },
+}
+
 /// The scripts of a machine.
 pub trait Scripts: Send + Sync + 'static {
     /// Those in the directory of this name that can be run, in the order in which they are. Called
@@ -50,9 +64,9 @@ pub trait Scripts: Send + Sync + 'static {
     /// Where the restricted command of this name is (X202). Called on a blocking thread.
     ///
     /// # Errors
-    /// Why there is none that may be run, for people.
-    fn restricted(&self, name: &str) -> Result<PathBuf, String> {
-        Err(format!("there is no restricted command {name}"))
+    /// When there is none, or other users than root could have changed it.
+    fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
+        Err(RestrictedCommandError::Unknown { name: name.to_owned() })
     }
 
     /// The OS definitions, in the order of the search path. Called on a blocking thread.
@@ -109,12 +123,12 @@ impl Scripts for ScriptDirectories {
         places.find(|path| is_program_name(name) && may_execute(path))
     }
 
-    fn restricted(&self, name: &str) -> Result<PathBuf, String> {
+    fn restricted(&self, name: &str) -> Result<PathBuf, RestrictedCommandError> {
         let mut places = self.restricted.iter();
         let Some(dir) = places.find(|dir| is_program_name(name) && may_execute(&dir.join(name)))
         else {
-            let dir = self.restricted.first().map(|dir| dir.display().to_string());
-            return Err(format!("there is no executable {name} in {}", dir.unwrap_or_default()));
+            let directory = self.restricted.first().cloned().unwrap_or_default();
+            return Err(RestrictedCommandError::NoExecutable { name: name.to_owned(), directory });
         };
         let is_safe = |about: std::fs::Metadata| {
             [0, gantry_host::accounts::own_uid()].contains(&about.uid()) && about.mode() & 0o22 == 0
@@ -123,7 +137,7 @@ impl Scripts for ScriptDirectories {
         let unsafe_one = [dir, &path].into_iter().find(|it| !it.metadata().is_ok_and(is_safe));
         match unsafe_one.cloned() {
             None => Ok(path),
-            Some(it) => Err(format!("{} may be changed by other users than root", it.display())),
+            Some(path) => Err(RestrictedCommandError::WritableByOthers { path }),
         }
     }
 

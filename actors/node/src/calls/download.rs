@@ -1,12 +1,11 @@
 //! Downloads a new image with curl, and verifies it before anything interprets it.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -15,7 +14,7 @@ use gantry_host::{BulkWriter, Command, CommandError, ImagePathError, ImagePaths}
 use gantry_model::ids::ImageUuid;
 use gantry_model::images::{ImageSource, file_name, is_download, without_query};
 use gantry_model::progress::{Activity, Progress};
-use gantry_storage::{check_checksum, listed_checksum};
+use gantry_storage::{StorageError, check_checksum, listed_checksum};
 use gantry_wire::ErrorChain;
 
 use super::transfer::{Failure, on_thread};
@@ -39,7 +38,22 @@ const CHECKSUMS: &str = "checksums";
 const SIGNATURE: &str = "signature";
 const HEADERS: &str = "headers";
 
-type Download = Shared<BoxFuture<'static, Result<(), String>>>;
+/// Why an image was not downloaded.
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("cannot store it")]
+    Storage(#[from] StorageError),
+    #[error("cannot store it")]
+    Io(#[from] io::Error),
+    #[error("{url}: {}", why(failure, "curl"))]
+    Curl {
+        /// Without its query, which may contain a token.
+        url: String,
+        failure: CommandError,
+    },
+}
+
+type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
 
 /// A download outlasts the call that begins it, and ends when it is dropped. After a restart of
 /// the daemon it begins again.
@@ -91,17 +105,15 @@ fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
         {
             let Some(url) = place.filter(|place| is_download(place)) else { continue };
             let (command, files) = (curl(&url, &files, part), files.clone());
-            let unstored = |error: &dyn Error| format!("cannot store it: {}", ErrorChain(error));
-            let made = content.work("begin a download", move || Ok(files.create(part))).await;
-            let file = made.map_err(|it| unstored(&it))?.map_err(|it| unstored(&it))?;
-            let got = programs.run(command).await;
-            got.map_err(|it| format!("{}: {}", without_query(&url), why(&it, "curl")))?;
-            let flushed = content.work("flush a download", move || Ok(file.sync_all())).await;
-            flushed.map_err(|it| unstored(&it))?.map_err(|it| unstored(&it))?;
+            let file = content.work("begin a download", move || Ok(files.create(part))).await??;
+            if let Err(failure) = programs.run(command).await {
+                return Err(DownloadError::Curl { url: without_query(&url).to_owned(), failure });
+            }
+            content.work("flush a download", move || Ok(file.sync_all())).await??;
         }
-        Ok(())
+        Ok::<(), DownloadError>(())
     };
-    download.boxed().shared()
+    download.map(|ended| ended.map_err(Arc::new)).boxed().shared()
 }
 
 fn read_text(path: &Path) -> io::Result<String> {

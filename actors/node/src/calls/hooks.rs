@@ -88,7 +88,8 @@ impl CallHandler for NodeRunHooks {
             let mut failures = Vec::new();
             let mut room = OUTPUT_BYTES_MAX;
             for script in scripts {
-                let Err(output) = run(env, &script, &variables, until).await else { continue };
+                let Err(error) = run(env, &script, &variables, until).await else { continue };
+                let output = ErrorChain(&error).to_string();
                 let output = if output.len() <= room { output } else { "(left out)".to_owned() };
                 room = room.saturating_sub(output.len());
                 let script = format!("{directory}/{}", script.name);
@@ -129,27 +130,40 @@ fn variables(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
     call.env.clone().into_iter().chain(own).collect()
 }
 
-/// Runs a script. `Err` is what it says of its failure.
+/// Why a script counts as failed. `output` is what it has printed, on one line.
+#[derive(Debug, thiserror::Error)]
+enum ScriptError {
+    #[error("not run: earlier scripts used up the time limit")]
+    NoTimeLeft,
+    #[error("{output}")]
+    Failed { output: String },
+    #[error("killed after {timeout:.0?}: {output}")]
+    TimedOut { timeout: Duration, output: String },
+    #[error("Hook script execution error")]
+    Execution(#[source] CommandError),
+}
+
+/// Runs a script, and kills it at `until`.
 async fn run(
     env: &NodeEnv,
     script: &Script,
     variables: &BTreeMap<String, String>,
     until: Instant,
-) -> Result<(), String> {
+) -> Result<(), ScriptError> {
     let left = until.saturating_duration_since(Instant::now());
     if left.is_zero() {
-        return Err("not run: earlier scripts used up the time limit".to_owned());
+        return Err(ScriptError::NoTimeLeft);
     }
     let command = Command::new(&script.path).only_env(variables.clone()).timeout(left);
     match env.scripts.run(command).await {
         Ok(_) => Ok(()),
         Err(CommandError::Failed { stdout_tail, stderr_tail, .. }) => {
-            Err(said(&stdout_tail, &stderr_tail))
+            Err(ScriptError::Failed { output: said(&stdout_tail, &stderr_tail) })
         }
         Err(CommandError::TimedOut { timeout, stdout_tail, stderr_tail, .. }) => {
-            Err(format!("killed after {timeout:.0?}: {}", said(&stdout_tail, &stderr_tail)))
+            Err(ScriptError::TimedOut { timeout, output: said(&stdout_tail, &stderr_tail) })
         }
-        Err(error) => Err(format!("Hook script execution error: {}", ErrorChain(&error))),
+        Err(error) => Err(ScriptError::Execution(error)),
     }
 }
 

@@ -28,7 +28,8 @@ impl CallHandler for NodeRunRestricted {
             let (scripts, name) = (Arc::clone(&env.scripts), self.command.clone());
             let found = env.quick("look for a command", move || scripts.restricted(&name)).await;
             let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
-            let path = found.map_err(|why| Fault::new(FaultCode::Forbidden, why))?;
+            let path =
+                found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
             let ran = shell::run(env, &[&path.to_string_lossy()], self.timeout.into()).await?;
             Ok(Self::outcome(ran).shortened())
         }
