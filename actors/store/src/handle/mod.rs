@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
+use gantry_wire::ErrorChain;
 use tokio::sync::watch;
 
 use crate::config::{Clock, RaftTransport, StoreConfig};
@@ -32,6 +33,7 @@ use crate::raft::lineage;
 use crate::raft::log_store::LogShared;
 use crate::raft::machine::Published;
 use crate::raft::node::{self, OwnThread};
+use crate::raft::refusal::Refusal;
 use crate::raft::stopper::{Halt, Stopper};
 use crate::raft::types::Raft;
 
@@ -155,13 +157,13 @@ impl Store {
         let inner = &self.inner;
         let version = request.version;
         let answer = if version != WIRE_VERSION {
-            Err(format!("version {version} is not {WIRE_VERSION}"))
+            Err(Refusal::WireVersion { found: version })
         } else if request.to != inner.node {
-            Err(format!("this is node {}, not {}", inner.node, request.to))
+            Err(Refusal::WrongNode { this: inner.node, addressed: request.to })
         } else if let Some(halt) = inner.log.halted() {
-            Err(halt.to_string())
-        } else if let Err(reason) = self.admit(&request).await {
-            Err(reason)
+            Err(Refusal::Halted(halt.clone()))
+        } else if let Err(refusal) = self.admit(&request).await {
+            Err(refusal)
         } else {
             let at = inbound::Receiver {
                 raft: &inner.raft,
@@ -173,7 +175,8 @@ impl Store {
             };
             inner.context.clone().enter(inbound::handle(&at, request.call)).await
         };
-        let answer = answer.unwrap_or_else(|reason| {
+        let answer = answer.unwrap_or_else(|refusal| {
+            let reason = ErrorChain(&refusal).to_string();
             tracing::debug!(from = %request.from, reason, "refused a request");
             RaftAnswer::Refused { reason }
         });
@@ -191,7 +194,7 @@ impl Store {
         RaftReply { version, lineage: self.inner.stopper.lineage.lineage(), answer }
     }
 
-    async fn admit(&self, request: &RaftRequest) -> Result<(), String> {
+    async fn admit(&self, request: &RaftRequest) -> Result<(), Refusal> {
         let inner = &self.inner;
         let admitting = lineage::admit(&inner.stopper, request.from, request.lineage);
         inner.context.clone().enter(admitting).await

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_model::levels::Levels;
-use gantry_wire::ErrorChain;
 use gantry_wire::hex;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
@@ -16,7 +15,8 @@ use super::comparison::Points;
 use super::context::NodeContext;
 use super::convert;
 use super::machine::meta_of;
-use super::stopper::Stopper;
+use super::refusal::{Refusal, SnapshotTooLarge};
+use super::stopper::{Halt, Stopper};
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use crate::disk::DiskError;
@@ -50,16 +50,15 @@ pub(crate) struct Receiver<'a> {
     pub(crate) stopper: &'a Stopper,
 }
 
-/// Handles a request; the reason when it could not be. Boxed for the reason that
-/// [`start`](super::node::start) gives.
+/// Handles a request. Boxed for the reason that [`start`](super::node::start) gives.
 pub(crate) fn handle<'a>(
     at: &'a Receiver<'_>,
     call: RaftCall,
-) -> BoxFuture<'a, Result<RaftAnswer, String>> {
+) -> BoxFuture<'a, Result<RaftAnswer, Refusal>> {
     Box::pin(answer(at, call))
 }
 
-async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, String> {
+async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, Refusal> {
     let Receiver { raft, points, history, node, .. } = *at;
     let candidate = match &call {
         RaftCall::Vote(call) | RaftCall::PreVote(call) => Some(call.last),
@@ -69,15 +68,15 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, String>
     if let Some(last) = candidate
         && !(at.stopper.log.is_initialised() && at.stopper.partial.may_elect(last))
     {
-        return Err("this holder does not have the whole log yet".to_owned());
+        return Err(Refusal::PartialLog);
     }
     match call {
         RaftCall::Vote(call) => {
-            let response = raft.vote(vote_request(&call)).await.map_err(|e| e.to_string())?;
+            let response = raft.vote(vote_request(&call)).await?;
             Ok(RaftAnswer::Vote(vote_answer(&response)))
         }
         RaftCall::PreVote(call) => {
-            let response = raft.pre_vote(vote_request(&call)).await.map_err(|e| e.to_string())?;
+            let response = raft.pre_vote(vote_request(&call)).await?;
             Ok(RaftAnswer::Vote(vote_answer(&response)))
         }
         RaftCall::Append(call) => append(at, call).await.map(RaftAnswer::Append),
@@ -90,8 +89,7 @@ async fn answer(at: &Receiver<'_>, call: RaftCall) -> Result<RaftAnswer, String>
         RaftCall::History(call) => {
             let history = history.clone();
             let read = node.blocking(move || history.chunk_before(call.before)).await;
-            let answer =
-                read.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())?;
+            let answer = read.map_err(Refusal::Blocking)??;
             Ok(RaftAnswer::History(answer))
         }
         RaftCall::StateHash(call) => {
@@ -115,19 +113,19 @@ fn vote_answer(response: &VoteResponse<Config>) -> VoteAnswer {
     }
 }
 
-async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, String> {
+async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Refusal> {
     if call.entries.len() as u64 > APPEND_ENTRIES_MAX {
-        return Err(format!("{} entries exceed {APPEND_ENTRIES_MAX}", call.entries.len()));
+        return Err(Refusal::TooManyEntries { n_entries: call.entries.len() });
     }
     let sent: Vec<_> = call.prev.into_iter().chain(call.entries.iter().map(|it| it.id)).collect();
     if let Err(halt) = at.stopper.log.check_agrees(call.vote, &sent) {
         at.stopper.stop(halt.clone()).await;
-        return Err(halt.to_string());
+        return Err(Refusal::Halted(halt));
     }
     let known = |record| convert::log_entry(record, at.stopper.levels);
     let entries = match call.entries.into_iter().map(known).collect::<Result<Vec<_>, _>>() {
         Ok(entries) => entries,
-        Err(error) => return Err(at.refuse(&error).await),
+        Err(error) => return Err(at.refuse(error).await),
     };
     at.begin_partial().await?;
     at.stopper.partial.hears(call.vote.term, call.commit);
@@ -137,7 +135,7 @@ async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Str
         entries,
         leader_commit: call.commit.map(convert::log_id),
     };
-    let response = at.raft.append_entries(request).await.map_err(|e| e.to_string())?;
+    let response = at.raft.append_entries(request).await?;
     at.end_partial().await?;
     Ok(match response {
         AppendEntriesResponse::Success => AppendAnswer::Success,
@@ -151,10 +149,10 @@ async fn append(at: &Receiver<'_>, call: AppendCall) -> Result<AppendAnswer, Str
     })
 }
 
-async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, String> {
+async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, Refusal> {
     let last = call.last.map(convert::log_id);
     let request = TransferLeaderRequest::new(convert::vote(call.vote), call.to, last);
-    match raft.handle_transfer_leader(request).await.map_err(|e| e.to_string())? {
+    match raft.handle_transfer_leader(request).await? {
         Ok(()) => Ok(TransferAnswer::Accepted),
         Err(TransferLeaderError::VoteChanged { actual, .. }) => {
             Ok(TransferAnswer::VoteChanged(convert::vote_form(&actual)))
@@ -165,10 +163,10 @@ async fn transfer(raft: &Raft, call: &TransferCall) -> Result<TransferAnswer, St
     }
 }
 
-async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer, String> {
+async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer, Refusal> {
     let Receiver { raft, incoming, node, .. } = *at;
     let theirs = convert::vote(call.vote);
-    let ours = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|e| e.to_string())?;
+    let ours = raft.with_raft_state(|state| *state.vote_ref()).await?;
     if ours > theirs {
         return Ok(SnapshotAnswer { vote: convert::vote_form(&ours), next: 0 });
     }
@@ -180,13 +178,12 @@ async fn install(at: &Receiver<'_>, call: SnapshotCall) -> Result<SnapshotAnswer
     };
     let levels = at.stopper.levels;
     let checked = node.blocking(move || check(&id, bytes, levels)).await;
-    let snapshot = match checked.map_err(|e| e.to_string())? {
+    let snapshot = match checked.map_err(Refusal::Blocking)? {
         Ok(snapshot) => snapshot,
-        Err(error) => return Err(at.refuse(&error).await),
+        Err(error) => return Err(at.refuse(error).await),
     };
     at.begin_partial().await?;
-    let installed =
-        raft.install_full_snapshot(theirs, snapshot).await.map_err(|e| e.to_string())?;
+    let installed = raft.install_full_snapshot(theirs, snapshot).await?;
     Ok(SnapshotAnswer { vote: convert::vote_form(&installed.vote), next: size_bytes })
 }
 
@@ -203,23 +200,23 @@ fn check(id: &SnapshotId, snapshot: Bytes, levels: Levels) -> Result<Snapshot, D
 
 impl Receiver<'_> {
     /// Notes, before anything is kept, that the log here is only a part of the sender's.
-    async fn begin_partial(&self) -> Result<(), String> {
+    async fn begin_partial(&self) -> Result<(), Refusal> {
         if self.stopper.log.is_initialised() {
             return Ok(());
         }
         let (partial, log) = (self.stopper.partial.clone(), self.stopper.log.clone());
         let noted = self.node.blocking(move || partial.begins(|| !log.is_initialised())).await;
-        noted.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())
+        noted.map_err(Refusal::Blocking)?.map_err(Refusal::Disk)
     }
 
     /// Notes that the log is whole, if it has become so: from here on this holder may vote. Done
     /// before the leader gets the answer, because it then makes this holder a voter.
-    async fn end_partial(&self) -> Result<(), String> {
+    async fn end_partial(&self) -> Result<(), Refusal> {
         let last = self.stopper.log.last_durable().filter(|_| !self.stopper.partial.is_whole());
         let Some(last) = last else { return Ok(()) };
         let partial = self.stopper.partial.clone();
         let noted = self.node.blocking(move || partial.reaches(last)).await;
-        if noted.map_err(|e| e.to_string())?.map_err(|e| ErrorChain(&e).to_string())? {
+        if noted.map_err(Refusal::Blocking)?? {
             tracing::info!(last = last.index, "this node now has the whole log");
             self.raft.runtime_config().elect(true);
         }
@@ -227,24 +224,24 @@ impl Receiver<'_> {
     }
 
     /// Why something that came in is not taken; if this program is not for it, this is its end.
-    async fn refuse(&self, error: &DiskError) -> String {
-        match self.stopper.stop_if_unknown(error).await {
-            Some(unknown) => unknown.to_string(),
-            None => ErrorChain(error).to_string(),
+    async fn refuse(&self, error: DiskError) -> Refusal {
+        let unknown = self.stopper.stop_if_unknown(&error).await;
+        match unknown {
+            Some(unknown) => Refusal::Halted(Halt::Level(unknown)),
+            None => Refusal::Disk(error),
         }
     }
 }
 
 impl Incoming {
     /// Adds a piece; gives the whole when it was the last.
-    fn add(&self, call: SnapshotCall) -> Result<Option<Bytes>, String> {
+    fn add(&self, call: SnapshotCall) -> Result<Option<Bytes>, SnapshotTooLarge> {
         let id = call.snapshot;
         if id.size_bytes > SNAPSHOT_BYTES_MAX || call.data.len() > SNAPSHOT_CHUNK_BYTES {
-            return Err(format!(
-                "a snapshot of {} bytes in pieces of {} exceeds the limits",
-                id.size_bytes,
-                call.data.len()
-            ));
+            return Err(SnapshotTooLarge {
+                size_bytes: id.size_bytes,
+                chunk_bytes: call.data.len(),
+            });
         }
         let mut slot = self.lock();
         let pieces = match slot.take() {

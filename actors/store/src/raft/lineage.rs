@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use gantry_model::ids::NodeUuid;
 use tokio::sync::watch;
 
+use super::refusal::Refusal;
 use super::stopper::{Halt, Stopper};
 use crate::config::{RaftTransport, TransportError};
 use crate::disk::lineage_file::LineageFile;
@@ -58,21 +59,21 @@ pub(crate) async fn stop_when_outdated(
     }
 }
 
-/// Whether a request of another holder is of this log's lineage; the reason when it is not.
-pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), String> {
+/// Refuses a request of another holder unless it is of this log's lineage.
+pub(crate) async fn admit(stopper: &Stopper, from: NodeUuid, theirs: u64) -> Result<(), Refusal> {
     let lineage = &stopper.lineage;
     let ours = lineage.lineage();
     if theirs == ours {
         return Ok(());
     }
     if theirs < ours {
-        return Err("the cluster was recovered without this node".to_owned());
+        return Err(Refusal::OlderLineage);
     }
     if stopper.log.is_initialised() {
         stopper.stop(Halt::Outdated { by: from }).await;
-        return Err(Halt::Outdated { by: from }.to_string());
+        return Err(Refusal::Halted(Halt::Outdated { by: from }));
     }
     let file = lineage.clone();
     let taken = stopper.node.blocking(move || file.take(theirs)).await;
-    taken.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
+    taken.map_err(Refusal::Blocking)?.map_err(Refusal::LineageNotSaved)
 }

@@ -12,6 +12,7 @@ pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod refusal;
 pub(crate) mod runtime;
 pub(crate) mod stopper;
 mod ticks;

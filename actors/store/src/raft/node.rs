@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use futures_util::future::BoxFuture;
 use gantry_model::ids::Revision;
 use openraft::SnapshotPolicy;
+use openraft::errors::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::comparison::{Comparison, Point, Points};
@@ -18,7 +19,7 @@ use super::machine::{Machine, MachineParts, Published};
 use super::network::Network;
 use super::stopper::Stopper;
 use super::ticks::tick_when_needed;
-use super::types::Raft;
+use super::types::{Config, Raft};
 use super::writer::{self, WriteOrder};
 use crate::config::{
     APPEND_ENTRIES_MAX, DiskKind, Home, RECOVERY_WAIT, RaftTransport, SNAPSHOT_TIMEOUT, StoreConfig,
@@ -230,7 +231,7 @@ async fn start_here(mut config: StoreConfig, context: Arc<NodeContext>) -> Resul
     watch_others(&config, &node, waiting);
     if node.stopper.may_vote() {
         node.raft.runtime_config().elect(true);
-        elect_sole_voter(&node.raft, &config).await.map_err(in_raft)?;
+        elect_sole_voter(&node.raft, &config).await?;
     }
     Ok(node)
 }
@@ -385,17 +386,21 @@ fn raft_config(config: &StoreConfig) -> Result<openraft::Config, OpenError> {
 
 /// A node that is the only voter needs nobody's consent: it leads at once, and what it has
 /// acknowledged before is applied again before anybody looks.
-async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), String> {
+async fn elect_sole_voter(raft: &Raft, config: &StoreConfig) -> Result<(), OpenError> {
+    let in_raft = |error: Fatal<Config>| OpenError::Raft {
+        dir: config.dir.clone(),
+        reason: error.to_string(),
+    };
     let voters = raft
         .with_raft_state(|state| {
             state.membership_state.effective().voter_ids().collect::<BTreeSet<_>>()
         })
         .await
-        .map_err(|e| e.to_string())?;
+        .map_err(in_raft)?;
     if voters != BTreeSet::from([config.node]) {
         return Ok(());
     }
-    raft.trigger().elect(false).await.map_err(|e| e.to_string())?;
+    raft.trigger().elect(false).await.map_err(in_raft)?;
     if let Err(error) = raft.wait_for_recovery(Some(RECOVERY_WAIT)).await {
         tracing::warn!(%error, "the log is not fully applied yet");
     }
