@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gantry_engine::state::HistoryHead;
 
 use super::History;
-use super::fetch::FillError;
+use super::fetch::{FillError, Mismatch};
 use super::segment::{Summary, file_name, sealed_segment};
 use crate::disk::DiskError;
 
@@ -60,8 +60,7 @@ impl History {
     pub(super) fn replace(&self, damaged: &Summary, records: &[Bytes]) -> Result<(), FillError> {
         let (whole, bytes) = sealed_segment(damaged.before.clone(), records)?;
         if whole.after != damaged.after {
-            let text = "its records differ from the original ones";
-            return Err(FillError::Wrong(text.into()));
+            return Err(FillError::Wrong(Mismatch::NotTheOriginal));
         }
         let name = file_name(damaged.before.count);
         let put = self.files.put(&name, &bytes);

@@ -9,7 +9,7 @@ use gantry_wire::ErrorChain;
 use openraft::async_runtime::WatchReceiver;
 
 use super::damage::Pieces;
-use super::segment::{Summary, file_name, sealed_segment};
+use super::segment::{RecordError, Summary, file_name, sealed_segment};
 use super::{Gap, History, is_too_old};
 use crate::config::{
     HISTORY_CHANGES_KEPT, HISTORY_FETCH_RETRY, HISTORY_FETCH_TIMEOUT, RaftTransport,
@@ -32,11 +32,26 @@ pub(crate) struct Fetcher {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FillError {
     /// It is not what was asked for, or not what this replica's chain says.
-    #[error("{0}")]
-    Wrong(String),
+    #[error(transparent)]
+    Wrong(Mismatch),
     /// It could not be kept.
     #[error("cannot store it")]
     Disk(#[source] DiskError),
+}
+
+/// How a piece from another replica differs from what was expected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Mismatch {
+    #[error("it ends at {end}, records before {expected} were asked for")]
+    End { end: u64, expected: u64 },
+    #[error("its records do not match this node's state")]
+    Chain,
+    #[error("it has none of the missing records")]
+    NothingNew,
+    #[error("its records differ from the original ones")]
+    NotTheOriginal,
+    #[error(transparent)]
+    Record(RecordError),
 }
 
 impl Fetcher {
@@ -148,13 +163,11 @@ fn not_taken(from: NodeUuid, error: &FillError) {
 fn check_chain(answer: &HistoryAnswer, until: &HistoryHead) -> Result<(), FillError> {
     let end = answer.first.saturating_add(answer.records.len() as u64);
     if end != until.count {
-        let text = format!("it ends at {end}, records before {} were asked for", until.count);
-        return Err(FillError::Wrong(text));
+        return Err(FillError::Wrong(Mismatch::End { end, expected: until.count }));
     }
     let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
     if answer.records.iter().fold(begin, |head, encoded| head.after(encoded)) != *until {
-        let text = "its records do not match this node's state";
-        return Err(FillError::Wrong(text.into()));
+        return Err(FillError::Wrong(Mismatch::Chain));
     }
     Ok(())
 }
@@ -168,7 +181,7 @@ impl History {
         let n_below = usize::try_from(n_below).unwrap_or(usize::MAX).min(answer.records.len());
         let (below, missing) = answer.records.split_at(n_below);
         if missing.is_empty() {
-            return Err(FillError::Wrong("it has none of the missing records".into()));
+            return Err(FillError::Wrong(Mismatch::NothingNew));
         }
         let begin = HistoryHead { count: answer.first, chain: answer.chain.clone() };
         let before = below.iter().fold(begin, |head, encoded| head.after(encoded));

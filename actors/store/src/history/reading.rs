@@ -64,8 +64,8 @@ struct Records {
 
 impl Records {
     fn get(&self, position: u64) -> Result<HistoryRecord, DiskError> {
-        let bad = |e: String| corrupt(self.first, format!("record {position}: {e}"));
-        record_at(position, self.encoded(position)).map_err(bad)
+        record_at(position, self.encoded(position))
+            .map_err(|error| corrupt(self.first, format!("record {position}: {error}")))
     }
 
     fn encoded(&self, position: u64) -> &[u8] {

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use gantry_engine::state::{HistoryEvent, HistoryHead, HistoryRecord};
 use gantry_model::ids::JobId;
 use gantry_model::units::Timestamp;
+use gantry_wire::CodecError;
 use serde::Serialize;
 
-use super::fetch::FillError;
+use super::fetch::{FillError, Mismatch};
 use crate::disk::DiskError;
 use crate::disk::checksum::{RECORD_SUM_BYTES, record_sum};
 use crate::forms::{HISTORY_VERSION, SegmentHead, SegmentSeal};
@@ -142,7 +143,8 @@ pub(super) fn sealed_segment(
     let mut summary = Summary::empty(before, 0);
     for encoded in records {
         let position = summary.after.count;
-        let record = record_at(position, encoded).map_err(FillError::Wrong)?;
+        let record = record_at(position, encoded)
+            .map_err(|error| FillError::Wrong(Mismatch::Record(error)))?;
         push_record(&mut bytes, position, encoded);
         summary.add(&record, encoded);
     }
@@ -202,18 +204,31 @@ impl Frame {
     }
 }
 
-fn next_frame(bytes: &[u8], at: usize) -> Result<Frame, &'static str> {
+/// Where the bytes end before a frame is complete.
+#[derive(Debug, thiserror::Error)]
+enum TruncatedFrame {
+    #[error("it ends before a frame")]
+    Missing,
+    #[error("it is truncated in a length field")]
+    InLength,
+    #[error("it is truncated in a checksum")]
+    InChecksum,
+    #[error("it ends inside a frame")]
+    InContent,
+}
+
+fn next_frame(bytes: &[u8], at: usize) -> Result<Frame, TruncatedFrame> {
     let rest = bytes.get(at..).unwrap_or_default();
-    let Some((kind, rest)) = rest.split_first() else { return Err("it ends before a frame") };
+    let Some((kind, rest)) = rest.split_first() else { return Err(TruncatedFrame::Missing) };
     let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-        return Err("it is truncated in a length field");
+        return Err(TruncatedFrame::InLength);
     };
     let Some((sum, rest)) = rest.split_first_chunk::<RECORD_SUM_BYTES>() else {
-        return Err("it is truncated in a checksum");
+        return Err(TruncatedFrame::InChecksum);
     };
     let length = u32::from_be_bytes(*length) as usize;
     if rest.len() < length {
-        return Err("it ends inside a frame");
+        return Err(TruncatedFrame::InContent);
     }
     let begin = at + FRAME_HEAD_BYTES;
     Ok(Frame { kind: *kind, sum: *sum, content: begin..begin + length })
@@ -258,7 +273,8 @@ impl<'a> Frames<'a> {
 
     pub(super) fn head(&mut self) -> Result<HistoryHead, DiskError> {
         let first = self.first;
-        let frame = next_frame(self.bytes, self.at).map_err(|detail| corrupt(first, detail))?;
+        let frame =
+            next_frame(self.bytes, self.at).map_err(|error| corrupt(first, error.to_string()))?;
         if frame.kind != HEAD || !frame.sums_to(self.bytes, first) {
             return Err(corrupt(first, "its head does not match its checksum"));
         }
@@ -277,7 +293,7 @@ impl<'a> Frames<'a> {
             return Ok(Found::End);
         }
         let bad = |detail: &str| corrupt(self.first, format!("record {position}: {detail}"));
-        let frame = next_frame(self.bytes, self.at).map_err(bad)?;
+        let frame = next_frame(self.bytes, self.at).map_err(|error| bad(&error.to_string()))?;
         if !frame.sums_to(self.bytes, position) {
             return Err(bad("its checksum does not match"));
         }
@@ -292,11 +308,20 @@ impl<'a> Frames<'a> {
     }
 }
 
+/// Why bytes are not the record that was expected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordError {
+    #[error("{0}")]
+    Undecodable(CodecError),
+    #[error("it says that it is record {found}")]
+    WrongPosition { found: u64 },
+}
+
 /// Decodes a record and checks that it is the one that is meant.
-pub(super) fn record_at(position: u64, encoded: &[u8]) -> Result<HistoryRecord, String> {
-    let record = HistoryRecord::decode(encoded).map_err(|e| e.to_string())?;
+pub(super) fn record_at(position: u64, encoded: &[u8]) -> Result<HistoryRecord, RecordError> {
+    let record = HistoryRecord::decode(encoded).map_err(RecordError::Undecodable)?;
     if record.position != position {
-        return Err(format!("it says that it is record {}", record.position));
+        return Err(RecordError::WrongPosition { found: record.position });
     }
     Ok(record)
 }
