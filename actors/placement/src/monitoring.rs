@@ -41,6 +41,21 @@ pub enum CpuLoads {
     Instances(BTreeMap<String, f64>),
 }
 
+/// Why the reports cannot be used, in the words of Ganeti's tools, which continue without them.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MissingLoads {
+    /// A node has no valid report of this collector.
+    #[error("Didn't receive an answer by all MonDs, {}'s data will be ignored.", .0.name())]
+    Reports(Collector),
+    /// No report has the load of the instances with these names.
+    #[error("No CPU information available for [{}]", quoted(.0))]
+    Instances(Vec<String>),
+}
+
+fn quoted(names: &[String]) -> String {
+    names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(",")
+}
+
 impl Collector {
     /// Its name at the daemons.
     #[must_use]
@@ -54,17 +69,13 @@ impl Collector {
     /// What reports say together, one for each node in their order.
     ///
     /// # Errors
-    /// When one is missing or of something else; in the words of Ganeti's tools, which go on
-    /// without.
+    /// When a report is missing or of another collector, or an instance is in none of them.
     pub fn loads(
         self,
         description: &Description,
         reports: &[Option<Report>],
-    ) -> Result<CpuLoads, String> {
-        let incomplete = || {
-            let name = self.name();
-            format!("Didn't receive an answer by all MonDs, {name}'s data will be ignored.")
-        };
+    ) -> Result<CpuLoads, MissingLoads> {
+        let incomplete = || MissingLoads::Reports(self);
         let mut nodes = Vec::new();
         let mut instances = BTreeMap::new();
         for report in reports {
@@ -84,11 +95,11 @@ impl Collector {
         }
         let names = description.instances.iter().map(|instance| &instance.name);
         let missing: Vec<String> =
-            names.filter(|name| !instances.contains_key(*name)).map(|n| format!("{n:?}")).collect();
-        match missing.is_empty() {
-            true => Ok(CpuLoads::Instances(instances)),
-            false => Err(format!("No CPU information available for [{}]", missing.join(","))),
+            names.filter(|name| !instances.contains_key(*name)).cloned().collect();
+        if !missing.is_empty() {
+            return Err(MissingLoads::Instances(missing));
         }
+        Ok(CpuLoads::Instances(instances))
     }
 }
 

@@ -42,26 +42,30 @@ fn text_of(digits: &[u8]) -> String {
     digits.iter().map(|&digit| char::from(b'0' + digit)).collect()
 }
 
-/// The words for what is no number, and the sign of what is.
-fn special(value: f64) -> Result<&'static str, &'static str> {
+/// The word for a value that is not a finite number.
+fn word_for(value: f64) -> Option<&'static str> {
     if value.is_nan() {
-        return Err("NaN");
+        Some("NaN")
+    } else if value.is_finite() {
+        None
+    } else if value.is_sign_negative() {
+        Some("-Infinity")
+    } else {
+        Some("Infinity")
     }
-    match (value.is_infinite(), value.is_sign_negative()) {
-        (true, true) => Err("-Infinity"),
-        (true, false) => Err("Infinity"),
-        (false, true) => Ok("-"),
-        (false, false) => Ok(""),
-    }
+}
+
+fn sign_of(value: f64) -> &'static str {
+    if value.is_sign_negative() { "-" } else { "" }
 }
 
 /// With this many decimals: C's `%.Nf`, but for the rounding.
 #[must_use]
 pub fn fixed(value: f64, n_decimals: usize) -> String {
-    let sign = match special(value) {
-        Ok(sign) => sign,
-        Err(word) => return word.to_owned(),
-    };
+    if let Some(word) = word_for(value) {
+        return word.to_owned();
+    }
+    let sign = sign_of(value);
     let (mut digits, exponent) = digits_of(value.abs());
     let n_whole = usize::try_from(exponent.max(0)).unwrap_or_default();
     let n_zeros = usize::try_from((-exponent).max(0)).unwrap_or_default();
@@ -80,10 +84,10 @@ pub fn fixed(value: f64, n_decimals: usize) -> String {
 #[must_use]
 pub fn general(value: f64) -> String {
     const N_DECIMALS: usize = 6;
-    let sign = match special(value) {
-        Ok(sign) => sign,
-        Err(word) => return word.to_owned(),
-    };
+    if let Some(word) = word_for(value) {
+        return word.to_owned();
+    }
+    let sign = sign_of(value);
     let (digits, exponent) = digits_of(value.abs());
     if (0..=PLAIN_DIGITS_MAX).contains(&exponent) {
         return fixed(value, N_DECIMALS);
@@ -96,10 +100,10 @@ pub fn general(value: f64) -> String {
 /// All digits: `4.0`, `0.1`, `5.0e-2`.
 #[must_use]
 pub fn shown(value: f64) -> String {
-    let sign = match special(value) {
-        Ok(sign) => sign,
-        Err(word) => return word.to_owned(),
-    };
+    if let Some(word) = word_for(value) {
+        return word.to_owned();
+    }
+    let sign = sign_of(value);
     let (digits, exponent) = digits_of(value.abs());
     if (0..=PLAIN_DIGITS_MAX).contains(&exponent) {
         return plain(value);
@@ -111,7 +115,7 @@ pub fn shown(value: f64) -> String {
 /// All digits, never with an exponent.
 #[must_use]
 pub fn plain(value: f64) -> String {
-    if let Err(word) = special(value) {
+    if let Some(word) = word_for(value) {
         return word.to_owned();
     }
     let text = format!("{value}");

@@ -94,12 +94,12 @@ impl Wanted {
         options: &AllocateOptions,
     ) -> Result<Allocated, AllocateError> {
         let attempt = |group| {
-            check_networks(cluster, group, self.instance).map_err(|error| error.0)?;
+            check_networks(cluster, group, self.instance)?;
             self.attempt_dedicated(cluster, layout, options, group)
         };
         if let Some(name) = &self.group {
             let group = named_group(cluster, name)?;
-            let attempts = attempt(group).map_err(AllocateError)?;
+            let attempts = attempt(group)?;
             let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
             return Ok(Allocated { change: attempts.best.map(|found| found.change), log });
         }
@@ -116,11 +116,11 @@ impl Wanted {
         layout: &Layout,
         options: &AllocateOptions,
         group: GroupIdx,
-    ) -> Result<Attempts<LostAllocations>, String> {
+    ) -> Result<Attempts<LostAllocations>, AllocateError> {
         let nodes = cluster.nodes_of(group);
         let targets = Targets::among(cluster, &nodes, options, self.n_nodes, false);
         if let Some(lack) = targets.lack(cluster) {
-            return Err(lack.to_owned());
+            return Err(lack);
         }
         let kinds = smallest(&cluster.description.groups[group.at()].policy);
         let mut attempts = Attempts::default();

@@ -1,15 +1,10 @@
 //! Which group a new instance goes to.
 
 use super::attempts::{Attempts, Found, Metric};
-use super::{AllocateOptions, Allocator, Targets};
+use super::{AllocateError, AllocateOptions, Allocator, MissingNetwork, Targets};
 use crate::cluster::{Change, Cluster, Layout};
 use crate::description::AllocPolicy;
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
-
-/// Why an instance cannot be anywhere, in Ganeti's words.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct AllocateError(pub String);
 
 /// An instance that is nowhere yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +27,7 @@ pub struct Allocated {
 }
 
 /// What came of trying each group.
-pub(super) type Tried<M> = Vec<(GroupIdx, Result<Attempts<M>, String>)>;
+pub(super) type Tried<M> = Vec<(GroupIdx, Result<Attempts<M>, AllocateError>)>;
 
 impl Wanted {
     /// Finds a place for it.
@@ -52,8 +47,7 @@ impl Wanted {
         let group = named_group(cluster, name)?;
         let nodes = cluster.nodes_of(group);
         check_networks(cluster, group, self.instance)?;
-        let attempts = self.attempt(cluster, layout, options, &nodes, &nodes);
-        let attempts = attempts.map_err(AllocateError)?;
+        let attempts = self.attempt(cluster, layout, options, &nodes, &nodes)?;
         let log = vec![describe(cluster, group, &Ok(attempts.clone()))];
         Ok(Allocated { change: attempts.best.map(|found| found.change), log })
     }
@@ -65,10 +59,10 @@ impl Wanted {
         options: &AllocateOptions,
         scope: &[NodeIdx],
         nodes: &[NodeIdx],
-    ) -> Result<Attempts<f64>, String> {
+    ) -> Result<Attempts<f64>, AllocateError> {
         let targets = Targets::among(cluster, nodes, options, self.n_nodes, false);
         if let Some(lack) = targets.lack(cluster) {
-            return Err(lack.to_owned());
+            return Err(lack);
         }
         Ok(Allocator { cluster, layout, options, scope }.attempt(self.instance, &targets))
     }
@@ -98,13 +92,13 @@ impl Wanted {
         }
         if tried.is_empty() && log.is_empty() {
             let names = |groups: &[GroupIdx]| {
-                let name = |group: &GroupIdx| cluster.description.groups[group.at()].name.as_str();
-                groups.iter().map(name).collect::<Vec<_>>().join(",")
+                let name = |group: &GroupIdx| cluster.description.groups[group.at()].name.clone();
+                groups.iter().map(name).collect::<Vec<_>>()
             };
-            let (allowed, all) = (names(allowed.unwrap_or_default()), names(&all));
-            return Err(AllocateError(format!(
-                "no groups for evacuation: allowed groups was [{allowed}], all groups: [{all}]"
-            )));
+            return Err(AllocateError::NoAllowedGroup {
+                allowed: names(allowed.unwrap_or_default()),
+                all: names(&all),
+            });
         }
         best_group(cluster, tried, log)
     }
@@ -125,18 +119,21 @@ impl Allocated {
 
 /// The group of this name or UUID.
 pub(super) fn named_group(cluster: &Cluster, name: &str) -> Result<GroupIdx, AllocateError> {
-    let unknown = || AllocateError(format!("Wrong number of elems found with name {name}"));
+    let unknown = || AllocateError::UnknownGroup { name: name.to_owned() };
     cluster.description.group_named(name).ok_or_else(unknown)
 }
 
-/// The words for a network that an instance needs and a group is not connected to.
-fn missing_network(cluster: &Cluster, group: GroupIdx, instance: InstanceIdx) -> Option<String> {
+/// Whether the instance needs a network that the group is not connected to.
+fn missing_network(
+    cluster: &Cluster,
+    group: GroupIdx,
+    instance: InstanceIdx,
+) -> Option<MissingNetwork> {
     let instance = cluster.description.instance(instance);
     let group = &cluster.description.groups[group.at()];
     let is_missing = instance.networks.iter().any(|network| !group.networks.contains(network));
-    let (name, instance) = (&group.name, &instance.name);
     is_missing
-        .then(|| format!("{name} is not connected to a network required by instance {instance}"))
+        .then(|| MissingNetwork { group: group.name.clone(), instance: instance.name.clone() })
 }
 
 pub(super) fn check_networks(
@@ -145,7 +142,7 @@ pub(super) fn check_networks(
     instance: InstanceIdx,
 ) -> Result<(), AllocateError> {
     match missing_network(cluster, group, instance) {
-        Some(missing) => Err(AllocateError(format!("The group {missing}"))),
+        Some(missing) => Err(AllocateError::NotConnected(missing)),
         None => Ok(()),
     }
 }
@@ -153,7 +150,7 @@ pub(super) fn check_networks(
 pub(super) fn describe<M: Metric>(
     cluster: &Cluster,
     group: GroupIdx,
-    result: &Result<Attempts<M>, String>,
+    result: &Result<Attempts<M>, AllocateError>,
 ) -> String {
     let group = &cluster.description.groups[group.at()];
     match result {
@@ -186,6 +183,6 @@ pub(super) fn best_group<M: Metric>(
     }
     match best {
         Some((group, found)) => Ok((group, found, log)),
-        None => Err(AllocateError(log.join(", "))),
+        None => Err(AllocateError::NoPlace { log }),
     }
 }

@@ -5,6 +5,7 @@
 
 mod attempts;
 mod dedicated;
+mod error;
 mod groups;
 mod pairs;
 mod secondary;
@@ -12,7 +13,8 @@ mod singles;
 
 pub use attempts::{Attempts, FailCounts, Found, Metric};
 pub use dedicated::{LostAllocations, is_dedicated};
-pub use groups::{AllocateError, Allocated, Wanted};
+pub use error::{AllocateError, MissingNetwork};
+pub use groups::{Allocated, Wanted};
 pub use secondary::allocate_secondary;
 
 use crate::cluster::{Cluster, Layout};
@@ -85,14 +87,14 @@ impl Targets {
 
     /// Why there is nothing to be tried, if so.
     #[must_use]
-    pub fn lack(&self, cluster: &Cluster) -> Option<&'static str> {
+    pub fn lack(&self, cluster: &Cluster) -> Option<AllocateError> {
         let group = |node: NodeIdx| cluster.capacity(node).group;
         match self {
-            Self::Nodes(nodes) => nodes.is_empty().then_some("No online nodes"),
+            Self::Nodes(nodes) => nodes.is_empty().then_some(AllocateError::NoOnlineNodes),
             Self::Pairs(primaries, secondaries) => {
                 let has_other =
                     |&a: &NodeIdx| secondaries.iter().any(|&b| a != b && group(a) == group(b));
-                (!primaries.iter().any(has_other)).then_some("Not enough online nodes")
+                (!primaries.iter().any(has_other)).then_some(AllocateError::TooFewOnlineNodes)
             }
         }
     }

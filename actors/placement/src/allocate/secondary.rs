@@ -18,7 +18,7 @@ pub fn allocate_secondary(
     options: &AllocateOptions,
 ) -> Result<Attempts<f64>, AllocateError> {
     if layout.place(instance).secondary.is_some() {
-        return Err(AllocateError("Instance already has a secondary".to_owned()));
+        return Err(AllocateError::HasSecondary);
     }
     let mut mirrored = cluster.description.instance(instance).clone();
     mirrored.template = DiskTemplate::Drbd;

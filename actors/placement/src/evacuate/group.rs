@@ -1,7 +1,7 @@
 //! Instances that leave their group.
 
 use super::instance::leave;
-use super::{EvacuateMode, Evacuation};
+use super::{EvacuateError, EvacuateMode, Evacuation};
 use crate::allocate::{AllocateOptions, Wanted};
 use crate::cluster::{Cluster, Layout};
 use crate::index::{GroupIdx, InstanceIdx, NodeIdx};
@@ -30,7 +30,7 @@ pub fn change_group(
         let wish = Wanted { instance: probe, n_nodes, group: None };
         let found = wish.find_group(cluster, layout, options, Some(&wanted));
         cluster.remove_last_instance();
-        let moves = found.map_err(|error| error.to_string()).and_then(|(group, ..)| {
+        let moves = found.map_err(EvacuateError::NoGroup).and_then(|(group, ..)| {
             let members = cluster.nodes_of(group);
             let is_online = |node: &NodeIdx| !cluster.capacity(*node).is_offline;
             let targets: Vec<NodeIdx> = members.iter().copied().filter(is_online).collect();

@@ -1,6 +1,6 @@
 //! One instance that has to leave.
 
-use super::{EvacuateMode, Moves};
+use super::{EvacuateError, EvacuateMode, FailedMove, Moves};
 use crate::cluster::{Change, Cluster, Layout, Move};
 use crate::description::Mirroring;
 use crate::failure::FailMode;
@@ -11,7 +11,7 @@ use crate::score::{Balance, Finalists, Moments, Outlook};
 /// equals to the last.
 ///
 /// # Errors
-/// What is against each of them, in Ganeti's words.
+/// [`EvacuateError::NoNode`], with the rule against each of them.
 pub(crate) fn relocate(
     cluster: &Cluster,
     layout: &Layout,
@@ -20,7 +20,7 @@ pub(crate) fn relocate(
     targets: &[NodeIdx],
     how: fn(NodeIdx) -> Move,
     force: bool,
-) -> Result<(Move, Change), String> {
+) -> Result<(Move, Change), EvacuateError> {
     let mut balance = Balance::new(cluster, layout, members);
     let moments = Moments::of(&balance);
     let outlook = Outlook::new(&balance, &moments);
@@ -42,16 +42,13 @@ pub(crate) fn relocate(
             best = Some((score, how, change));
         }
     }
-    best.map(|(_, how, change)| (how, change)).ok_or_else(|| refusals(cluster, &refused))
+    best.map(|(_, how, change)| (how, change)).ok_or_else(|| no_node(cluster, &refused))
 }
 
-fn refusals(cluster: &Cluster, refused: &[(NodeIdx, FailMode)]) -> String {
-    let mut text = "Can't find any good node: ".to_owned();
-    for (node, reason) in refused {
-        let name = &cluster.description.node(*node).name;
-        text.push_str(&format!(" Node {name} failed: {reason};"));
-    }
-    text
+fn no_node(cluster: &Cluster, refused: &[(NodeIdx, FailMode)]) -> EvacuateError {
+    let name = |node: NodeIdx| cluster.description.node(node).name.clone();
+    let refusals = refused.iter().map(|&(node, reason)| (name(node), reason)).collect();
+    EvacuateError::NoNode { refusals }
 }
 
 /// How an instance leaves its nodes for others, which may be those of another group if it leaves
@@ -64,20 +61,18 @@ pub(super) fn leave(
     members: &[NodeIdx],
     targets: &[NodeIdx],
     force: bool,
-) -> Result<Moves, String> {
+) -> Result<Moves, EvacuateError> {
     let template = cluster.description.instance(instance).template;
     let one = |how| {
         relocate(cluster, layout, instance, members, targets, how, force).map(|found| vec![found])
     };
     match (template.mirroring(), mode) {
-        (Mirroring::None, _) => Err(format!("Instances of type {template} cannot be relocated")),
-        (Mirroring::External, EvacuateMode::Secondary) => {
-            Err(format!("Instances with disk template '{template}' can't execute change secondary"))
-        }
+        (Mirroring::None, _) => Err(EvacuateError::NotMirrored(template)),
+        (Mirroring::External, EvacuateMode::Secondary) => Err(EvacuateError::NoSecondary(template)),
         (Mirroring::External, _) => one(Move::FailoverToAny),
         (Mirroring::Internal, EvacuateMode::Primary) => {
             let change = layout.attempt(cluster, instance, Move::Failover, force);
-            change.map(|change| vec![(Move::Failover, change)]).map_err(|why| why.to_string())
+            change.map(|change| vec![(Move::Failover, change)]).map_err(EvacuateError::Failover)
         }
         (Mirroring::Internal, EvacuateMode::Secondary) => one(Move::ReplaceSecondary),
         (Mirroring::Internal, EvacuateMode::All) => {
@@ -99,17 +94,17 @@ impl Both<'_> {
         &self,
         (layout, moves): &mut (Layout, Moves),
         how: Move,
-        what: &str,
-    ) -> Result<(), String> {
+        attempt: &'static str,
+    ) -> Result<(), FailedMove> {
         let change = layout.attempt(self.cluster, self.instance, how, self.force);
-        let change = change.map_err(|why| format!("Allocation failed: {what}: {why}"))?;
+        let change = change.map_err(|reason| FailedMove { attempt, reason })?;
         layout.make(self.cluster, &change);
         moves.push((how, change));
         Ok(())
     }
 
     /// The moves that all new secondaries have in common.
-    fn to_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), String> {
+    fn to_primary(&self, layout: &Layout, node: NodeIdx) -> Result<(Layout, Moves), FailedMove> {
         let mut state = (layout.clone(), Moves::new());
         if self.cluster.capacity(layout.place(self.instance).primary).is_offline {
             self.next(&mut state, Move::Failover, "Failing over to the secondary")?;
@@ -125,9 +120,9 @@ impl Both<'_> {
         layout: &Layout,
         members: &[NodeIdx],
         targets: &[NodeIdx],
-    ) -> Result<Moves, String> {
+    ) -> Result<Moves, EvacuateError> {
         let Self { cluster, instance, force } = *self;
-        let mut failure = "no nodes available".to_owned();
+        let mut last = None;
         let mut finalists = Finalists::new(f64::INFINITY);
         for &primary in targets {
             let mut others = targets.iter().copied().filter(|&node| node != primary).peekable();
@@ -136,8 +131,8 @@ impl Both<'_> {
             }
             let (layout, _) = match self.to_primary(layout, primary) {
                 Ok(state) => state,
-                Err(why) => {
-                    failure = why;
+                Err(failed) => {
+                    last = Some(failed);
                     continue;
                 }
             };
@@ -151,9 +146,9 @@ impl Both<'_> {
                         let score = outlook.score_after(cluster, &layout, &change);
                         finalists.offer(score, || (primary, secondary));
                     }
-                    Err(why) => {
-                        let what = "Changing secondary to final secondary";
-                        failure = format!("Allocation failed: {what}: {why}");
+                    Err(reason) => {
+                        let attempt = "Changing secondary to final secondary";
+                        last = Some(FailedMove { attempt, reason });
                     }
                 }
             }
@@ -169,6 +164,6 @@ impl Both<'_> {
             }
         }
         let best = best.map(|(_, moves)| moves);
-        best.ok_or_else(|| format!("Can't find any good nodes for relocation: {failure}"))
+        best.ok_or(EvacuateError::NoPair { last })
     }
 }

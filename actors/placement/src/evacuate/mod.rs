@@ -1,9 +1,11 @@
 //! Instances that have to leave their nodes, or their group.
 
+mod error;
 mod group;
 mod instance;
 mod nodes;
 
+pub use error::{EvacuateError, FailedMove};
 pub use group::change_group;
 pub(crate) use instance::relocate;
 pub use nodes::evacuate;
@@ -49,7 +51,7 @@ pub struct Evacuation {
     /// Who does, to which group and nodes.
     pub moved: Vec<(InstanceIdx, GroupIdx, Vec<NodeIdx>)>,
     /// Who does not, and why.
-    pub failed: Vec<(InstanceIdx, String)>,
+    pub failed: Vec<(InstanceIdx, EvacuateError)>,
     /// What has to be done for each that does.
     pub jobs: Vec<(InstanceIdx, Vec<Move>)>,
 }
@@ -64,7 +66,7 @@ impl Evacuation {
         cluster: &Cluster,
         layout: &mut Layout,
         instance: InstanceIdx,
-        result: Result<Moves, String>,
+        result: Result<Moves, EvacuateError>,
     ) {
         let moves = match result {
             Ok(moves) => moves,

@@ -158,7 +158,7 @@ impl Answer {
             let group = description.groups[group.at()].name.clone();
             (instance(*idx), group, nodes.iter().map(node).collect())
         });
-        let failed = evacuation.failed.iter().map(|(idx, why)| (instance(*idx), why.clone()));
+        let failed = evacuation.failed.iter().map(|(idx, why)| (instance(*idx), why.to_string()));
         let jobs = evacuation.jobs.iter().map(|(idx, moves)| opcodes(cluster, *idx, moves));
         let (n_failed, n_moved) = (evacuation.failed.len(), evacuation.moved.len());
         let info =

@@ -2,10 +2,12 @@
 
 use super::answer::{Answer, Answered};
 use super::{NewInstance, Request};
-use crate::allocate::{AllocateOptions, Allocated, Wanted, allocate_secondary, is_dedicated};
+use crate::allocate::{
+    AllocateError, AllocateOptions, Allocated, Wanted, allocate_secondary, is_dedicated,
+};
 use crate::cluster::{Cluster, Layout, Place};
 use crate::description::Mirroring;
-use crate::evacuate::{EvacuateMode, change_group, evacuate};
+use crate::evacuate::{EvacuateError, EvacuateMode, change_group, evacuate};
 use crate::index::{InstanceIdx, NodeIdx};
 
 /// Answers a request. The cluster and the layout are then those after what is answered.
@@ -31,7 +33,27 @@ pub fn run(
             Ok(Answer::moved(desk.cluster, &evacuation))
         }
     };
-    answer.unwrap_or_else(|why| Answer::failure(&why))
+    answer.unwrap_or_else(|failure| Answer::failure(&failure.to_string()))
+}
+
+/// Why a request cannot be fulfilled, in Ganeti's words.
+#[derive(Debug, thiserror::Error)]
+enum RequestFailure {
+    #[error(transparent)]
+    Allocate(#[from] AllocateError),
+    #[error(transparent)]
+    Evacuate(#[from] EvacuateError),
+    #[error("Exchange {n_nodes} nodes mode is not implemented")]
+    NodeCount { n_nodes: i64 },
+    #[error("Can't relocate non-mirrored instances")]
+    NotMirrored,
+    #[error("The instance has no secondary")]
+    NoSecondary,
+    #[error(
+        "Unsupported request: excluded nodes not equal to instance's {role} ({own} versus {})",
+        excluded.join(",")
+    )]
+    WrongNodes { role: &'static str, own: String, excluded: Vec<String> },
 }
 
 struct Desk<'a> {
@@ -47,7 +69,7 @@ impl Desk<'_> {
     }
 
     /// Finds a place for one instance, and puts it there.
-    fn place(&mut self, new: &NewInstance, dedicated: bool) -> Result<Allocated, String> {
+    fn place(&mut self, new: &NewInstance, dedicated: bool) -> Result<Allocated, AllocateError> {
         let instance = self.cluster.add_instance(new.instance.clone());
         let wanted = Wanted { instance, n_nodes: new.n_nodes, group: new.group.clone() };
         let mut options = self.options.clone();
@@ -61,18 +83,18 @@ impl Desk<'_> {
             Ok(Some(change)) => self.layout.make(self.cluster, change),
             _ => self.cluster.remove_last_instance(),
         }
-        allocated.map_err(|error| error.0)
+        allocated
     }
 
-    fn allocate(&mut self, new: &NewInstance) -> Result<Answer, String> {
+    fn allocate(&mut self, new: &NewInstance) -> Result<Answer, RequestFailure> {
         let dedicated = is_dedicated(self.cluster, new.group.as_deref());
         let Allocated { change, log } = self.place(new, dedicated)?;
         let info = log.join(", ");
-        let place = change.ok_or_else(|| info.clone())?.place;
+        let place = change.ok_or(AllocateError::NoPlace { log })?.place;
         Ok(Answer::success(&info, Answered::Nodes(self.names(place))))
     }
 
-    fn allocate_all(&mut self, all: &[NewInstance]) -> Result<Answer, String> {
+    fn allocate_all(&mut self, all: &[NewInstance]) -> Result<Answer, RequestFailure> {
         let group = all.first().and_then(|new| new.group.as_deref());
         let dedicated = is_dedicated(self.cluster, group);
         let (mut placed, mut failed) = (Vec::new(), Vec::new());
@@ -91,11 +113,11 @@ impl Desk<'_> {
         Ok(Answer::success(&info, Answered::Many(placed, failed)))
     }
 
-    fn allocate_secondary(&mut self, instance: InstanceIdx) -> Result<Answer, String> {
-        let attempts = allocate_secondary(self.cluster, self.layout, instance, self.options);
-        let attempts = attempts.map_err(|error| error.0)?;
+    fn allocate_secondary(&mut self, instance: InstanceIdx) -> Result<Answer, RequestFailure> {
+        let attempts = allocate_secondary(self.cluster, self.layout, instance, self.options)?;
         let info = attempts.describe(self.cluster);
-        let change = attempts.best.ok_or_else(|| info.clone())?.change;
+        let change =
+            attempts.best.ok_or_else(|| AllocateError::NoPlace { log: vec![info.clone()] })?.change;
         self.layout.make(self.cluster, &change);
         let node = self.names(change.place).pop().unwrap_or_default();
         Ok(Answer::success(&info, Answered::Node(node)))
@@ -106,33 +128,27 @@ impl Desk<'_> {
         instance: InstanceIdx,
         n_nodes: i64,
         from: &[NodeIdx],
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, RequestFailure> {
         if n_nodes != 1 {
-            return Err(format!("Exchange {n_nodes} nodes mode is not implemented"));
+            return Err(RequestFailure::NodeCount { n_nodes });
         }
         let old = self.layout.place(instance);
         let template = self.cluster.description.instance(instance).template;
         let (role, left, mode) = match (template.mirroring(), old.secondary) {
-            (Mirroring::None, _) => return Err("Can't relocate non-mirrored instances".to_owned()),
+            (Mirroring::None, _) => return Err(RequestFailure::NotMirrored),
             (Mirroring::Internal, Some(node)) => ("secondary", node, EvacuateMode::Secondary),
-            (Mirroring::Internal, None) => return Err("The instance has no secondary".to_owned()),
+            (Mirroring::Internal, None) => return Err(RequestFailure::NoSecondary),
             (Mirroring::External, _) => ("primary", old.primary, EvacuateMode::Primary),
         };
         if from != [left] {
-            let names = |nodes: &[NodeIdx]| {
-                let name = |node: &NodeIdx| self.cluster.description.node(*node).name.as_str();
-                nodes.iter().map(name).collect::<Vec<_>>().join(",")
-            };
-            return Err(format!(
-                "Unsupported request: excluded nodes not equal to instance's {role} ({} versus {})",
-                names(&[left]),
-                names(from)
-            ));
+            let name = |node: NodeIdx| self.cluster.description.node(node).name.clone();
+            let excluded = from.iter().copied().map(name).collect();
+            return Err(RequestFailure::WrongNodes { role, own: name(left), excluded });
         }
         let force = self.options.ignore_soft_errors;
         let mut evacuation = evacuate(self.cluster, self.layout, &[instance], mode, force);
         if let Some((_, why)) = evacuation.failed.pop() {
-            return Err(why);
+            return Err(why.into());
         }
         let place = self.layout.place(instance);
         let found = self.names(place).pop();

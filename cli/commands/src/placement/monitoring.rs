@@ -64,7 +64,7 @@ impl MonitoringArgs {
         match collector.loads(description, &reports) {
             Ok(loads) => preparation.cpu_loads = loads,
             Err(why) => {
-                ctx.warn(&why)?;
+                ctx.warn(&why.to_string())?;
                 if self.exit_on_missing_mond_data {
                     return Err(error("Not all required data available"));
                 }

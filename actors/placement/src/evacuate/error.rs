@@ -1,0 +1,59 @@
+//! The reasons why an instance cannot leave its nodes.
+
+use crate::allocate::AllocateError;
+use crate::description::DiskTemplate;
+use crate::failure::FailMode;
+
+/// Why an instance cannot be moved, in Ganeti's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EvacuateError {
+    /// Its disks exist only on its node.
+    #[error("Instances of type {0} cannot be relocated")]
+    NotMirrored(DiskTemplate),
+    /// It is to leave its secondary node, but its template has none.
+    #[error("Instances with disk template '{0}' can't execute change secondary")]
+    NoSecondary(DiskTemplate),
+    /// Its secondary node cannot run it.
+    #[error("{0}")]
+    Failover(FailMode),
+    /// No node can take it.
+    #[error("Can't find any good node: {}", describe_refusals(refusals))]
+    NoNode {
+        /// The name of each node that was tried, and the rule against it.
+        refusals: Vec<(String, FailMode)>,
+    },
+    /// No pair of nodes can take it.
+    #[error("Can't find any good nodes for relocation: {}", describe_last(last.as_ref()))]
+    NoPair {
+        /// The last move that failed; `None` if there was no pair to try.
+        last: Option<FailedMove>,
+    },
+    /// One of the moves to the chosen pair of nodes fails.
+    #[error(transparent)]
+    Move(#[from] FailedMove),
+    /// No other group can take it.
+    #[error(transparent)]
+    NoGroup(#[from] AllocateError),
+}
+
+/// One of the moves that take a mirrored instance to two new nodes is not possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Allocation failed: {attempt}: {reason}")]
+pub struct FailedMove {
+    /// Ganeti's description of the move.
+    pub attempt: &'static str,
+    /// The rule against it.
+    pub reason: FailMode,
+}
+
+fn describe_refusals(refusals: &[(String, FailMode)]) -> String {
+    let mut text = String::new();
+    for (node, reason) in refusals {
+        text.push_str(&format!(" Node {node} failed: {reason};"));
+    }
+    text
+}
+
+fn describe_last(last: Option<&FailedMove>) -> String {
+    last.map_or_else(|| "no nodes available".to_owned(), ToString::to_string)
+}
