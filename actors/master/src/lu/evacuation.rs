@@ -139,7 +139,9 @@ pub(super) fn add_job(
     plan.jobs.extend((!ops.is_empty()).then_some(NewJob { ops }));
 }
 
-fn refuse<'a>(stuck: impl Iterator<Item = (&'a Instance, &'a str)>) -> Result<(), Fault> {
+fn refuse<'a, Reason: std::fmt::Display>(
+    stuck: impl Iterator<Item = (&'a Instance, Reason)>,
+) -> Result<(), Fault> {
     let all = some_names(stuck.map(|(instance, why)| format!("{} ({why})", instance.name)));
     all.map_or(Ok(()), |all| {
         let text = format!("Unable to evacuate instances {all}; nothing was moved");

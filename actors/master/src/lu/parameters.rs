@@ -12,6 +12,7 @@ use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{
     CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides,
 };
+use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind, ParamError};
 
 use super::{some_names, wrong_input};
 
@@ -28,13 +29,26 @@ pub(super) fn check_modes(instance: &Instance) -> Result<(), Fault> {
     }
 }
 
-/// The value `default` removes it. The error is a text for people.
-pub(super) fn change_hvparam(own: &mut HvOverrides, name: &str, value: &str) -> Result<(), String> {
+/// Why a hypervisor parameter of an OS or an instance cannot be changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HvParamError {
+    #[error("parameter {name} can only be set for the whole cluster")]
+    ClusterOnly { name: String },
+    #[error(transparent)]
+    Invalid(ParamError),
+}
+
+/// The value `default` removes it.
+pub(super) fn change_hvparam(
+    own: &mut HvOverrides,
+    name: &str,
+    value: &str,
+) -> Result<(), HvParamError> {
     if CLUSTER_ONLY.contains(&name) {
-        return Err(format!("parameter {name} can only be set for the whole cluster"));
+        return Err(HvParamError::ClusterOnly { name: name.to_owned() });
     }
     let set = if value == PARAMETER_DEFAULT { own.unset(name) } else { own.set(name, value) };
-    set.map_err(|error| error.to_string())
+    set.map_err(HvParamError::Invalid)
 }
 
 /// Makes the changes to one set of parameters. `own` is `None` for a template that has none.

@@ -25,11 +25,23 @@ pub(in crate::lu) struct Places {
     failed: Named<String>,
 }
 
+/// Why an instance has no nodes.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::lu) enum NotPlaced {
+    /// The allocator has given this reason.
+    #[error("{reason}")]
+    RefusedByAllocator { reason: String },
+    #[error("the allocator found no place")]
+    NoReasonGiven,
+}
+
 impl Places {
-    pub(in crate::lu) fn of(&self, instance: &InstanceName) -> Result<&[NodeName], &str> {
+    pub(in crate::lu) fn of(&self, instance: &InstanceName) -> Result<&[NodeName], NotPlaced> {
         let nodes = self.placed.get(instance.as_str()).filter(|nodes| !nodes.is_empty());
-        let why = self.failed.get(instance.as_str());
-        nodes.map(Vec::as_slice).ok_or(why.map_or("the allocator found no place", String::as_str))
+        nodes.map(Vec::as_slice).ok_or_else(|| match self.failed.get(instance.as_str()) {
+            Some(reason) => NotPlaced::RefusedByAllocator { reason: reason.clone() },
+            None => NotPlaced::NoReasonGiven,
+        })
     }
 }
 

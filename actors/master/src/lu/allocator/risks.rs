@@ -6,7 +6,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::ids::NodeUuid;
 use gantry_model::objects::{Cluster, Defaults, NodeGroup};
 use gantry_model::report::NodeInfo;
-use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};
+use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, PrepareError, Rules};
 use gantry_placement::index::GroupIdx;
 use gantry_placement::redundancy::can_lose;
 
@@ -27,11 +27,10 @@ pub(in crate::lu) fn risks<'a>(
     state: &ClusterState,
     info_of: &dyn Fn(NodeUuid) -> Option<&'a NodeInfo>,
     wanted: &dyn Fn(&NodeGroup) -> bool,
-) -> Result<BTreeMap<String, Risk>, String> {
+) -> Result<BTreeMap<String, Risk>, PrepareError> {
     let policy = |group: Option<&NodeGroup>| Defaults { cluster, group }.policy();
     let description = describe(cluster, state, info_of, &policy);
-    let prepared =
-        Prepared::new(description, &Preparation::default()).map_err(|why| why.to_string())?;
+    let prepared = Prepared::new(description, &Preparation::default())?;
     let layout = Layout::reported(&prepared, Rules::default());
     let mut all = BTreeMap::new();
     for (at, group) in state.groups.values().enumerate().filter(|(_, group)| wanted(group)) {

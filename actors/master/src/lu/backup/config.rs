@@ -376,22 +376,33 @@ fn exported_disks(config: &ExportConfig) -> Result<Vec<Exported>, Fault> {
     }
 }
 
+/// Why a dump cannot be imported into a disk.
+#[derive(Debug, thiserror::Error)]
+enum DumpError {
+    #[error("the export has no dump {file}")]
+    Missing { file: String },
+    #[error("dump {file} is damaged: it has {bytes} bytes instead of {written}")]
+    Damaged { file: String, bytes: u64, written: u64 },
+    #[error("it has {size}, but its dump needs {needed}")]
+    DiskTooSmall { size: MiB, needed: MiB },
+}
+
 /// The dump is complete, and fits. Only a script knows whether a dump of files does.
 fn check_dump(
     old: &Exported,
     new: &DiskRequest,
     is_raw: bool,
     found: &FoundExport,
-) -> Result<(), String> {
+) -> Result<(), DumpError> {
     let (file, size) = (&old.file, old.disk.size);
     let bytes =
-        *found.dump_bytes.get(file).ok_or_else(|| format!("the export has no dump {file}"))?;
+        *found.dump_bytes.get(file).ok_or_else(|| DumpError::Missing { file: file.clone() })?;
     let whole = size.0.saturating_mul(1 << 20);
     if old.bytes.map_or(is_raw && bytes < whole, |written| written != bytes) {
         let written = old.bytes.unwrap_or(whole);
-        Err(format!("dump {file} is damaged: it has {bytes} bytes instead of {written}"))
+        Err(DumpError::Damaged { file: file.clone(), bytes, written })
     } else if (is_raw || bytes == whole) && size > new.size {
-        Err(format!("it has {}, but its dump needs {size}", new.size))
+        Err(DumpError::DiskTooSmall { size: new.size, needed: size })
     } else {
         Ok(())
     }

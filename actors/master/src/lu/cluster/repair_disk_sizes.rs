@@ -39,37 +39,60 @@ fn instances<'a>(
     Ok(state.instances.values().filter(is_meant).collect())
 }
 
+/// Why the recorded size of a disk is left as it is.
+#[derive(Debug, thiserror::Error)]
+enum SkipReason {
+    #[error("it has not finished growing")]
+    Growing,
+    #[error("node {node}: it is offline")]
+    NodeOffline { node: String },
+    /// `reason` is what the node, or the link to it, has said.
+    #[error("node {node}: {reason}")]
+    NotExamined { node: String, reason: String },
+    #[error("node {node}: the disk is empty")]
+    Empty { node: String },
+    #[error("node {node}: the disk is missing")]
+    Missing { node: String },
+    #[error("its replicas differ; replace the smaller one with `gnt-instance replace-disks`")]
+    ReplicasDiffer,
+    #[error("it is too small and may have lost data; name the instance to accept that")]
+    TooSmall,
+}
+
 /// The size to record, or why it is not known.
 fn real_size(
     state: &ClusterState,
     evidence: &Evidence,
     of: &Instance,
     disk: &Disk,
-) -> Result<MiB, String> {
+) -> Result<MiB, SkipReason> {
     if disk.growth.is_some() {
-        return Err("it has not finished growing".to_owned());
+        return Err(SkipReason::Growing);
     }
     let mut sizes = Vec::new();
-    for node in of.nodes() {
-        let at = |what: &str| format!("node {}: {what}", state.name_of_node(node));
-        let examined = evidence.examined.get(&node).ok_or_else(|| at("it is offline"))?;
-        examined.failure().map_or(Ok(()), |why| Err(at(why)))?;
+    for uuid in of.nodes() {
+        let node = state.name_of_node(uuid);
+        let Some(examined) = evidence.examined.get(&uuid) else {
+            return Err(SkipReason::NodeOffline { node });
+        };
+        if let Some(reason) = examined.failure() {
+            return Err(SkipReason::NotExamined { node, reason: reason.to_owned() });
+        }
         sizes.push(match examined.disks.get(&disk.uuid) {
             None => disk.size,
-            Some(DiskDefect::Size(MiB(0))) => return Err(at("the disk is empty")),
+            Some(DiskDefect::Size(MiB(0))) => return Err(SkipReason::Empty { node }),
             Some(DiskDefect::Size(size)) => *size,
-            Some(DiskDefect::Missing) => return Err(at("the disk is missing")),
-            Some(DiskDefect::Unknown(why)) => return Err(at(why)),
+            Some(DiskDefect::Missing) => return Err(SkipReason::Missing { node }),
+            Some(DiskDefect::Unknown(reason)) => {
+                return Err(SkipReason::NotExamined { node, reason: reason.clone() });
+            }
         });
     }
     let least = sizes.iter().copied().min().unwrap_or(disk.size);
     match disk.template().is_mirrored() {
         // A replicated disk is no larger than it was set up, whatever its volumes have.
         true if least >= disk.size => Ok(disk.size),
-        true if sizes.iter().any(|size| *size != least) => {
-            Err("its replicas differ; replace the smaller one with `gnt-instance replace-disks`"
-                .into())
-        }
+        true if sizes.iter().any(|size| *size != least) => Err(SkipReason::ReplicasDiffer),
         _ => Ok(least),
     }
 }
@@ -105,10 +128,8 @@ impl LogicalUnit for ClusterRepairDiskSizes {
             for disk in &instance.disks {
                 let subject = || format!("Disk {} of instance {}", disk.index, instance.name);
                 let size = real_size(state, &evidence, instance, disk).and_then(|size| {
-                    let why =
-                        "it is too small and may have lost data; name the instance to accept that";
                     if size < disk.size && self.instances.is_empty() {
-                        Err(why.into())
+                        Err(SkipReason::TooSmall)
                     } else {
                         Ok(size)
                     }

@@ -159,6 +159,15 @@ fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[S
     }
 }
 
+/// Why a node could not be examined.
+#[derive(Debug)]
+pub(super) struct ExaminationFailure {
+    /// The code under which `verify` reports it.
+    pub(super) code: Code,
+    /// What the node, or the link to it, has said.
+    pub(super) reason: String,
+}
+
 /// A node's answer to a checkup.
 #[derive(Debug)]
 pub(crate) struct Examined {
@@ -167,7 +176,7 @@ pub(crate) struct Examined {
     /// Identifies the checkup; `None` if a job was at work there, and a part of the answer is void.
     asked: Option<u64>,
     /// Without its `disks`; or why there is no answer.
-    pub(super) found: Result<Examination, (Code, String)>,
+    pub(super) found: Result<Examination, ExaminationFailure>,
     pub(in crate::lu) disks: BTreeMap<DiskUuid, DiskDefect>,
 }
 
@@ -182,8 +191,13 @@ impl Examined {
     pub(crate) fn new(checkup: &Checkup, answer: Fact, at: Timestamp, is_calm: bool) -> Self {
         let mut found = match answer {
             Fact::Examination(found) => Ok(*found),
-            Fact::No { reason } | Fact::Unreachable { reason } => Err((Code::NodeRpc, reason)),
-            _ => Err((Code::NodeRpc, "it answered another question".to_owned())),
+            Fact::No { reason } | Fact::Unreachable { reason } => {
+                Err(ExaminationFailure { code: Code::NodeRpc, reason })
+            }
+            _ => Err(ExaminationFailure {
+                code: Code::NodeRpc,
+                reason: "it answered another question".to_owned(),
+            }),
         };
         let mut disks = BTreeMap::new();
         if let Ok(found) = &mut found {
@@ -212,7 +226,7 @@ impl Examined {
 
     /// Why the node gave no answer.
     pub(in crate::lu) fn failure(&self) -> Option<&str> {
-        self.found.as_ref().err().map(|(_, why)| why.as_str())
+        self.found.as_ref().err().map(|failure| failure.reason.as_str())
     }
 }
 
@@ -256,10 +270,12 @@ impl Evidence {
                     picture.report(Report { node: *node, boot, first: 0, events });
                 }
                 (Some(Fact::No { reason }), _) => {
-                    answer.found = Err((Code::NodeSetup, reason.clone()));
+                    answer.found =
+                        Err(ExaminationFailure { code: Code::NodeSetup, reason: reason.clone() });
                 }
                 (_, Some(Fact::No { reason })) => {
-                    answer.found = Err((Code::NodeHv, reason.clone()));
+                    answer.found =
+                        Err(ExaminationFailure { code: Code::NodeHv, reason: reason.clone() });
                 }
                 _ => {}
             }

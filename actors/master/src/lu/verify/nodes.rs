@@ -7,8 +7,10 @@ use gantry_model::names::NodeName;
 use gantry_model::objects::{Disk, Node};
 use gantry_model::os::{OsDefinition, usable};
 use gantry_model::verify::{Code, Examination, LockTest};
+use gantry_placement::cluster::PrepareError;
 
 use super::config::expiry;
+use super::evidence::ExaminationFailure;
 use super::{Examined, Findings, Scope, reserved};
 use crate::lu::allocator::risks::Risk;
 
@@ -44,11 +46,11 @@ fn connection(scope: &Scope<'_>, node: &Node, found: &mut Findings) {
         ),
     };
     match failure {
-        Some((Code::NodeRpc, why)) => {
-            found.error(Code::NodeRpc, name, format!("it does not answer: {why}"), fix);
+        Some(ExaminationFailure { code: Code::NodeRpc, reason }) => {
+            found.error(Code::NodeRpc, name, format!("it does not answer: {reason}"), fix);
         }
-        Some((code, why)) => {
-            found.error(*code, name, why.clone(), "run `gantry doctor` there".into());
+        Some(ExaminationFailure { code, reason }) => {
+            found.error(*code, name, reason.clone(), "run `gantry doctor` there".into());
         }
         None if evidence.found(node).is_some() && !evidence.overdue.contains(&node.uuid) => {}
         None if evidence.reaches(node) || evidence.picture.awaits(node.uuid) => {
@@ -297,7 +299,7 @@ fn lost_secondary<'a>(scope: &Scope<'a>, node: &Node) -> Option<&'a NodeName> {
 
 pub(super) fn check_placement(
     scope: &Scope<'_>,
-    risks: &Result<BTreeMap<String, Risk>, String>,
+    risks: &Result<BTreeMap<String, Risk>, PrepareError>,
     found: &mut Findings,
 ) {
     let (group, evidence) = (scope.group.name.as_str(), scope.evidence);

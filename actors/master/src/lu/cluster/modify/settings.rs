@@ -113,7 +113,7 @@ fn change_os_hvp(
     let place = all.iter().position(|it| it.kind() == kind);
     let mut own = place.map_or_else(|| HvOverrides::none(kind), |place| all.remove(place));
     for (name, value) in changes {
-        change_hvparam(&mut own, name, value).map_err(refuse)?;
+        change_hvparam(&mut own, name, value).map_err(|error| refuse(error.to_string()))?;
     }
     all.extend(Some(own).filter(|own| !own.rows().is_empty()));
     all.sort_by_key(|it| it.kind().as_str());
