@@ -34,14 +34,29 @@ impl Read for Limited<'_> {
     }
 }
 
+/// Why an archive is refused.
+#[derive(Debug, thiserror::Error)]
+enum ArchiveError {
+    #[error("it is damaged or not a tar archive; copy it again")]
+    Damaged,
+    #[error("it must not have more than {MEMBERS_MAX} members")]
+    TooManyMembers,
+    #[error("member {name:?} must be a regular file with a unique name and no directory")]
+    UnsafeMember { name: String },
+    #[error("member {name:?} is incomplete; copy the file again")]
+    IncompleteMember { name: String },
+    #[error("it must contain one .ovf file, but has {found}")]
+    DescriptorCount { found: usize },
+}
+
 /// Unpacks an archive into an empty directory, and returns the name of its descriptor.
 pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     let failed = OvfError::io("unpack", path);
-    let refuse = |problem: String| OvfError::invalid(path, problem);
+    let refuse = |problem: ArchiveError| OvfError::invalid(path, problem);
     // The library's errors repeat bytes of the file, so only the system's are passed on.
     let damaged = |error: io::Error| match error.raw_os_error() {
         Some(_) => failed(error),
-        None => refuse("it is damaged or not a tar archive; copy it again".to_owned()),
+        None => refuse(ArchiveError::Damaged),
     };
     let file = File::open(path).map_err(&failed)?;
     let mut content: Box<dyn Read> = match Gzip::recognizes(&file) {
@@ -54,23 +69,19 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     for (index, member) in archive.entries().map_err(damaged)?.enumerate() {
         let mut member = member.map_err(damaged)?;
         if index == MEMBERS_MAX {
-            return Err(refuse(format!("it must not have more than {MEMBERS_MAX} members")));
+            return Err(refuse(ArchiveError::TooManyMembers));
         }
         let name = String::from_utf8_lossy(&member.path_bytes()).into_owned();
         let name = name.strip_prefix("./").unwrap_or(&name);
         match member.header().entry_type() {
             EntryType::Directory | EntryType::XGlobalHeader => continue,
             EntryType::Regular if files::is_plain_name(name) && !dir.join(name).exists() => {}
-            _ => {
-                return Err(refuse(format!(
-                    "member {name:?} must be a regular file with a unique name and no directory"
-                )));
-            }
+            _ => return Err(refuse(ArchiveError::UnsafeMember { name: name.to_owned() })),
         }
         left.set(u64::MAX);
         let written = files::write_sparse(&mut member, &files::create(&dir.join(name))?);
         if written.map_err(&failed)? != member.size() {
-            return Err(refuse(format!("member {name:?} is incomplete; copy the file again")));
+            return Err(refuse(ArchiveError::IncompleteMember { name: name.to_owned() }));
         }
         left.set(HEADER_BYTES_MAX);
         // macOS adds a hidden companion to each file.
@@ -82,7 +93,7 @@ pub(crate) fn unpack(path: &Path, dir: &Path) -> Result<String, OvfError> {
     io::copy(&mut content.take(HEADER_BYTES_MAX), &mut io::sink()).map_err(&failed)?;
     match <[String; 1]>::try_from(descriptors) {
         Ok([descriptor]) => Ok(descriptor),
-        Err(all) => Err(refuse(format!("it must contain one .ovf file, but has {}", all.len()))),
+        Err(all) => Err(refuse(ArchiveError::DescriptorCount { found: all.len() })),
     }
 }
 

@@ -10,6 +10,19 @@ use crate::machine::{Disk, Image, Machine, NIC_FIELDS, given};
 
 pub(crate) const FILE: &str = "config.ini";
 
+/// Why a `config.ini` does not describe a machine.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error("[export] must have version = 0; name the config.ini of an export")]
+    Version,
+    #[error("disk_count must be at most {DISKS_MAX}")]
+    TooManyDisks,
+    #[error("{key} {text:?} must be a number")]
+    NotANumber { key: String, text: String },
+    #[error("{key} is missing; export the instance again")]
+    Missing { key: String },
+}
+
 pub(crate) fn has_whole_disks(config: &ExportConfig) -> bool {
     config.section(EXPORT).any(|(key, _)| key == LABEL)
 }
@@ -59,9 +72,9 @@ pub(crate) fn write(machine: &Machine) -> ExportConfig {
 }
 
 /// The images of the result are the dumps.
-pub(crate) fn read(config: &ExportConfig) -> Result<Machine, String> {
+pub(crate) fn read(config: &ExportConfig) -> Result<Machine, ConfigError> {
     if config.get(EXPORT, "version") != Some("0") {
-        return Err("[export] must have version = 0; name the config.ini of an export".to_owned());
+        return Err(ConfigError::Version);
     }
     let text = |key: &str| config.get(INSTANCE, key).and_then(given);
     let section = |name: &str| config.sections.get(name).cloned().unwrap_or_default();
@@ -79,7 +92,7 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, String> {
     };
     let n_disks = number(config, "disk_count")?.unwrap_or(0);
     if n_disks > DISKS_MAX.into() {
-        return Err(format!("disk_count must be at most {DISKS_MAX}"));
+        return Err(ConfigError::TooManyDisks);
     }
     let os = config.get(EXPORT, if has_whole_disks(config) { LABEL } else { OS });
     Ok(Machine {
@@ -97,15 +110,18 @@ pub(crate) fn read(config: &ExportConfig) -> Result<Machine, String> {
     })
 }
 
-fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, String> {
-    let parse = |text: &str| text.parse().map_err(|_| format!("{key} {text:?} must be a number"));
-    config.get(INSTANCE, key).map(parse).transpose()
+fn number(config: &ExportConfig, key: &str) -> Result<Option<u64>, ConfigError> {
+    let Some(text) = config.get(INSTANCE, key) else { return Ok(None) };
+    match text.parse() {
+        Ok(number) => Ok(Some(number)),
+        Err(_) => Err(ConfigError::NotANumber { key: key.to_owned(), text: text.to_owned() }),
+    }
 }
 
-fn disk(config: &ExportConfig, index: u64) -> Result<Disk, String> {
+fn disk(config: &ExportConfig, index: u64) -> Result<Disk, ConfigError> {
     let key = |name: &str| format!("disk{index}_{name}");
     let text = |name: &str| config.get(INSTANCE, &key(name)).map(str::to_owned);
-    let missing = |name: &str| format!("{} is missing; export the instance again", key(name));
+    let missing = |name: &str| ConfigError::Missing { key: key(name) };
     let size = number(config, &key("size"))?.ok_or_else(|| missing("size"))?;
     let image = Image {
         file: text("dump").ok_or_else(|| missing("dump"))?,

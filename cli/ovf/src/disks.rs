@@ -17,6 +17,17 @@ use crate::machine::{Disk, Image};
 
 const QEMU_IMG: &str = "/usr/bin/qemu-img";
 
+/// Why a disk image of a package is refused. All sizes are in bytes.
+#[derive(Debug, thiserror::Error)]
+enum ImageError {
+    #[error("it is shorter than its disk of {capacity} bytes; copy the package again")]
+    ShorterThanDisk { capacity: u64 },
+    #[error("it has {found} bytes instead of {listed}; copy the package again")]
+    Truncated { found: u64, listed: u64 },
+    #[error("it {0}")]
+    Unfit(ImageProblem),
+}
+
 /// Writes a disk of the package in `dir` to a new, flushed file of whole MiB. Returns its length.
 pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfError> {
     let (dump, failed) = (files::create(path)?, OvfError::io("write", path));
@@ -26,8 +37,7 @@ pub(crate) fn to_dump(dir: &Path, disk: &Disk, path: &Path) -> Result<u64, OvfEr
         let is_raw = fill(image, &file, &dump, path)?;
         let (found, whole) = (dump.metadata().map_err(&failed)?.len(), disk.capacity_bytes);
         if is_raw && image.file_bytes.is_none() && found + MiB(1).bytes() <= whole {
-            let problem =
-                format!("it is shorter than its disk of {whole} bytes; copy the package again");
+            let problem = ImageError::ShorterThanDisk { capacity: whole };
             return Err(OvfError::invalid(&image.file, problem));
         }
     }
@@ -42,7 +52,7 @@ fn open_image(dir: &Path, image: &Image, scratch: &Path) -> Result<File, OvfErro
     let file = files::open_in(dir, &image.file)?;
     let found = files::length(&file, &image.file)?;
     if let Some(listed) = image.file_bytes.filter(|listed| found < *listed) {
-        let problem = format!("it has {found} bytes instead of {listed}; copy the package again");
+        let problem = ImageError::Truncated { found, listed };
         return Err(OvfError::invalid(&image.file, problem));
     }
     if !image.is_gzip {
@@ -66,7 +76,7 @@ fn fill(image: &Image, file: &File, dump: &File, path: &Path) -> Result<bool, Ov
         Ok(()) => Ok(is_named_raw),
         Err(error) if is_named_raw && is_unknown(&error) => copy(file, dump, path).map(|()| true),
         Err(StorageError::UnfitImage { problem, .. }) => {
-            Err(OvfError::invalid(&image.file, format!("it {problem}")))
+            Err(OvfError::invalid(&image.file, ImageError::Unfit(problem)))
         }
         Err(error) => Err(OvfError::Image { file: image.file.clone(), source: Box::new(error) }),
     }

@@ -1,5 +1,6 @@
 //! Why a conversion failed.
 
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -24,7 +25,7 @@ pub enum OvfError {
         /// The file that has the problem.
         file: PathBuf,
         /// What is wrong, and what to do.
-        problem: String,
+        problem: Box<dyn Error + Send + Sync>,
     },
     /// The value of an option is wrong.
     #[error("{option}: {problem}")]
@@ -32,7 +33,7 @@ pub enum OvfError {
         /// The option, with its dashes.
         option: &'static str,
         /// What is wrong, and what is allowed.
-        problem: String,
+        problem: Box<dyn Error + Send + Sync>,
     },
     /// A file differs from the manifest.
     #[error("{file:?} does not have the checksum that the manifest lists; copy the package again")]
@@ -69,7 +70,14 @@ impl OvfError {
         move |source| Self::Io { attempt, path: path.to_owned(), source }
     }
 
-    pub(crate) fn invalid(file: impl AsRef<Path>, problem: impl Into<String>) -> Self {
+    pub(crate) fn invalid(
+        file: impl AsRef<Path>,
+        problem: impl Into<Box<dyn Error + Send + Sync>>,
+    ) -> Self {
         Self::Invalid { file: file.as_ref().to_owned(), problem: problem.into() }
+    }
+
+    pub(crate) fn usage(option: &'static str, problem: impl Error + Send + Sync + 'static) -> Self {
+        Self::Usage { option, problem: Box::new(problem) }
     }
 }

@@ -8,15 +8,32 @@ use gantry_model::names::InstanceName;
 use gantry_model::objects::FirmwareDisk;
 
 use crate::args::{DiskFormat, ExportArgs};
+use crate::config::ConfigError;
 use crate::error::OvfError;
-use crate::machine::{Disk, Image, Machine};
+use crate::machine::{Disk, Image, Machine, MachineError};
 use crate::staging::Staging;
 use crate::{Event, Report, archive, config, descriptor, disks, files, manifest};
 
+/// Why an export cannot become a package.
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error("QEMU 2.2 removed the format cow; use qcow2, vmdk or raw")]
+    CowFormat,
+    #[error("set {name} in [backend] to a number above 0")]
+    MissingBackendParameter { name: &'static str },
+    #[error("remove the control characters from {line:?}")]
+    ControlCharacters { line: String },
+    #[error("it has {found} bytes instead of {written}; copy the export again")]
+    DumpLength { found: u64, written: u64 },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Machine(#[from] MachineError),
+}
+
 pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfError> {
     if args.format == DiskFormat::Cow {
-        let problem = "QEMU 2.2 removed the format cow; use qcow2, vmdk or raw".to_owned();
-        return Err(OvfError::Usage { option: "--format", problem });
+        return Err(OvfError::usage("--format", ExportError::CowFormat));
     }
     let path = std::path::absolute(&args.export).map_err(OvfError::io("open", &args.export))?;
     let path = if path.is_dir() { path.join(config::FILE) } else { path };
@@ -60,13 +77,13 @@ pub(crate) fn run(args: &ExportArgs, report: Report<'_>) -> Result<PathBuf, OvfE
     staging.publish(&results)
 }
 
-fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, String> {
+fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, ExportError> {
     let mut machine = config::read(config)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
-    machine.name = name.map_err(|error| format!("{error}; use --name"))?.into();
+    machine.name = name.map_err(MachineError::Name)?.into();
     for name in ["vcpus", "maxmem"] {
         let value = machine.backend.get(name).and_then(|it| it.parse::<u32>().ok());
-        value.filter(|it| *it > 0).ok_or(format!("set {name} in [backend] to a number above 0"))?;
+        value.filter(|it| *it > 0).ok_or(ExportError::MissingBackendParameter { name })?;
     }
     if args.external {
         // Other hypervisors would show them to the guest as ordinary disks.
@@ -76,7 +93,7 @@ fn describe(args: &ExportArgs, config: &ExportConfig) -> Result<Machine, String>
     }
     let text = descriptor::write(&machine, args.external);
     match text.lines().find(|line| line.contains(char::is_control)) {
-        Some(line) => Err(format!("remove the control characters from {:?}", line.trim())),
+        Some(line) => Err(ExportError::ControlCharacters { line: line.trim().to_owned() }),
         None => Ok(machine),
     }
 }
@@ -88,8 +105,7 @@ fn open_dump(dir: &Path, disk: &mut Disk, is_raw: bool) -> Result<File, OvfError
     let (found, whole) = (files::length(&dump, &file)?, disk.capacity_bytes);
     let written = file_bytes.unwrap_or(if is_raw { found.max(whole) } else { found });
     if found != written {
-        let problem = format!("it has {found} bytes instead of {written}; copy the export again");
-        return Err(OvfError::invalid(file, problem));
+        return Err(OvfError::invalid(file, ExportError::DumpLength { found, written }));
     }
     if !is_raw && found != whole {
         return Err(OvfError::NotWholeDisk { file });

@@ -13,6 +13,19 @@ use crate::error::OvfError;
 /// Bytes that are copied at once. Lower takes more calls; higher finds fewer holes.
 pub(crate) const PIECE_BYTES: usize = 64 * 1024;
 
+/// Why a file of a package or export is not read.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error("a reference must be a plain file name, without a directory or URL")]
+    UnsafeName,
+    #[error("it must be a regular file, not a link or device")]
+    NotRegular,
+    #[error("it must not exceed {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    #[error("it must be text in UTF-8")]
+    NotUtf8,
+}
+
 /// Whether a name from a stranger stays in its directory, and is no URL.
 pub(crate) fn is_plain_name(name: &str) -> bool {
     !["", ".", ".."].contains(&name)
@@ -22,12 +35,11 @@ pub(crate) fn is_plain_name(name: &str) -> bool {
 /// Opens a regular file that is directly in `dir`.
 pub(crate) fn open_in(dir: &Path, name: &str) -> Result<File, OvfError> {
     if !is_plain_name(name) {
-        let problem = "a reference must be a plain file name, without a directory or URL";
-        return Err(OvfError::invalid(name, problem));
+        return Err(OvfError::invalid(name, FileError::UnsafeName));
     }
     // Without NONBLOCK, opening a pipe would wait forever.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let irregular = || OvfError::invalid(name, "it must be a regular file, not a link or device");
+    let irregular = || OvfError::invalid(name, FileError::NotRegular);
     let failed = OvfError::io("open", Path::new(name));
     let file = match rustix::fs::open(dir.join(name), flags, Mode::empty()) {
         Err(rustix::io::Errno::LOOP) => return Err(irregular()),
@@ -44,9 +56,9 @@ pub(crate) fn read_text(file: File, path: &Path, bytes_max: usize) -> Result<Str
     let mut bytes = Vec::new();
     file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(OvfError::io("read", path))?;
     if bytes.len() > bytes_max {
-        return Err(OvfError::invalid(path, format!("it must not exceed {bytes_max} bytes")));
+        return Err(OvfError::invalid(path, FileError::TooLarge { bytes_max }));
     }
-    String::from_utf8(bytes).map_err(|_| OvfError::invalid(path, "it must be text in UTF-8"))
+    String::from_utf8(bytes).map_err(|_| OvfError::invalid(path, FileError::NotUtf8))
 }
 
 /// Creates a file that only its owner can read, because disks contain secrets.

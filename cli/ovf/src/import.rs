@@ -11,9 +11,20 @@ use gantry_model::params::HypervisorKind;
 
 use crate::args::ImportArgs;
 use crate::error::OvfError;
-use crate::machine::Machine;
+use crate::machine::{Machine, MachineError};
 use crate::staging::Staging;
 use crate::{Event, Report, archive, config, descriptor, disks, files, manifest, options};
+
+/// Why a package cannot become an export.
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error("the name of a package must end in .ovf or .ova")]
+    UnknownExtension,
+    #[error("{line:?} must not contain control characters")]
+    ControlCharacters { line: String },
+    #[error("its parameters must not exceed {CONFIG_BYTES_MAX} bytes")]
+    ConfigTooLarge,
+}
 
 pub(crate) fn run(
     args: &ImportArgs,
@@ -34,12 +45,10 @@ pub(crate) fn run(
     let changed = changed_parameters(&machine);
     options::apply(args, &mut machine)?;
     let name = args.name.clone().map_or_else(|| InstanceName::new(&machine.name), Ok);
-    let name = name.map_err(|error| OvfError::invalid(&ovf, format!("{error}; use --name")))?;
+    let name = name.map_err(|error| OvfError::invalid(&ovf, MachineError::Name(error)))?;
     machine.name = name.into();
-    machine
-        .check()
-        .and_then(|()| config_text(&machine))
-        .map_err(|it| OvfError::invalid(&ovf, it))?;
+    machine.check().map_err(|why| OvfError::invalid(&ovf, why))?;
+    config_text(&machine).map_err(|why| OvfError::invalid(&ovf, why))?;
     staging.check_free(&machine.name)?;
     verify(&dir, &ovf, &machine, report)?;
 
@@ -88,7 +97,7 @@ fn locate(
     }
     match package.parent().zip(package.file_name()).filter(|_| has_extension("ovf")) {
         Some((dir, name)) => Ok((dir.to_owned(), name.to_string_lossy().into_owned())),
-        None => Err(OvfError::invalid(package, "the name of a package must end in .ovf or .ova")),
+        None => Err(OvfError::invalid(package, ImportError::UnknownExtension)),
     }
 }
 
@@ -125,17 +134,17 @@ fn write_dumps(
     Ok(())
 }
 
-fn config_text(machine: &Machine) -> Result<String, String> {
+fn config_text(machine: &Machine) -> Result<String, ImportError> {
     let text = config::write(machine).to_text();
     // Ganeti would take a carriage return for the end of a line.
     let is_unsafe = |it: char| it.is_control() && it != '\n' && it != '\t';
     if let Some(line) = text.split('\n').find(|line| line.contains(is_unsafe)) {
-        return Err(format!("{line:?} must not contain control characters"));
+        return Err(ImportError::ControlCharacters { line: line.to_owned() });
     }
-    match text.len() <= CONFIG_BYTES_MAX {
-        true => Ok(text),
-        false => Err(format!("its parameters must not exceed {CONFIG_BYTES_MAX} bytes")),
+    if text.len() > CONFIG_BYTES_MAX {
+        return Err(ImportError::ConfigTooLarge);
     }
+    Ok(text)
 }
 
 /// The hypervisor parameters that differ from their defaults and may name files or programs.

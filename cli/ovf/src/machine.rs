@@ -1,11 +1,11 @@
 //! A virtual machine, as far as both an OVF descriptor and a `config.ini` can describe it.
 
 use gantry_model::exports::Section;
-use gantry_model::names::is_device_name;
+use gantry_model::names::{NameError, is_device_name};
 use gantry_model::objects::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
 use gantry_model::opcodes::IpChoice;
-use gantry_model::params::{BackendOverrides, HypervisorKind};
-use gantry_model::tags::check_tags;
+use gantry_model::params::{BackendOverrides, HypervisorKind, ParamError};
+use gantry_model::tags::{TagError, check_tags};
 
 /// The settings of an interface: the key in `config.ini`, and the element in Ganeti's section.
 pub(crate) const NIC_FIELDS: [(&str, &str); 7] = [
@@ -58,6 +58,57 @@ pub(crate) struct Image {
     pub(crate) is_gzip: bool,
 }
 
+/// Why a machine cannot become an instance.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MachineError {
+    #[error("{0}; use --name")]
+    Name(NameError),
+    #[error(
+        "an instance can have at most {DISKS_MAX} disks and {NICS_MAX} interfaces, but this one \
+         has {n_disks} and {n_nics}; --disk and --net replace them"
+    )]
+    TooManyDevices { n_disks: usize, n_nics: usize },
+    #[error("hypervisor {0:?} is unknown; choose another one with -H")]
+    UnknownHypervisor(String),
+    #[error("{0}; -B overrides it")]
+    Backend(ParamError),
+    #[error("{0}; --tags replaces them")]
+    Tags(TagError),
+    #[error("interface {index}: {problem}; --net replaces it")]
+    Nic { index: usize, problem: NicError },
+    #[error("disk {index}: {problem}")]
+    Disk { index: usize, problem: DiskError },
+    #[error(
+        "parameter name {0:?} must start with a letter, and contain only letters, digits, '_', \
+         '-' and '.'"
+    )]
+    ParameterName(String),
+}
+
+/// Why the settings of a disk are refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiskError {
+    #[error("name {0:?} must be a short text other than a number")]
+    Name(String),
+    #[error("mode {0:?} must be rw or ro")]
+    Mode(String),
+    #[error("an empty disk needs a size")]
+    NoSize,
+}
+
+/// Which setting of an interface is refused, with its value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NicError {
+    #[error("mac {0:?} must be a unicast MAC address")]
+    Mac(String),
+    #[error("ip {0:?} must be an IP address or pool")]
+    Ip(String),
+    #[error("mode {0:?} must be bridged, routed or openvswitch")]
+    Mode(String),
+    #[error("name {0:?} must be a short text other than a number")]
+    Name(String),
+}
+
 /// `None` for the words with which Ganeti leaves a value open.
 pub(crate) fn given(text: &str) -> Option<String> {
     let is_open = ["", "auto", "none"].iter().any(|word| text.eq_ignore_ascii_case(word));
@@ -72,73 +123,65 @@ fn is_parameter_name(name: &str) -> bool {
 
 impl Machine {
     /// Refuses what an import would refuse, before any disk is converted.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        if self.disks.len() > DISKS_MAX as usize || self.nics.len() > NICS_MAX {
-            return Err(format!(
-                "an instance can have at most {DISKS_MAX} disks and {NICS_MAX} interfaces, but \
-                 this one has {} and {}; --disk and --net replace them",
-                self.disks.len(),
-                self.nics.len()
-            ));
+    pub(crate) fn check(&self) -> Result<(), MachineError> {
+        let n_disks = self.disks.len();
+        let n_nics = self.nics.len();
+        if n_disks > DISKS_MAX as usize || n_nics > NICS_MAX {
+            return Err(MachineError::TooManyDevices { n_disks, n_nics });
         }
         if let Some(name) = &self.hypervisor
             && HypervisorKind::from_word(name).is_none()
         {
-            return Err(format!("hypervisor {name:?} is unknown; choose another one with -H"));
+            return Err(MachineError::UnknownHypervisor(name.clone()));
         }
         let mut backend = BackendOverrides::default();
         for (name, value) in &self.backend {
-            backend.set(name, value).map_err(|error| format!("{error}; -B overrides it"))?;
+            backend.set(name, value).map_err(MachineError::Backend)?;
         }
-        check_tags(&self.tags).map_err(|error| format!("{error}; --tags replaces them"))?;
+        check_tags(&self.tags).map_err(MachineError::Tags)?;
         for (index, nic) in self.nics.iter().enumerate() {
-            check_nic(nic).map_err(|why| format!("interface {index}: {why}; --net replaces it"))?;
+            check_nic(nic).map_err(|problem| MachineError::Nic { index, problem })?;
         }
         for (index, disk) in self.disks.iter().enumerate() {
-            disk.check().map_err(|why| format!("disk {index}: {why}"))?;
+            disk.check().map_err(|problem| MachineError::Disk { index, problem })?;
         }
         self.check_parameters()
     }
 
-    pub(crate) fn check_parameters(&self) -> Result<(), String> {
+    pub(crate) fn check_parameters(&self) -> Result<(), MachineError> {
         let all = [&self.os_params, &self.hv_params, &self.hv_defaults, &self.backend];
         match all.into_iter().flat_map(Section::keys).find(|name| !is_parameter_name(name)) {
-            Some(name) => Err(format!(
-                "parameter name {name:?} must start with a letter, and contain only letters, \
-                 digits, '_', '-' and '.'"
-            )),
+            Some(name) => Err(MachineError::ParameterName(name.clone())),
             None => Ok(()),
         }
     }
 }
 
 impl Disk {
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), DiskError> {
         match (self.name.as_deref(), self.mode.as_deref()) {
-            (Some(name), _) if !is_device_name(name) => {
-                Err(format!("name {name:?} must be a short text other than a number"))
-            }
+            (Some(name), _) if !is_device_name(name) => Err(DiskError::Name(name.to_owned())),
             (_, Some(mode)) if !["rw", "ro"].contains(&mode) => {
-                Err(format!("mode {mode:?} must be rw or ro"))
+                Err(DiskError::Mode(mode.to_owned()))
             }
-            _ if self.image.is_none() && self.capacity_bytes == 0 => {
-                Err("an empty disk needs a size".to_owned())
-            }
+            _ if self.image.is_none() && self.capacity_bytes == 0 => Err(DiskError::NoSize),
             _ => Ok(()),
         }
     }
 }
 
-pub(crate) fn check_nic(nic: &Section) -> Result<(), String> {
+pub(crate) fn check_nic(nic: &Section) -> Result<(), NicError> {
     for (key, value) in nic {
-        let expected = match key.as_str() {
-            "mac" if value != "generate" && parse_mac(value).is_err() => "a unicast MAC address",
-            "ip" if value.parse::<IpChoice>().is_err() => "an IP address or pool",
-            "mode" if NicMode::from_word(value).is_none() => "bridged, routed or openvswitch",
-            "name" if !is_device_name(value) => "a short text other than a number",
+        let error = match key.as_str() {
+            "mac" if value != "generate" && parse_mac(value).is_err() => {
+                NicError::Mac(value.clone())
+            }
+            "ip" if value.parse::<IpChoice>().is_err() => NicError::Ip(value.clone()),
+            "mode" if NicMode::from_word(value).is_none() => NicError::Mode(value.clone()),
+            "name" if !is_device_name(value) => NicError::Name(value.clone()),
             _ => continue,
         };
-        return Err(format!("{key} {value:?} must be {expected}"));
+        return Err(error);
     }
     Ok(())
 }

@@ -13,6 +13,13 @@ use crate::{Event, Report};
 /// Largest manifest: hundreds of files. Higher only takes more memory.
 const MANIFEST_BYTES_MAX: usize = 64 * 1024;
 
+/// A line of a manifest that cannot be read. Lines are counted from 1.
+#[derive(Debug, thiserror::Error)]
+#[error("line {number} must be SHA1, SHA256 or SHA512(FILE)= CHECKSUM")]
+struct MalformedLine {
+    number: usize,
+}
+
 /// The manifest for these files of `dir`.
 pub(crate) fn of(dir: &Path, names: &[String]) -> Result<String, OvfError> {
     let line = |name: &String| {
@@ -33,8 +40,7 @@ pub(crate) fn verify(
     let mut listed = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let Some((algorithm, name, sum)) = entry(line) else {
-            let problem = format!("line {number} must be SHA1, SHA256 or SHA512(FILE)= CHECKSUM");
-            return Err(OvfError::invalid(manifest, problem));
+            return Err(OvfError::invalid(manifest, MalformedLine { number }));
         };
         listed.insert(name, (algorithm, sum));
     }

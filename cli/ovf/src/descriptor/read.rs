@@ -15,6 +15,47 @@ pub(crate) const BYTES_MAX: usize = 4 << 20;
 /// Most elements and texts. Higher lets a hostile descriptor take more time and memory.
 const NODES_MAX: u32 = 50_000;
 
+/// Why a descriptor is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DescriptorError {
+    /// The parser's text is escaped, because it repeats parts of the file.
+    #[error("its XML is refused: {}", .problem.to_string().escape_debug())]
+    Xml { problem: roxmltree::Error },
+    #[error("it has a VirtualSystemCollection; export each machine separately")]
+    SeveralMachines,
+    #[error("it must have an Envelope with a VirtualSystem (OVF 1 or 2)")]
+    NoMachine,
+    #[error("the Version of GanetiSection must be 0, not {0:?}")]
+    GanetiVersion(String),
+    #[error("memory: {0}")]
+    Memory(InvalidSize),
+    #[error("Disk {id:?}: {problem}")]
+    Disk { id: String, problem: DiskElementError },
+}
+
+/// Why a `Disk` element, or the `File` that it refers to, is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiskElementError {
+    #[error("parentRef is not supported; export the machine without snapshots")]
+    HasParent,
+    #[error("References must have a File {id:?}")]
+    MissingFile { id: String },
+    #[error("join the chunks of {file:?} with cat, and remove its chunkSize")]
+    Chunked { file: String },
+    #[error("compression must be gzip, not {0:?}")]
+    Compression(String),
+    #[error(transparent)]
+    Capacity(#[from] InvalidSize),
+}
+
+/// An amount and its units that do not make a number of bytes.
+#[derive(Debug, thiserror::Error)]
+#[error("{amount:?} {units:?} must be a size like \"8\" \"byte * 2^20\"")]
+pub(crate) struct InvalidSize {
+    amount: String,
+    units: String,
+}
+
 /// An element that may be missing, in which case it has no children, attributes or text.
 #[derive(Clone, Copy)]
 struct Element<'a>(Option<Node<'a, 'a>>);
@@ -61,17 +102,17 @@ impl<'a> Element<'a> {
     }
 }
 
-pub(crate) fn read(text: &str) -> Result<Machine, String> {
+pub(crate) fn read(text: &str) -> Result<Machine, DescriptorError> {
     let options = ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() };
     let document = Document::parse_with_options(text, options)
-        .map_err(|error| format!("its XML is refused: {}", error.to_string().escape_debug()))?;
+        .map_err(|problem| DescriptorError::Xml { problem })?;
     let envelope = Element(Some(document.root_element()));
     if envelope.child("VirtualSystemCollection").0.is_some() {
-        return Err("it has a VirtualSystemCollection; export each machine separately".to_owned());
+        return Err(DescriptorError::SeveralMachines);
     }
     let system = envelope.child("VirtualSystem");
     if envelope.name() != "Envelope" || system.0.is_none() {
-        return Err("it must have an Envelope with a VirtualSystem (OVF 1 or 2)".to_owned());
+        return Err(DescriptorError::NoMachine);
     }
     let section = envelope.child("GanetiSection");
     let mut machine = ganeti(section)?;
@@ -85,7 +126,10 @@ pub(crate) fn read(text: &str) -> Result<Machine, String> {
     for element in envelope.child("DiskSection").all("Disk") {
         let id = element.attribute("diskId");
         let disk = disk(element, envelope.child("References"));
-        let disk = disk.map_err(|why| format!("Disk {:?}: {why}", id.unwrap_or_default()))?;
+        let disk = disk.map_err(|problem| DescriptorError::Disk {
+            id: id.unwrap_or_default().to_owned(),
+            problem,
+        })?;
         let own = section.child("Disks").find("Disk", "diskId", id);
         let text = |name| Some(own.text(name).to_owned()).filter(|it| !it.is_empty());
         machine.disks.push(Disk { name: text("Name"), mode: text("Mode"), ..disk });
@@ -93,10 +137,10 @@ pub(crate) fn read(text: &str) -> Result<Machine, String> {
     Ok(machine)
 }
 
-fn ganeti(section: Element<'_>) -> Result<Machine, String> {
+fn ganeti(section: Element<'_>) -> Result<Machine, DescriptorError> {
     let version = section.text("Version");
     if !["", "0"].contains(&version) {
-        return Err(format!("the Version of GanetiSection must be 0, not {version:?}"));
+        return Err(DescriptorError::GanetiVersion(version.to_owned()));
     }
     let (os, hypervisor) = (section.child("OperatingSystem"), section.child("Hypervisor"));
     let mut backend = section.child("Backend").parameters();
@@ -121,7 +165,7 @@ fn ganeti(section: Element<'_>) -> Result<Machine, String> {
 }
 
 /// Adds the processors, the memory and, unless Ganeti's section has them, the interfaces.
-fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), String> {
+fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), DescriptorError> {
     // An appliance may come in several sizes.
     let sizes = envelope.child("DeploymentOptionSection");
     let default = sizes.find("Configuration", "default", Some("true")).attribute("id");
@@ -141,7 +185,7 @@ fn hardware(envelope: Element<'_>, machine: &mut Machine) -> Result<(), String> 
             MEMORY => {
                 let units = Some(item.text("AllocationUnits")).filter(|it| !it.is_empty());
                 let memory = bytes(quantity, units.unwrap_or("MB"));
-                let mib = MiB::whole(memory.map_err(|why| format!("memory: {why}"))?).0;
+                let mib = MiB::whole(memory.map_err(DescriptorError::Memory)?).0;
                 backend.insert("maxmem".to_owned(), mib.to_string());
                 backend.insert("minmem".to_owned(), lowest.unwrap_or(mib).min(mib).to_string());
             }
@@ -171,9 +215,9 @@ fn has_uefi(system: Element<'_>) -> bool {
         || virtualbox.attribute("type").is_some_and(|it| it.starts_with("EFI"))
 }
 
-fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, String> {
+fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, DiskElementError> {
     if disk.attribute("parentRef").is_some() {
-        return Err("parentRef is not supported; export the machine without snapshots".to_owned());
+        return Err(DiskElementError::HasParent);
     }
     let units = disk.attribute("capacityAllocationUnits").unwrap_or("byte");
     let capacity = bytes(disk.attribute("capacity").unwrap_or("0"), units);
@@ -181,14 +225,16 @@ fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, String> {
         return Ok(Disk { capacity_bytes: capacity?, ..Disk::default() });
     };
     let file = references.find("File", "id", Some(id));
-    let name = file.attribute("href").ok_or(format!("References must have a File {id:?}"))?;
+    let Some(name) = file.attribute("href") else {
+        return Err(DiskElementError::MissingFile { id: id.to_owned() });
+    };
     if file.attribute("chunkSize").is_some() {
-        return Err(format!("join the chunks of {name:?} with cat, and remove its chunkSize"));
+        return Err(DiskElementError::Chunked { file: name.to_owned() });
     }
     let is_gzip = match file.attribute("compression") {
         None | Some("" | "identity") => false,
         Some("gzip") => true,
-        Some(other) => return Err(format!("compression must be gzip, not {other:?}")),
+        Some(other) => return Err(DiskElementError::Compression(other.to_owned())),
     };
     let image = Image {
         file: name.strip_prefix("./").unwrap_or(name).to_owned(),
@@ -201,7 +247,7 @@ fn disk(disk: Element<'_>, references: Element<'_>) -> Result<Disk, String> {
 }
 
 /// An amount in units such as `byte * 2^20` or `MegaBytes`.
-fn bytes(amount: &str, units: &str) -> Result<u64, String> {
+fn bytes(amount: &str, units: &str) -> Result<u64, InvalidSize> {
     let power = |text: &str| {
         let (base, exponent) = text.strip_prefix("byte*")?.split_once('^')?;
         base.parse::<u64>().ok()?.checked_pow(exponent.parse().ok()?)
@@ -214,5 +260,5 @@ fn bytes(amount: &str, units: &str) -> Result<u64, String> {
         other => power(other),
     };
     let product = factor.and_then(|factor| amount.parse::<u64>().ok()?.checked_mul(factor));
-    product.ok_or_else(|| format!("{amount:?} {units:?} must be a size like \"8\" \"byte * 2^20\""))
+    product.ok_or_else(|| InvalidSize { amount: amount.to_owned(), units: units.to_owned() })
 }
