@@ -5,10 +5,11 @@
 //! are readers. Groups are looked up at each connection: who is added to one need not wait.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -16,7 +17,7 @@ use gantry_host::accounts::{self, Account};
 use gantry_link::local::{GateError, LocalConfig, LocalCredentials, LocalGate, LocalListener};
 use gantry_runtime::{BlockingClass, Platform, System};
 use gantry_wire::{ErrorChain, Role};
-use tokio::sync::Semaphore;
+use tokio::sync::{AcquireError, Semaphore};
 use tokio::time::Instant;
 
 use crate::error::DaemonError;
@@ -96,7 +97,8 @@ pub(crate) async fn listen(
         judged: Mutex::default(),
         lookups: Semaphore::new(LOOKUPS_MAX),
     };
-    let ids = gate.ids().await.map_err(|reason| DaemonError::Input(reason.clone()))?;
+    let ids =
+        gate.ids().await.map_err(|error| DaemonError::Input(ErrorChain(&error).to_string()))?;
     let is_shared = ids != GroupIds::default();
     state_dir.open_socket_dir(is_shared)?;
     let path = state_dir.socket();
@@ -107,7 +109,7 @@ pub(crate) async fn listen(
         node: system.node(),
         boot: system.boot(),
         inbound: system.inbound(),
-        gate: std::sync::Arc::new(gate),
+        gate: Arc::new(gate),
         runtime,
     };
     match LocalListener::start(config) {
@@ -135,6 +137,43 @@ fn display(path: PathBuf) -> String {
     path.display().to_string()
 }
 
+/// Why a local process gets no role.
+#[derive(Debug, thiserror::Error)]
+enum AccessError {
+    #[error("{what} could not be looked up")]
+    Lookup { what: String, source: Box<dyn Error + Send + Sync> },
+    #[error(transparent)]
+    LookupsClosed(AcquireError),
+    #[error(transparent)]
+    NotAMember(NotAMember),
+}
+
+/// A user who is in none of the groups.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{} is neither root nor in group {} (full access), {} (read-only) or {} (read-only and serial \
+     consoles)",
+    self.user(),
+    self.groups.admin,
+    self.groups.reader,
+    self.groups.console
+)]
+struct NotAMember {
+    uid: u32,
+    /// `None` if the user has no account.
+    name: Option<String>,
+    groups: LocalGroups,
+}
+
+impl NotAMember {
+    fn user(&self) -> String {
+        match &self.name {
+            Some(name) => format!("user {name}"),
+            None => format!("uid {}", self.uid),
+        }
+    }
+}
+
 /// The gate of a daemon.
 struct GroupGate {
     own: u32,
@@ -144,11 +183,14 @@ struct GroupGate {
     lookups: Semaphore,
 }
 
+/// The error is shared, because a verdict is cached and given to several connections.
+type Verdict = Result<Role, Arc<AccessError>>;
+
 /// What was said of a user and group, and when.
-type Judged = (Instant, Result<Role, String>);
+type Judged = (Instant, Verdict);
 
 impl GroupGate {
-    async fn ids(&self) -> Result<GroupIds, String> {
+    async fn ids(&self) -> Result<GroupIds, AccessError> {
         let groups = self.groups.clone();
         self.look_up("the groups of the local socket", move || groups.look_up()).await
     }
@@ -157,26 +199,27 @@ impl GroupGate {
         &self,
         what: &str,
         work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, AccessError> {
         let until = self.platform.clock().now() + LOOKUP_TIME_MAX;
         let looked =
             self.platform.blocking(BlockingClass::Quick, "look up groups", what, until, work);
-        match looked.await {
-            Ok(Ok(found)) => Ok(found),
-            Ok(Err(error)) => Err(format!("{what} could not be looked up: {error}")),
-            Err(error) => Err(format!("{what} could not be looked up: {error}")),
-        }
+        let source: Box<dyn Error + Send + Sync> = match looked.await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(error)) => Box::new(error),
+            Err(error) => Box::new(error),
+        };
+        Err(AccessError::Lookup { what: what.to_owned(), source })
     }
 
-    async fn judge(&self, who: LocalCredentials) -> Result<Role, String> {
+    async fn judge(&self, who: LocalCredentials) -> Verdict {
         if self.is_owner(who.uid) {
             return Ok(Role::Admin);
         }
-        let _lookup = self.lookups.acquire().await.map_err(|error| error.to_string())?;
+        let _lookup = self.lookups.acquire().await.map_err(AccessError::LookupsClosed)?;
         if let Some(verdict) = self.judged_lately(who) {
             return verdict;
         }
-        let verdict = self.look_up_role(who).await;
+        let verdict = self.look_up_role(who).await.map_err(Arc::new);
         let mut judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
         if judged.len() >= JUDGED_MAX {
             judged.clear();
@@ -185,18 +228,18 @@ impl GroupGate {
         verdict
     }
 
-    fn judged_lately(&self, who: LocalCredentials) -> Option<Result<Role, String>> {
+    fn judged_lately(&self, who: LocalCredentials) -> Option<Verdict> {
         let judged = self.judged.lock().unwrap_or_else(PoisonError::into_inner);
         let (at, verdict) = judged.get(&(who.uid, who.gid))?;
         (at.elapsed() < JUDGED_FOR).then(|| verdict.clone())
     }
 
-    async fn look_up_role(&self, who: LocalCredentials) -> Result<Role, String> {
+    async fn look_up_role(&self, who: LocalCredentials) -> Result<Role, AccessError> {
         let groups = self.groups.clone();
         let lookup = move || Ok((accounts::account(who.uid)?, groups.look_up()?));
         let what = format!("the groups of uid {}", who.uid);
         let (account, ids) = self.look_up(&what, lookup).await?;
-        decide(who, account.as_ref(), &self.groups, ids)
+        decide(who, account.as_ref(), &self.groups, ids).map_err(AccessError::NotAMember)
     }
 }
 
@@ -216,7 +259,7 @@ fn decide(
     account: Option<&Account>,
     groups: &LocalGroups,
     ids: GroupIds,
-) -> Result<Role, String> {
+) -> Result<Role, NotAMember> {
     let is_in = |group: Option<u32>| {
         let member =
             |gid| gid == who.gid || account.is_some_and(|account| account.groups.contains(&gid));
@@ -231,12 +274,8 @@ fn decide(
     if is_in(ids.reader) {
         return Ok(Role::Reader);
     }
-    let name = account.map_or_else(|| format!("uid {}", who.uid), |a| format!("user {}", a.name));
-    let LocalGroups { admin, reader, console } = groups;
-    Err(format!(
-        "{name} is neither root nor in group {admin} (full access), {reader} (read-only) or \
-         {console} (read-only and serial consoles)"
-    ))
+    let name = account.map(|account| account.name.clone());
+    Err(NotAMember { uid: who.uid, name, groups: groups.clone() })
 }
 
 #[cfg(test)]
@@ -245,7 +284,7 @@ mod tests {
 
     const IDS: GroupIds = GroupIds { admin: Some(70), reader: Some(71), console: Some(72) };
 
-    fn decided(gid: u32, groups: &[u32], ids: GroupIds) -> Result<Role, String> {
+    fn decided(gid: u32, groups: &[u32], ids: GroupIds) -> Result<Role, NotAMember> {
         let who = LocalCredentials { uid: 1000, gid, pid: None };
         let name = "bob".to_owned();
         let account = Account { name, uid: 1000, gid: 100, groups: groups.to_vec() };
@@ -267,7 +306,7 @@ mod tests {
 
     #[test]
     fn others_are_told_which_groups_there_are() {
-        let refused = decided(100, &[100], IDS).expect_err("a stranger");
+        let refused = decided(100, &[100], IDS).expect_err("a stranger").to_string();
         for word in ["bob", "gantry-admin", "gantry-rdonly"] {
             assert!(refused.contains(word), "{refused}");
         }
@@ -281,7 +320,8 @@ mod tests {
     #[test]
     fn a_user_without_a_name_is_named_by_its_number() {
         let who = LocalCredentials { uid: 4242, gid: 4242, pid: None };
-        let refused = decide(who, None, &LocalGroups::default(), IDS).expect_err("a stranger");
+        let refused =
+            decide(who, None, &LocalGroups::default(), IDS).expect_err("a stranger").to_string();
         assert!(refused.starts_with("uid 4242"), "{refused}");
     }
 }

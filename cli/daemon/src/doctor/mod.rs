@@ -18,14 +18,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use gantry_commands::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
-use gantry_hv::kvm::try_kvm;
+use gantry_hv::kvm::{TrialError, try_kvm};
 use gantry_model::objects::DiskTemplate;
 
 use self::limits::Limits;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// Lets a guest execute under KVM; says what happened in place of that.
-type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), String>>;
+type KvmTrial = fn(&Subject) -> BoxFuture<'_, Result<(), TrialError>>;
 
 /// What is examined.
 pub(crate) struct Subject {
@@ -50,9 +50,7 @@ impl Subject {
             let scratch =
                 std::env::temp_dir().join(format!("gantry-doctor-{}", std::process::id()));
             let (runner, program) = (subject.runner.clone(), Path::new(programs::QEMU));
-            Box::pin(async move {
-                try_kvm(&*runner, program, &scratch).await.map_err(|error| error.to_string())
-            })
+            Box::pin(async move { try_kvm(&*runner, program, &scratch).await })
         };
         Self { root, runner, state_dir, node, clock, kvm_trial }
     }

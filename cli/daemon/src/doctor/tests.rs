@@ -72,11 +72,11 @@ async fn a_device_under_which_no_guest_executes_is_no_kvm() {
     let root = tempfile::tempdir().expect("a directory");
     make(root.path(), "dev/kvm");
     make(root.path(), "usr/bin/qemu-system-x86_64");
-    let kvm_trial: KvmTrial = |_| std::future::ready(Err("it stood still".to_owned())).boxed();
+    let kvm_trial: KvmTrial = |_| std::future::ready(Err(TrialError::TooSlow)).boxed();
     let subject = Subject { kvm_trial, ..subject(root.path(), ScriptedRunner::new()) };
     let finding = devices::kvm(&subject).await;
     assert_eq!(finding.verdict, Verdict::Warning);
-    assert!(finding.found.contains("it stood still"), "{}", finding.found);
+    assert!(finding.found.contains(&TrialError::TooSlow.to_string()), "{}", finding.found);
 }
 
 #[test]

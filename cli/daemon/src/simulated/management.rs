@@ -44,6 +44,15 @@ struct Machines {
     asked: Vec<String>,
 }
 
+/// Why the helper fails. The text is what it writes to stderr.
+#[derive(Debug, thiserror::Error)]
+enum HelperError {
+    #[error("the management does not answer")]
+    NoAnswer,
+    #[error("{action} is the test's business")]
+    Unsupported { action: String },
+}
+
 impl Management {
     pub fn new(guests: &FakeWorld, disks: &FakeStore) -> Self {
         Self { guests: guests.clone(), disks: disks.clone(), machines: Arc::default() }
@@ -95,13 +104,13 @@ impl Management {
     }
 
     /// What it writes, or why it fails.
-    async fn answer(&self, action: &str, name: &str) -> Result<String, String> {
+    async fn answer(&self, action: &str, name: &str) -> Result<String, HelperError> {
         let is_mute = self.with(|machines| {
             machines.asked.push(format!("{action} {name}"));
             machines.mute.contains(name)
         });
         match action {
-            _ if is_mute => Err("the management does not answer".to_owned()),
+            _ if is_mute => Err(HelperError::NoAnswer),
             "power-off" => {
                 self.switch_off(name).await;
                 Ok(String::new())
@@ -111,7 +120,7 @@ impl Management {
                 Ok(format!("{{\"powered\": {powered}}}"))
             }
             "health" => Ok("[[\"temp\", \"OK\"]]".to_owned()),
-            other => Err(format!("{other} is the test's business")),
+            other => Err(HelperError::Unsupported { action: other.to_owned() }),
         }
     }
 }
@@ -123,11 +132,11 @@ impl CommandRunner for Management {
             let text = |nth: usize| command.arguments()[nth].to_string_lossy().into_owned();
             match self.answer(&text(0), &text(1)).await {
                 Ok(stdout) => Ok(Output { stdout: stdout.into(), stderr: Vec::new() }),
-                Err(stderr_tail) => Err(CommandError::Failed {
+                Err(error) => Err(CommandError::Failed {
                     command_line: command.line(),
                     status: ExitStatus::Code(1),
                     stdout_tail: String::new(),
-                    stderr_tail,
+                    stderr_tail: error.to_string(),
                 }),
             }
         }
