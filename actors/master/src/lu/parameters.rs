@@ -10,9 +10,8 @@ use gantry_model::objects::{
 };
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{
-    CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides,
+    CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides, ParamError,
 };
-use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind, ParamError};
 
 use super::{some_names, wrong_input};
 

@@ -99,13 +99,15 @@ async fn select(client: &Client, args: &Args) -> Result<Selected, CommandError> 
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    match (args.all, args.groups, args.names.is_empty()) {
-        (true, true, _) => Err("Only one of --groups or --all are allowed"),
-        (true, _, false) => Err("Arguments in combination with --all are not allowed"),
-        (false, _, true) => Err("name nodes or groups, or use --all"),
-        _ => Ok(()),
+    if args.all && args.groups {
+        return Err(CommandError::argument("Only one of --groups or --all are allowed"));
     }
-    .map_err(CommandError::argument)?;
+    if args.all && !args.names.is_empty() {
+        return Err(CommandError::argument("Arguments in combination with --all are not allowed"));
+    }
+    if !args.all && args.names.is_empty() {
+        return Err(CommandError::argument("name nodes or groups, or use --all"));
+    }
     let client = ctx.client().await?;
     let nodes = select(&client, &args).await?;
     if !args.force {

@@ -4,7 +4,7 @@ use gantry_model::jobs::follow_ups;
 use gantry_model::names::GroupName;
 use gantry_model::opcodes::{ClusterVerify, ClusterVerifyGroup, OpRequest, Operation};
 use gantry_model::verify::{Code, Skippable, VerdictPart, Wording};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
@@ -55,8 +55,12 @@ pub(crate) struct Args {
     priority: PriorityArgs,
 }
 
-pub(super) fn code_argument(word: &str) -> Result<Code, &'static str> {
-    Code::from_word(word).ok_or("it is no error code; --error-codes shows the code of each finding")
+#[derive(Debug, thiserror::Error)]
+#[error("it is no error code; --error-codes shows the code of each finding")]
+pub(super) struct UnknownCode;
+
+pub(super) fn code_argument(word: &str) -> Result<Code, UnknownCode> {
+    Code::from_word(word).ok_or(UnknownCode)
 }
 
 /// Runs an opcode that submits a job for each node group, and returns their results. Each of them

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_client::Client;
+use gantry_client::{Client, ClientError};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::Ran;
@@ -58,21 +58,39 @@ pub(crate) struct Renewal {
     left_out: Vec<String>,
 }
 
+/// Why a command or a file transfer failed on a node.
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    #[error("it does not answer")]
+    Timeout,
+    #[error("{}", why_not(.0))]
+    Request(Box<ClientError>),
+    /// The command ended with an exit code other than 0, and printed this.
+    #[error("{output}")]
+    Command { output: String },
+}
+
+impl From<ClientError> for NodeError {
+    fn from(error: ClientError) -> Self {
+        Self::Request(Box::new(error))
+    }
+}
+
 async fn candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
     let all = client.query(Resource::Node, &["name", "master_candidate"], &[]).await?;
     let own = records(&all).filter(|node| node.flag("master_candidate") == Some(true));
     Ok(own.filter_map(|node| node.text("name").parse().ok()).collect())
 }
 
-async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, String> {
+async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
     let wanted = RunShell { command, timeout: COMMAND_TIME };
     let ran = tokio::time::timeout(COMMAND_TIME.into(), client.run_shell(node.uuid, &wanted)).await;
-    ran.map_err(|_| "it does not answer")?.map_err(|error| why_not(&error))
+    ran.map_err(|_| NodeError::Timeout)?.map_err(NodeError::from)
 }
 
-fn output(Ran { status, output }: Ran) -> Result<String, String> {
+fn output(Ran { status, output }: Ran) -> Result<String, NodeError> {
     let output = output.trim().to_owned();
-    if status == 0 { Ok(output) } else { Err(output) }
+    if status == 0 { Ok(output) } else { Err(NodeError::Command { output }) }
 }
 
 impl KeyArgs {
@@ -146,13 +164,13 @@ impl KeyArgs {
 impl Renewal {
     /// The files get their content and owner beside the directory, because the gateway's account
     /// could put links into it.
-    async fn install(&self, client: &Client, node: &Reached) -> Result<(), String> {
+    async fn install(&self, client: &Client, node: &Reached) -> Result<(), NodeError> {
         let directory = shell_word(&self.directory);
         let stage = output(shell(client, node, format!("mktemp -d {directory}.XXXXXX")).await?)?;
         let (mut outcome, quoted) = (Ok(()), shell_word(&stage));
         for (name, content) in &self.files {
             let put = client.put_file(node.uuid, &format!("{stage}/{name}"), content, 0o600).await;
-            outcome = outcome.and(put.map_err(|error| why_not(&error)));
+            outcome = outcome.and(put.map_err(NodeError::from));
         }
         let moving = if outcome.is_ok() { MOVE } else { "" };
         let command =

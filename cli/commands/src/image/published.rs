@@ -21,8 +21,12 @@ pub(crate) struct PublishedArgs {
     image_mirror: Option<String>,
 }
 
-fn url(text: &str) -> Result<String, &'static str> {
-    is_download(text).then(|| text.to_owned()).ok_or("it must be an http or https URL")
+#[derive(Debug, thiserror::Error)]
+#[error("it must be an http or https URL")]
+struct NotAnHttpUrl;
+
+fn url(text: &str) -> Result<String, NotAnHttpUrl> {
+    is_download(text).then(|| text.to_owned()).ok_or(NotAnHttpUrl)
 }
 
 impl PublishedArgs {

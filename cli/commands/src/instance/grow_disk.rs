@@ -12,6 +12,14 @@ use crate::options::{JobArgs, size_argument};
 const MAY_HAVE_GROWN: &str = "the disk may have its new size already; to repeat this safely, give \
                               the whole size with --absolute";
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected the number of the disk, as in `instance info`")]
+struct NotADiskNumber;
+
+fn disk_argument(text: &str) -> Result<u32, NotADiskNumber> {
+    text.parse().map_err(|_| NotADiskNumber)
+}
+
 /// Make a disk of an instance larger
 ///
 /// A running guest sees the new size without a restart; its partitions and file systems stay as
@@ -24,8 +32,7 @@ pub(crate) struct Args {
     #[arg(value_name = "INSTANCE")]
     instance_name: InstanceName,
     /// Number of the disk, from 0
-    #[arg(value_name = "DISK", value_parser = |text: &str| text.parse::<u32>()
-        .map_err(|_| "expected the number of the disk, as in `instance info`"))]
+    #[arg(value_name = "DISK", value_parser = disk_argument)]
     disk: u32,
     /// Size to add, in MiB or with the unit m, g or t
     #[arg(value_name = "AMOUNT", value_parser = size_argument)]

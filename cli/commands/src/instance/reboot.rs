@@ -34,11 +34,12 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
-fn type_argument(text: &str) -> Result<RebootType, String> {
-    RebootType::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or_else(|| {
-        let known = RebootType::ALL.map(RebootType::as_str).join(", ");
-        format!("unknown type; valid types: {known}")
-    })
+#[derive(Debug, thiserror::Error)]
+#[error("unknown type; valid types: {}", RebootType::ALL.map(RebootType::as_str).join(", "))]
+struct UnknownRebootType;
+
+fn type_argument(text: &str) -> Result<RebootType, UnknownRebootType> {
+    RebootType::ALL.into_iter().find(|kind| kind.as_str() == text).ok_or(UnknownRebootType)
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {

@@ -52,25 +52,36 @@ fn group_argument(text: &str) -> Result<String, ParseError> {
     check_group_name(text).map(|()| text.to_owned()).map_err(refuse)
 }
 
+/// Why the options select no usable disks.
+#[derive(Debug, thiserror::Error)]
+enum SelectionError {
+    #[error("there is no empty disk; `gantry lvmstrap diskinfo` lists them all")]
+    NoEmptyDisk,
+    #[error("there is no disk {path} on this machine")]
+    NotFound { path: String },
+    #[error("disk {path} is in use: {usage}")]
+    InUse { path: String, usage: String },
+    #[error("disk {path} is removable; allow it with -r")]
+    Removable { path: String },
+}
+
 /// The disks that are meant, or why one cannot be used.
-fn chosen(args: &Args, all: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, String> {
+fn chosen(args: &Args, all: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, SelectionError> {
     let fits = |disk: &MachineDisk| args.allow_removable || !disk.removable;
     if args.alldisks {
         let is_free =
             |disk: &MachineDisk| fits(disk) && disk.used == DiskUse::Empty && disk.size >= SIZE_MIN;
         let free: Vec<MachineDisk> = all.into_iter().filter(is_free).collect();
-        return match free.is_empty() {
-            true => Err("there is no empty disk; `gantry lvmstrap diskinfo` lists them all".into()),
-            false => Ok(free),
-        };
+        return if free.is_empty() { Err(SelectionError::NoEmptyDisk) } else { Ok(free) };
     }
     let find = |name: &String| {
         let path = if name.starts_with('/') { name.clone() } else { format!("/dev/{name}") };
-        let found = all.iter().find(|disk| disk.path == path);
-        let disk = found.ok_or_else(|| format!("there is no disk {path} on this machine"))?;
+        let Some(disk) = all.iter().find(|disk| disk.path == path) else {
+            return Err(SelectionError::NotFound { path });
+        };
         match &disk.used {
-            DiskUse::Used(how) => Err(format!("disk {path} is in use: {how}")),
-            _ if !fits(disk) => Err(format!("disk {path} is removable; allow it with -r")),
+            DiskUse::Used(usage) => Err(SelectionError::InUse { path, usage: usage.clone() }),
+            _ if !fits(disk) => Err(SelectionError::Removable { path }),
             _ => Ok(disk.clone()),
         }
     };
@@ -79,7 +90,8 @@ fn chosen(args: &Args, all: Vec<MachineDisk>) -> Result<Vec<MachineDisk>, String
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let machine = ctx.machine.clone();
-    let disks = chosen(&args, machine.disks().await?).map_err(CommandError::argument)?;
+    let disks = chosen(&args, machine.disks().await?)
+        .map_err(|error| CommandError::argument(error.to_string()))?;
     let with_data = disks.iter().filter_map(|disk| match &disk.used {
         DiskUse::Data(what) => Some(format!("{} ({what})", disk.path)),
         _ => None,
@@ -125,7 +137,8 @@ mod tests {
             use_sfdisk: false,
             force: false,
         };
-        Ok(chosen(&args, all())?.into_iter().map(|disk| disk.path).collect())
+        let disks = chosen(&args, all()).map_err(|error| error.to_string())?;
+        Ok(disks.into_iter().map(|disk| disk.path).collect())
     }
 
     // covers: S239 C254

@@ -95,22 +95,33 @@ pub(super) struct EnoughArgs {
     min_gain_limit: f64,
 }
 
-fn number(text: &str) -> Result<f64, String> {
-    let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
-    number.ok_or_else(|| format!("cannot parse string '{text}'"))
+/// Why the value of a numeric option is refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NumberError {
+    #[error("cannot parse string '{0}'")]
+    Malformed(String),
+    #[error("it cannot be below 0")]
+    Negative,
+    #[error("it has to be above 0")]
+    NotPositive,
 }
 
-pub(super) fn not_negative(text: &str) -> Result<f64, String> {
+fn number(text: &str) -> Result<f64, NumberError> {
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
+    number.ok_or_else(|| NumberError::Malformed(text.to_owned()))
+}
+
+pub(super) fn not_negative(text: &str) -> Result<f64, NumberError> {
     match number(text)? {
         number if number >= 0.0 => Ok(number),
-        _ => Err("it cannot be below 0".to_owned()),
+        _ => Err(NumberError::Negative),
     }
 }
 
-pub(super) fn above_zero(text: &str) -> Result<f64, String> {
+pub(super) fn above_zero(text: &str) -> Result<f64, NumberError> {
     match number(text)? {
         number if number > 0.0 => Ok(number),
-        _ => Err("it has to be above 0".to_owned()),
+        _ => Err(NumberError::NotPositive),
     }
 }
 

@@ -9,6 +9,7 @@ use gantry_placement::index::NodeIdx;
 use gantry_placement::numbers::fixed;
 use gantry_placement::score::Balance;
 use gantry_placement::text;
+use gantry_wire::ErrorChain;
 use serde_json::{Value, json};
 
 use super::arguments::VerbosityArgs;
@@ -97,7 +98,8 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
                 let own_memory = KVM_NODE_MEMORY_MIB;
                 written.push(write(ctx, &args, (&name, width), description, own_memory)?);
             }
-            Err(why) => {
+            Err(error) => {
+                let why = ErrorChain(&error).to_string();
                 written.push(json!({"name": name, "error": why}));
                 say(ctx, &format!("\nError for {name}: failed to load data. Details:\n{why}"))?;
                 n_failed += 1;

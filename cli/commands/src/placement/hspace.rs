@@ -11,7 +11,7 @@ use gantry_placement::description::{
 use gantry_placement::fill::{Filled, Filler, fill_in_tiers};
 use gantry_placement::index::{GroupIdx, NodeIdx};
 use gantry_placement::redundancy::groups_at_risk;
-use gantry_placement::sizes::size_mib;
+use gantry_placement::sizes::{SizeError, size_mib};
 use gantry_placement::text::SameNames;
 
 use super::arguments::{LimitArgs, VerbosityArgs};
@@ -89,8 +89,21 @@ pub(crate) struct Args {
     limits: LimitArgs,
 }
 
-fn template(text: &str) -> Result<DiskTemplate, String> {
-    DiskTemplate::of_name(text).ok_or_else(|| format!("there is no disk template '{text}'"))
+/// Why an option that describes the instances is refused.
+#[derive(Debug, thiserror::Error)]
+enum SpecError {
+    #[error("there is no disk template '{0}'")]
+    UnknownTemplate(String),
+    #[error("Invalid specification: '{0}', expected disk,ram,cpu")]
+    Malformed(String),
+    #[error("cannot parse string '{0}'")]
+    Count(String),
+    #[error(transparent)]
+    Size(#[from] SizeError),
+}
+
+fn template(text: &str) -> Result<DiskTemplate, SpecError> {
+    DiskTemplate::of_name(text).ok_or_else(|| SpecError::UnknownTemplate(text.to_owned()))
 }
 
 /// The size of instances that are placed.
@@ -102,20 +115,20 @@ pub(super) struct Size {
     pub(super) n_spindles: i64,
 }
 
-fn size(text: &str) -> Result<Size, String> {
+fn size(text: &str) -> Result<Size, SpecError> {
     let parts: Vec<&str> = text.split(',').collect();
     let count = |text: &str| {
         let count = text.parse::<i64>().ok().filter(|count| (0..=1 << 40).contains(count));
-        count.ok_or_else(|| format!("cannot parse string '{text}'"))
+        count.ok_or_else(|| SpecError::Count(text.to_owned()))
     };
     match parts.as_slice() {
         &[disk, memory, cpus, ref spindles @ ..] if spindles.len() < 2 => Ok(Size {
-            disk_mib: size_mib(disk).map_err(|why| why.to_string())?,
-            memory_mib: size_mib(memory).map_err(|why| why.to_string())?,
+            disk_mib: size_mib(disk)?,
+            memory_mib: size_mib(memory)?,
             n_vcpus: count(cpus)?,
             n_spindles: spindles.first().map_or(Ok(1), |text| count(text))?,
         }),
-        _ => Err(format!("Invalid specification: '{text}', expected disk,ram,cpu")),
+        _ => Err(SpecError::Malformed(text.to_owned())),
     }
 }
 

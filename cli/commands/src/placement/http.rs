@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinError;
 use ureq::tls::{PemItem, RootCerts, TlsConfig};
 
 /// Port of the remote API where the address names none.
@@ -59,8 +60,32 @@ impl TrustArgs {
     }
 }
 
+/// Why a document could not be fetched.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GetError {
+    /// `url` contains neither the user nor the password.
+    #[error("cannot get '{url}': {problem}{}", hint(.problem))]
+    Request { url: String, problem: Box<ureq::Error> },
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+fn hint(problem: &ureq::Error) -> &'static str {
+    match problem {
+        ureq::Error::Io(error)
+            if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) =>
+        {
+            "; name its authority with --cacert FILE, or use --insecure"
+        }
+        ureq::Error::StatusCode(401) => {
+            "; name a user in the address: https://USER:PASSWORD@HOST:5080"
+        }
+        _ => "",
+    }
+}
+
 /// Gets a document from a server that the system trusts.
-pub(crate) async fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
+pub(crate) async fn get(address: &str, path: &str) -> Result<Vec<u8>, GetError> {
     get_trusting(address, path, TrustArgs::default()).await
 }
 
@@ -68,28 +93,18 @@ pub(super) async fn get_trusting(
     address: &str,
     path: &str,
     trust: TrustArgs,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, GetError> {
     let url = match address.contains(':') {
         true => format!("{address}{path}"),
         false => format!("https://{address}:{PORT}{path}"),
     };
     let got = tokio::task::spawn_blocking(move || {
-        fetch(&url, &trust).map_err(|why| {
-            let hint = match &why {
-                ureq::Error::Io(error)
-                    if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) =>
-                {
-                    "; name its authority with --cacert FILE, or use --insecure"
-                }
-                ureq::Error::StatusCode(401) => {
-                    "; name a user in the address: https://USER:PASSWORD@HOST:5080"
-                }
-                _ => "",
-            };
-            format!("cannot get '{}': {why}{hint}", without_user(&url))
+        fetch(&url, &trust).map_err(|problem| GetError::Request {
+            url: without_user(&url),
+            problem: Box::new(problem),
         })
     });
-    got.await.map_err(|why| why.to_string())?
+    got.await?
 }
 
 /// An address as it may be shown: without the user and the password that may stand in it.

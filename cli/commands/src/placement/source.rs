@@ -6,10 +6,11 @@ use clap::ValueHint;
 use gantry_placement::cluster::{Cluster, Layout, Preparation};
 use gantry_placement::description::Description;
 use gantry_placement::text::SameNames;
-use gantry_placement::{rapi, request, simulated, text};
+use gantry_placement::{JsonError, rapi, request, simulated, text};
+use gantry_wire::ErrorChain;
 
 use super::arguments::RulesArg;
-use super::http::TrustArgs;
+use super::http::{GetError, TrustArgs};
 use super::outcome::{error, file_error};
 use crate::context::Context;
 use crate::error::CommandError;
@@ -123,7 +124,7 @@ impl SourceArgs {
             error(format_args!("failed to load data, aborting: {why}"))
         };
         if let Some(address) = &self.master {
-            return remote(address, &self.trust).await.map_err(|why| failed(&why));
+            return remote(address, &self.trust).await.map_err(|why| failed(&ErrorChain(&why)));
         }
         if self.is_own() {
             return super::own::describe(ctx).await;
@@ -168,8 +169,19 @@ pub(super) fn prepare(
     Ok(cluster)
 }
 
+/// Why the documents of a remote API give no cluster. Print it with its sources.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RemoteError {
+    #[error("{}", .path.display())]
+    File { path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Get(#[from] GetError),
+    #[error(transparent)]
+    Json(#[from] JsonError),
+}
+
 /// What the remote API of a cluster says, or a directory with what it said.
-pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, String> {
+pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Description, RemoteError> {
     let mut documents = Vec::new();
     for (path, file) in [
         ("/2/groups?bulk=1", "groups.json"),
@@ -180,12 +192,12 @@ pub(super) async fn remote(address: &str, trust: &TrustArgs) -> Result<Descripti
         let document = match address.strip_prefix(FILE_ADDRESS) {
             Some(dir) => {
                 let path = Path::new(dir).join(file);
-                std::fs::read(&path).map_err(|why| format!("{}: {why}", path.display()))?
+                std::fs::read(&path).map_err(|source| RemoteError::File { path, source })?
             }
             None => super::http::get_trusting(address, path, trust.clone()).await?,
         };
         documents.push(document);
     }
     let [groups, nodes, instances, info] = documents.as_slice() else { unreachable!("four") };
-    rapi::read(&rapi::Documents { groups, nodes, instances, info }).map_err(|why| why.to_string())
+    Ok(rapi::read(&rapi::Documents { groups, nodes, instances, info })?)
 }

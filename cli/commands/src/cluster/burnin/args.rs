@@ -151,7 +151,11 @@ pub(crate) struct Args {
     pub(super) no_confd: bool,
 }
 
-fn reboot_argument(word: &str) -> Result<RebootType, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("the types are soft, hard and full")]
+struct UnknownRebootType;
+
+fn reboot_argument(word: &str) -> Result<RebootType, UnknownRebootType> {
     let known = RebootType::ALL.into_iter().find(|kind| kind.as_str() == word);
-    known.ok_or("the types are soft, hard and full")
+    known.ok_or(UnknownRebootType)
 }

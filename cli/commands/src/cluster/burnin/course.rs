@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Args;
-use super::phases::{PHASES, Phase, Setup, Subject, op};
+use super::phases::{PHASES, Phase, Setup, SkipReason, Subject, op};
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::failure_lines;
@@ -163,11 +163,13 @@ async fn run_phase(
 ) -> Result<Value, CommandError> {
     let (begun, (all, _)) = (Instant::now(), subjects(ctx, &setup.args).await?);
     let ops = |it: &Subject| Ok((it.name.clone(), (phase.ops)(setup, it)?));
-    let jobs = match all.iter().map(ops).collect::<Result<Vec<_>, &str>>() {
+    let jobs = match all.iter().map(ops).collect::<Result<Vec<_>, SkipReason>>() {
         Ok(jobs) => jobs,
         Err(why) => {
             ctx.say(&format!("- {}: skipped, because {why}", phase.title))?;
-            return Ok(json!({ "phase": phase.title, "result": "skipped", "why": why }));
+            return Ok(
+                json!({ "phase": phase.title, "result": "skipped", "why": why.to_string() }),
+            );
         }
     };
     ctx.say(&format!("- {}", phase.title))?;
@@ -218,7 +220,7 @@ async fn check_running(ctx: &mut Context<'_>, args: &Args) -> Result<(), Command
             match timeout_at(until, http_get(&address, "/hostname.txt")).await {
                 Ok(Ok(text)) if text.trim_ascii() == name.as_str().as_bytes() => break,
                 Ok(Ok(_)) => why = "its hostname.txt has another name".to_owned(),
-                Ok(Err(error)) => why = error,
+                Ok(Err(error)) => why = error.to_string(),
                 Err(_) => {}
             }
             if Instant::now() >= until {

@@ -33,8 +33,37 @@ pub(super) struct Subject {
     pub(super) migrates: bool,
 }
 
+/// Why a phase does not apply. The text follows "skipped, because".
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SkipReason {
+    #[error("the instances have no disks")]
+    NoDisks,
+    #[error("fake disks hold no data")]
+    FakeDisks,
+    #[error("there is no other node")]
+    NoOtherNode,
+    #[error("the disks are on one node only")]
+    LocalDisks,
+    #[error("containers have no balloon")]
+    NoBalloon,
+    #[error("the disks have no replicas")]
+    NoReplicas,
+    #[error("the hypervisor cannot migrate these guests")]
+    CannotMigrate,
+    #[error("the disks need not be copied")]
+    NothingToCopy,
+    #[error("there is no other name")]
+    NoOtherName,
+    #[error("--no-nics was given")]
+    NoNics,
+    #[error("a routed interface would need an address")]
+    RoutedNics,
+    #[error("a container has one disk")]
+    SingleDisk,
+}
+
 /// The opcodes for one instance, or why the phase does not apply.
-type Ops = Result<Vec<Value>, &'static str>;
+type Ops = Result<Vec<Value>, SkipReason>;
 
 pub(super) struct Phase {
     pub(super) title: &'static str,
@@ -85,7 +114,7 @@ pub(super) fn op(id: &str, name: &str, mut fields: Value) -> Value {
     fields
 }
 
-fn only_if(holds: bool, otherwise: &'static str) -> Result<(), &'static str> {
+fn only_if(holds: bool, otherwise: SkipReason) -> Result<(), SkipReason> {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
@@ -105,13 +134,13 @@ impl Setup {
         self.args.disk_template
     }
 
-    fn has_disks(&self) -> Result<(), &'static str> {
-        only_if(self.template() != DiskTemplate::Diskless, "the instances have no disks")
+    fn has_disks(&self) -> Result<(), SkipReason> {
+        only_if(self.template() != DiskTemplate::Diskless, SkipReason::NoDisks)
     }
 
-    fn has_data(&self) -> Result<(), &'static str> {
+    fn has_data(&self) -> Result<(), SkipReason> {
         self.has_disks()?;
-        only_if(self.template().rules().kind != DiskKind::Record, "fake disks hold no data")
+        only_if(self.template().rules().kind != DiskKind::Record, SkipReason::FakeDisks)
     }
 
     fn is_container(&self) -> bool {
@@ -119,19 +148,19 @@ impl Setup {
     }
 
     /// The next node after the primary one that has nothing of the instance.
-    fn other_node(&self, it: &Subject) -> Result<&String, &'static str> {
+    fn other_node(&self, it: &Subject) -> Result<&String, SkipReason> {
         let from = self.nodes.iter().position(|node| *node == it.primary).unwrap_or_default();
         let mut nodes = self.nodes.iter().cycle().skip(from).take(self.nodes.len());
         let is_free = |node: &&String| **node != it.primary && Some(*node) != it.secondary.as_ref();
-        nodes.find(is_free).ok_or("there is no other node")
+        nodes.find(is_free).ok_or(SkipReason::NoOtherNode)
     }
 
     /// The target of a failover or migration; DRBD's is not named.
-    fn target(&self, it: &Subject) -> Result<Option<&String>, &'static str> {
+    fn target(&self, it: &Subject) -> Result<Option<&String>, SkipReason> {
         if self.template().is_mirrored() {
             return Ok(None);
         }
-        only_if(self.template().is_everywhere(), "the disks are on one node only")?;
+        only_if(self.template().is_everywhere(), SkipReason::LocalDisks)?;
         self.other_node(it).map(Some)
     }
 
@@ -177,7 +206,7 @@ impl Setup {
     }
 
     fn balloon(&self, it: &Subject) -> Ops {
-        only_if(!self.is_container(), "containers have no balloon")?;
+        only_if(!self.is_container(), SkipReason::NoBalloon)?;
         let (least, most) = self.args.memory();
         let set = |size| op("INSTANCE_SET_PARAMS", &it.name, json!({ "runtime_mem": size }));
         Ok(vec![set(least), set(most)])
@@ -190,13 +219,13 @@ impl Setup {
     }
 
     fn replace_in_place(&self, it: &Subject) -> Ops {
-        only_if(self.template().is_mirrored(), "the disks have no replicas")?;
+        only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
         let modes = ["replace_on_secondary", "replace_on_primary"];
         Ok(modes.map(|mode| self.replace(it, mode, None)).into())
     }
 
     fn new_secondary(&self, it: &Subject) -> Ops {
-        only_if(self.template().is_mirrored(), "the disks have no replicas")?;
+        only_if(self.template().is_mirrored(), SkipReason::NoReplicas)?;
         Ok(vec![self.replace(it, "replace_new_secondary", Some(self.other_node(it)?))])
     }
 
@@ -216,7 +245,7 @@ impl Setup {
 
     fn migrate(&self, it: &Subject) -> Ops {
         let target = self.target(it)?;
-        only_if(it.migrates, "the hypervisor cannot migrate these guests")?;
+        only_if(it.migrates, SkipReason::CannotMigrate)?;
         Ok(vec![
             op("INSTANCE_MIGRATE", &it.name, json!({ "target_node": target })),
             op("INSTANCE_MIGRATE", &it.name, json!({ "cleanup": true })),
@@ -225,7 +254,7 @@ impl Setup {
 
     fn move_disks(&self, it: &Subject) -> Ops {
         let is_local = !self.template().is_mirrored() && !self.template().is_everywhere();
-        only_if(is_local, "the disks need not be copied")?;
+        only_if(is_local, SkipReason::NothingToCopy)?;
         let target = self.other_node(it)?;
         let fields = json!({ "target_node": target, "shutdown_timeout": self.timeout() });
         Ok(vec![op("INSTANCE_MOVE", &it.name, fields)])
@@ -283,7 +312,7 @@ impl Setup {
     }
 
     fn rename(&self, it: &Subject) -> Ops {
-        let name = self.args.rename.as_ref().ok_or("there is no other name")?.to_string();
+        let name = self.args.rename.as_ref().ok_or(SkipReason::NoOtherName)?.to_string();
         let other = Subject { name, ..it.clone() };
         let mut ops = Vec::new();
         for (from, to) in [(it, &other), (&other, it)] {
@@ -308,14 +337,14 @@ impl Setup {
     }
 
     fn add_nic(&self, it: &Subject) -> Ops {
-        only_if(!self.args.no_nics, "--no-nics was given")?;
-        only_if(!self.is_routed, "a routed interface would need an address")?;
+        only_if(!self.args.no_nics, SkipReason::NoNics)?;
+        only_if(!self.is_routed, SkipReason::RoutedNics)?;
         self.add_device(it, "nics", &json!({}))
     }
 
     fn add_disk(&self, it: &Subject) -> Ops {
         self.has_disks()?;
-        only_if(!self.is_container(), "a container has one disk")?;
+        only_if(!self.is_container(), SkipReason::SingleDisk)?;
         let size = self.args.disk_size.first().copied().unwrap_or_default();
         self.add_device(it, "disks", &json!({ "size": size }))
     }

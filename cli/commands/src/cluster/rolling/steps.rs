@@ -81,6 +81,15 @@ enum Standing {
     Failed(String),
 }
 
+/// Why a node cannot be asked now.
+#[derive(Debug, thiserror::Error)]
+enum Unreachable {
+    #[error("the daemon to which this command talks is not running")]
+    NoDaemon,
+    #[error("{}", why_not(.0))]
+    Request(Box<ClientError>),
+}
+
 /// Why a step has not succeeded on a node.
 pub(super) struct Setback {
     pub(super) node: NodeName,
@@ -158,9 +167,9 @@ async fn look(
     node: &Member,
     step: &Step,
     asked: &RunOnce,
-) -> Result<Result<Standing, String>, CommandError> {
+) -> Result<Result<Standing, Unreachable>, CommandError> {
     let Ok(client) = ctx.client().await else {
-        return Ok(Err("the daemon to which this command talks is not running".to_owned()));
+        return Ok(Err(Unreachable::NoDaemon));
     };
     let progress = match client.run_once(node.uuid, asked).await {
         Ok(progress) => progress,
@@ -169,7 +178,7 @@ async fn look(
         }
         Err(error) => {
             ctx.forget_connection();
-            return Ok(Err(why_not(&error)));
+            return Ok(Err(Unreachable::Request(Box::new(error))));
         }
     };
     let standing = step.judge(&progress);

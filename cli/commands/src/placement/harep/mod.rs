@@ -49,9 +49,13 @@ pub(crate) struct Args {
     dry_run: bool,
 }
 
-fn delay_argument(text: &str) -> Result<f64, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("it must be a number from 0 to 3600")]
+struct InvalidDelay;
+
+fn delay_argument(text: &str) -> Result<f64, InvalidDelay> {
     let seconds = text.parse().ok().filter(|seconds| (0.0..=3600.0).contains(seconds));
-    seconds.ok_or("it must be a number from 0 to 3600")
+    seconds.ok_or(InvalidDelay)
 }
 
 const HEALTHY: &str = "Healthy";

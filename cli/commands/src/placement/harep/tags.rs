@@ -109,12 +109,16 @@ impl Repair {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("it has two pending repairs; remove the tag of one")]
+pub(super) struct TwoPendingRepairs;
+
 /// The repair that says how an instance stands: the first failure, or else the one that is
 /// pending, or else the latest.
 ///
 /// # Errors
 /// When two are pending, because it is unclear which one to wait for.
-pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, &'static str> {
+pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, TwoPendingRepairs> {
     let all: Vec<Repair> = tags.iter().filter_map(|tag| Repair::of_tag(tag)).collect();
     let is_last = |one: &&Repair| all.iter().all(|it| it.id != one.id || it.stage <= one.stage);
     let at = |stage| all.iter().filter(is_last).filter(move |it| it.stage == stage);
@@ -122,7 +126,7 @@ pub(super) fn current(tags: &[String]) -> Result<Option<Repair>, &'static str> {
         return Ok(Some(failure.clone()));
     }
     if at(Stage::Pending).count() > 1 {
-        return Err("it has two pending repairs; remove the tag of one");
+        return Err(TwoPendingRepairs);
     }
     let latest = || all.iter().filter(is_last).max_by_key(|it| it.at_s);
     Ok(at(Stage::Pending).next().or_else(latest).cloned())

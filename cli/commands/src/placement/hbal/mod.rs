@@ -98,8 +98,14 @@ pub(crate) struct Args {
     priority: Option<Priority>,
 }
 
-fn priority(text: &str) -> Result<Priority, String> {
-    Priority::from_str(text, false).map_err(|_| format!("Unknown priority '{text}'"))
+#[derive(Debug, thiserror::Error)]
+#[error("Unknown priority '{name}'")]
+struct UnknownPriority {
+    name: String,
+}
+
+fn priority(text: &str) -> Result<Priority, UnknownPriority> {
+    Priority::from_str(text, false).map_err(|_| UnknownPriority { name: text.to_owned() })
 }
 
 /// The group that is balanced.
