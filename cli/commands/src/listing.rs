@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::shortened;
 use crate::options::{FieldsArgs, ListArgs, UnitsArgs};
-use crate::output::cells::format_answer;
+use crate::output::cells::{ListStyle, format_answer};
 use crate::output::json::table_document;
 use crate::output::table::{Column, format_table};
 use crate::parse::filter::Wanted;
@@ -54,7 +54,8 @@ pub(crate) async fn list(ctx: &mut Context<'_>, listing: Listing<'_>) -> Result<
     let asked = QueryTable { resource, fields, names, archived, filter, from: None, at: None };
     let mut table = ctx.client().await?.table(&asked).await?;
     columns::shape(&mut table, shown);
-    show(ctx, &table, args, units)
+    let style = ListStyle { resource: Some(resource), ..args.style(units, ctx.io) };
+    show(ctx, &table, &style)
 }
 
 /// The column that a list of archived jobs has in addition, as in Ganeti: without it nobody sees
@@ -68,8 +69,7 @@ const ARCHIVED: &str = "archived";
 pub(crate) fn show(
     ctx: &mut Context<'_>,
     table: &Table,
-    args: &ListArgs,
-    units: UnitsArgs,
+    style: &ListStyle,
 ) -> Result<(), CommandError> {
     warn_unknown(ctx, &table.unknown_fields)?;
     if let Some(caveat) = &table.caveat {
@@ -79,7 +79,7 @@ pub(crate) fn show(
         ctx.set_document(table_document(table));
     } else {
         // One write for all lines: with thousands of rows, a write for each takes most of the time.
-        let mut lines = format_answer(table, &args.style(units, ctx.io));
+        let mut lines = format_answer(table, style);
         lines.push(String::new());
         ctx.print(&lines.join("\n"))?;
     }

@@ -231,6 +231,7 @@ impl ListArgs {
             unit: units.units.unwrap_or(usual),
             verbose: self.verbose,
             time_zone: io.time_zone,
+            resource: None,
         }
     }
 

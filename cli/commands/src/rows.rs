@@ -44,7 +44,8 @@ pub(crate) fn show_rows_in<T>(
     units: UnitsArgs,
 ) -> Result<(), CommandError> {
     let all: Vec<&str> = columns.iter().map(|column| column.name).collect();
-    show(ctx, &table(columns, rows, &args.fields(&all)), args, units)
+    let style = args.style(units, ctx.io);
+    show(ctx, &table(columns, rows, &args.fields(&all)), &style)
 }
 
 /// The same where only some columns are shown unless others are asked for.
@@ -75,7 +76,8 @@ pub(crate) fn show_usual_rows_in<T>(
         fields if fields.is_empty() => all.iter().map(|&name| name.to_owned()).collect(),
         fields => fields,
     };
-    show(ctx, &table(columns, rows, &fields), args, units)
+    let style = args.style(units, ctx.io);
+    show(ctx, &table(columns, rows, &fields), &style)
 }
 
 fn table<T>(columns: &[Column<T>], rows: &[T], fields: &[String]) -> Table {

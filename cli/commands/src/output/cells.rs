@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
+use gantry_model::query::{Cell, FieldDef, FieldKind, Resource, Table};
 use gantry_model::units::{MiB, Timestamp};
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -25,6 +25,8 @@ pub struct ListStyle {
     pub verbose: bool,
     /// For times.
     pub time_zone: fn() -> TimeZone,
+    /// What is listed; `None` for a table that the command has built itself.
+    pub resource: Option<Resource>,
 }
 
 /// Lays out the answer of a query.
@@ -87,7 +89,9 @@ fn value_text(value: &Value, field: &FieldDef, style: &ListStyle) -> String {
             groups.iter().map(shown).collect::<Vec<_>>().join(", ")
         }
         // Ganeti writes those of a node as a dictionary, and only those of a group like this.
-        (_, Value::Object(values)) if field.title == "NDParams" => {
+        (_, Value::Object(values))
+            if field.name == "ndparams" && style.resource == Some(Resource::Group) =>
+        {
             let pair = |(key, value)| format!("{key}={}", plain(value));
             values.iter().map(pair).collect::<Vec<_>>().join(", ")
         }
@@ -185,6 +189,7 @@ mod tests {
             unit: Unit::H,
             verbose: false,
             time_zone: || TimeZone::UTC,
+            resource: None,
         }
     }
 
@@ -230,5 +235,17 @@ mod tests {
         assert_eq!(text("tags", serde_json::json!([])), "");
         let moments = serde_json::json!([[1_795_327_674, 773_264], null]);
         assert_eq!(text("opend", moments), "['2026-11-22 06:07:54.773264', None]");
+    }
+
+    #[test]
+    fn only_the_node_parameters_of_a_group_are_written_as_pairs() {
+        let ndparams = field("ndparams", FieldKind::Other);
+        let value = serde_json::json!({"ovs": false});
+        let text = |resource| {
+            let style = ListStyle { resource: Some(resource), ..style() };
+            value_text(&value, &ndparams, &style)
+        };
+        assert_eq!(text(Resource::Group), "ovs=False");
+        assert_eq!(text(Resource::Node), "{'ovs': False}");
     }
 }
