@@ -96,7 +96,7 @@ pub(crate) fn filled_with(
 #[must_use]
 pub(crate) fn leaf(value: &Value) -> String {
     match Info::json(value) {
-        Info::Text(text) => text,
+        Info::Text(text) | Info::Inherited(text) => text,
         Info::List(_) | Info::Map(_) => value.to_string(),
     }
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
 use gantry_model::objects::{
-    COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, Defaults, DetachedDisk,
-    DiskTemplate, InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
+    COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, DetachedDisk, DiskTemplate,
+    InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
@@ -295,7 +295,7 @@ fn disk_parameters(cluster: &Cluster) -> Info {
         let parameters = cluster.settings.diskparams.filled_json(name);
         let entry = match Info::json(&parameters) {
             Info::Map(entries) if !entries.is_empty() => Info::Map(entries),
-            Info::Map(_) | Info::Text(_) | Info::List(_) => none(),
+            Info::Map(_) | Info::Text(_) | Info::Inherited(_) | Info::List(_) => none(),
         };
         (name, entry)
     });

@@ -64,14 +64,12 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 fn node_parameters(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
     let mut all = filled(node, "ndparams", "custom_ndparams");
     if let (Info::Map(entries), Some(group)) = (&mut all, group) {
-        for (name, value) in entries
+        for (_, value) in entries
             .iter_mut()
             .filter(|(name, _)| group.settings.ndparams.to_texts().contains_key(name))
         {
-            if node.value("custom_ndparams").is_none_or(|own| own.get(name.as_str()).is_none())
-                && let Info::Text(text) = value
-            {
-                *text += &format!(" from group {}", group.name);
+            if let Info::Inherited(inherited) = value {
+                *value = Info::Text(format!("default ({inherited}) from group {}", group.name));
             }
         }
     }

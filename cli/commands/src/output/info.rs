@@ -22,6 +22,8 @@ const INDENT: &str = "  ";
 pub enum Info {
     /// A leaf.
     Text(String),
+    /// A leaf whose value is not set on the object itself, written as `default (VALUE)`.
+    Inherited(String),
     /// Items, each behind a dash.
     List(Vec<Info>),
     /// Keys in this order.
@@ -85,6 +87,7 @@ impl Info {
     pub fn in_roman(self) -> Self {
         match self {
             Self::Text(text) => Self::Text(roman_text(text)),
+            Self::Inherited(value) => Self::Inherited(roman_text(value)),
             Self::List(items) => Self::List(items.into_iter().map(Self::in_roman).collect()),
             Self::Map(entries) => {
                 let roman = |(key, value): (String, Self)| match key.ends_with("name") {
@@ -107,11 +110,8 @@ impl Info {
     /// `after_key`: the line has been begun with a key, so that a block must begin a new one.
     fn write(&self, out: &mut String, level: usize, after_key: bool) {
         match self {
-            Self::Text(text) => {
-                // A leaf is one line: a line feed in it would be read as structure.
-                out.push_str(&text.replace('\n', "\\n"));
-                out.push('\n');
-            }
+            Self::Text(text) => write_leaf(out, text),
+            Self::Inherited(value) => write_leaf(out, &format!("default ({value})")),
             Self::List(items) => {
                 let lines = items.iter().map(|item| ("- ".to_owned(), item, false));
                 write_block(out, level, after_key, lines);
@@ -125,13 +125,13 @@ impl Info {
 }
 
 fn roman_text(text: String) -> String {
-    let default = text.strip_prefix("default (").and_then(|rest| rest.strip_suffix(')'));
-    let number = default.unwrap_or(&text).parse().ok().and_then(roman);
-    match (number, default) {
-        (Some(number), Some(_)) => format!("default ({number})"),
-        (Some(number), None) => number,
-        (None, _) => text,
-    }
+    text.parse().ok().and_then(roman).unwrap_or(text)
+}
+
+/// A leaf is one line: a line feed in it would be read as structure.
+fn write_leaf(out: &mut String, text: &str) {
+    out.push_str(&text.replace('\n', "\\n"));
+    out.push('\n');
 }
 
 fn write_block<'a>(
@@ -158,8 +158,9 @@ pub fn parameters(filled: &[(String, String)], is_set: impl Fn(&str) -> bool) ->
     let mut entries: Vec<(String, Info)> = filled
         .iter()
         .map(|(name, value)| {
-            let text = if is_set(name) { value.clone() } else { format!("default ({value})") };
-            (name.clone(), Info::Text(text))
+            let value = value.clone();
+            let leaf = if is_set(name) { Info::Text(value) } else { Info::Inherited(value) };
+            (name.clone(), leaf)
         })
         .collect();
     entries.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -214,7 +215,7 @@ mod tests {
         let info = Info::map(vec![
             ("Instance name", Info::text("12")),
             ("vcpus", Info::text(2)),
-            ("maxmem", Info::text("default (128)")),
+            ("maxmem", Info::Inherited("128".to_owned())),
             ("size", Info::text("64M")),
             ("sizes", Info::List(vec![Info::text(0), Info::text(9)])),
         ]);
