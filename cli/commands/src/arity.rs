@@ -14,7 +14,6 @@ use clap::{ArgAction, Command};
 use gantry_model::errors::{Fault, FaultCode};
 
 use crate::error_text::{fault_text, wrong_input, wrong_name};
-use crate::parse::duration::TIME;
 use crate::parse::{NoticedBy, ParseError};
 
 /// What is wrong with the arguments, in Ganeti's words and with the usage; nothing if it is an
@@ -46,7 +45,7 @@ pub(crate) fn wrong_arguments(
             let value = text(error, ContextKind::InvalidValue).filter(is_value)?;
             let why = error.source();
             let details = match why.and_then(|why| why.downcast_ref::<ParseError>()) {
-                Some(ParseError { what, expected, .. }) if what == TIME => no_time(value, expected),
+                Some(ParseError { is_time: true, expected, .. }) => no_time(value, expected),
                 _ => {
                     let why = why.map_or_else(String::new, |why| format!(": {why}"));
                     format!("'{value}' is not a valid {arg}{why}")

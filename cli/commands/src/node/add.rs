@@ -90,7 +90,7 @@ pub(crate) struct Args {
 
 /// A token that has expired when it is printed helps nobody.
 fn valid_argument(text: &str) -> Result<Millis, ParseError> {
-    let refuse = || ParseError::new("time", text, "more than 0");
+    let refuse = || ParseError::time(text, "more than 0");
     parse_duration(text).and_then(|time| if time.0 > 0 { Ok(time) } else { Err(refuse()) })
 }
 

@@ -4,9 +4,6 @@ use gantry_model::units::Millis;
 
 use super::ParseError;
 
-/// What a time is called in refusals.
-pub(crate) const TIME: &str = "time";
-
 const EXPECTED: &str = "a time such as 90, 90s, 5m, 2h, 1d or 1w";
 const EXPECTED_LESS: &str = "at most 5200w";
 const EXPECTED_FRACTION: &str = "a number of seconds such as 10 or 0.001";
@@ -24,7 +21,7 @@ const FRACTION_DIGITS: usize = 3;
 /// # Errors
 /// When the text is no whole number with one of the units, or too long a time.
 pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
-    let refuse = || ParseError::new(TIME, text, EXPECTED);
+    let refuse = || ParseError::time(text, EXPECTED);
     let trimmed = text.trim();
     let (number, seconds_per_unit) = match trimmed.char_indices().last() {
         Some((at, 's')) => (&trimmed[..at], 1),
@@ -37,7 +34,7 @@ pub fn parse_duration(text: &str) -> Result<Millis, ParseError> {
     if number.is_empty() || !number.bytes().all(|b| b.is_ascii_digit()) {
         return Err(refuse());
     }
-    let too_long = || ParseError::new(TIME, text, EXPECTED_LESS);
+    let too_long = || ParseError::time(text, EXPECTED_LESS);
     let number: u64 = number.parse().map_err(|_| too_long())?;
     number
         .checked_mul(seconds_per_unit)

@@ -44,6 +44,8 @@ pub struct ParseError {
     pub expected: &'static str,
     /// Who would notice.
     pub noticed_by: NoticedBy,
+    /// Whether a time was expected. Ganeti has separate messages for times.
+    pub is_time: bool,
 }
 
 impl ParseError {
@@ -53,7 +55,13 @@ impl ParseError {
             given: given.chars().take(80).collect(),
             expected,
             noticed_by: NoticedBy::OptionParser,
+            is_time: false,
         }
+    }
+
+    /// A text that is not an acceptable time.
+    pub(crate) fn time(given: &str, expected: &'static str) -> Self {
+        Self { is_time: true, ..Self::new("time", given, expected) }
     }
 
     /// A key that a list has twice.
