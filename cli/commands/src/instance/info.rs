@@ -170,42 +170,42 @@ fn tree(instance: &Record<'_>, addresses: String, is_static: bool, zone: &TimeZo
         None => Info::text(""),
     };
     let value = |field: &str| Info::json(instance.value(field).unwrap_or(&Value::Null));
-    // Title, the field it needs, value. What the cluster does not know is left out, not made up.
-    let entries = vec![
-        ("Instance name", "name", text("name")),
-        ("UUID", "uuid", text("uuid")),
-        ("Serial number", "serial_no", text("serial_no")),
-        ("Creation time", "ctime", time("ctime")),
-        ("Modification time", "mtime", time("mtime")),
-        ("State", "admin_state", Info::text(state(instance, is_static))),
-        ("Done without the master", "local_act", Info::text(local_act(instance, zone))),
-        ("Events", "events", events(instance, zone)),
-        ("Nodes", "pnode", nodes(instance)),
-        ("Operating system", "os", text("os")),
-        (
+    // What the cluster does not know is left out, not made up.
+    let entry = |title: &'static str, field: &str, value: Info| {
+        instance.knows(field).then_some((title, value))
+    };
+    // Ganeti leaves the console out as well where there is none.
+    let optional = |title: &'static str, field: &str, value: Info| {
+        let is_empty = [Info::text(""), Info::List(Vec::new())].contains(&value);
+        if is_empty { None } else { entry(title, field, value) }
+    };
+    let entries = [
+        entry("Instance name", "name", text("name")),
+        entry("UUID", "uuid", text("uuid")),
+        entry("Serial number", "serial_no", text("serial_no")),
+        entry("Creation time", "ctime", time("ctime")),
+        entry("Modification time", "mtime", time("mtime")),
+        entry("State", "admin_state", Info::text(state(instance, is_static))),
+        optional("Done without the master", "local_act", Info::text(local_act(instance, zone))),
+        optional("Events", "events", events(instance, zone)),
+        entry("Nodes", "pnode", nodes(instance)),
+        entry("Operating system", "os", text("os")),
+        entry(
             "Operating system parameters",
             "osparams",
             filled(instance, "osparams", "custom_osparams"),
         ),
-        ("Allocated network port", "network_port", value("network_port")),
-        ("Hypervisor", "hypervisor", text("hypervisor")),
-        ("console connection", "hvparams", console(instance)),
-        ("Hypervisor parameters", "hvparams", hypervisor_parameters(instance)),
-        ("Back-end parameters", "beparams", backend_parameters(instance)),
-        ("NICs", "nic.macs", nics(instance)),
-        ("Addresses in the guest", "hvparams", Info::text(addresses)),
-        ("Disk template", "disk_template", text("disk_template")),
-        ("Disks", "disk.sizes", disks(instance)),
+        entry("Allocated network port", "network_port", value("network_port")),
+        entry("Hypervisor", "hypervisor", text("hypervisor")),
+        optional("console connection", "hvparams", console(instance)),
+        entry("Hypervisor parameters", "hvparams", hypervisor_parameters(instance)),
+        entry("Back-end parameters", "beparams", backend_parameters(instance)),
+        entry("NICs", "nic.macs", nics(instance)),
+        optional("Addresses in the guest", "hvparams", Info::text(addresses)),
+        entry("Disk template", "disk_template", text("disk_template")),
+        entry("Disks", "disk.sizes", disks(instance)),
     ];
-    let known = entries.into_iter().filter(|(title, field, value)| {
-        // Ganeti leaves the console out as well where there is none.
-        let is_optional =
-            ["Addresses in the guest", "console connection", "Done without the master", "Events"]
-                .contains(title);
-        let missing = is_optional && [Info::text(""), Info::List(Vec::new())].contains(value);
-        instance.knows(field) && !missing
-    });
-    Info::map(known.map(|(title, _, value)| (title, value)).collect())
+    Info::map(entries.into_iter().flatten().collect())
 }
 
 fn state(instance: &Record<'_>, is_static: bool) -> String {
