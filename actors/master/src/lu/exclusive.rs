@@ -4,7 +4,7 @@
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Disk, DiskTemplate};
+use gantry_model::objects::Disk;
 
 use super::wrong_input;
 
@@ -18,14 +18,14 @@ pub(super) fn check<'a>(
     for node in nodes.into_iter().filter_map(|node| state.nodes.get(&node)) {
         let (name, is_exclusive) = (&node.name, state.has_exclusive_storage(node));
         for disk in &disks {
-            let problem = match (is_exclusive, disk.template(), disk.location.spindles()) {
-                (true, DiskTemplate::Plain, Some(_)) | (false, _, None) => continue,
-                (true, DiskTemplate::Plain, None) => {
-                    "has exclusive storage, so the disk needs spindles=N"
-                }
-                (true, ..) => "has exclusive storage, which on LVM only allows template plain",
-                (false, ..) => "has no exclusive storage, so the disk cannot have spindles",
-            };
+            let problem =
+                match (is_exclusive, disk.template().features().spindles, disk.location.spindles())
+                {
+                    (true, true, Some(_)) | (false, _, None) => continue,
+                    (true, true, None) => "has exclusive storage, so the disk needs spindles=N",
+                    (true, ..) => "has exclusive storage, which on LVM only allows template plain",
+                    (false, ..) => "has no exclusive storage, so the disk cannot have spindles",
+                };
             return Err(wrong_input(format!("disk {}: node {name} {problem}", disk.index)));
         }
     }

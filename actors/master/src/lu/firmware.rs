@@ -4,8 +4,7 @@ use gantry_engine::state::ClusterState;
 use gantry_model::disks::ACCESS;
 use gantry_model::errors::Fault;
 use gantry_model::objects::{
-    Cluster, DiskLocation, DiskMode, DiskTemplate, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX,
-    FirmwareDisk, Instance,
+    Cluster, DiskMode, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Instance,
 };
 use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, OpCode};
 use gantry_model::params::{Firmware, HvParams};
@@ -40,9 +39,7 @@ fn check_one(instance: &Instance, hvparams: &HvParams, kind: FirmwareDisk) -> Re
         _ if disk.mode == DiskMode::Ro => "be read-only".to_owned(),
         // Images are written to the first disk.
         _ if disk.index == 0 => "be the first disk; `--disk 0:add` inserts another one".to_owned(),
-        DiskLocation::Rbd { userspace: true, .. } | DiskLocation::Ext { userspace: true, .. } => {
-            "have access=userspace".to_owned()
-        }
+        _ if disk.location.is_userspace() => "have access=userspace".to_owned(),
         _ => return Ok(()),
     };
     Err(wrong_input(format!(
@@ -97,7 +94,7 @@ pub(super) fn add_to(op: &mut InstanceCreate, cluster: &Cluster) {
         }
         let spindles = first.spindles.map(|_| 1);
         let mut disk = DiskRequest { size, name, spindles, mode: DiskMode::Rw, ..first.clone() };
-        if matches!(op.disk_template, DiskTemplate::Rbd | DiskTemplate::Ext) {
+        if op.disk_template.features().userspace_access {
             disk.ext_params.insert(ACCESS.to_owned(), "kernelspace".to_owned());
         }
         op.disks.push(disk);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::disks::{
-    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, THIN_POOL, drbd_metadata_for,
+    DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
 };
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
@@ -81,11 +81,8 @@ pub(super) fn no_room(
 ) -> Fault {
     let mut text =
         format!("not enough space in {pool} on node {node}: needed {needed}, free {free}");
-    if template == DiskTemplate::Thin {
-        text = format!(
-            "{text} until its thin pool is 90 % full; `lvextend -L +SIZE {pool}/{THIN_POOL}` \
-             extends the pool"
-        );
+    if let Some(explain) = template.features().explain_full_pool {
+        text = format!("{text} {}", explain(pool));
     }
     Fault::new(FaultCode::InsufficientResources, text)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use gantry_model::backups::{Repository, RepositoryChange};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::objects::{Cluster, Defaults, DiskTemplate, Instance};
+use gantry_model::objects::{Cluster, DiskTemplate, Instance};
 use serde_json::{Value, json};
 
 use super::Draft;
@@ -73,7 +73,7 @@ impl Draft<'_> {
         let detached = holdings.detached.iter().map(|it| it.disk.template());
         let used: BTreeSet<_> = instances.map(|it| it.disk_template).chain(detached).collect();
         for template in used {
-            if template == DiskTemplate::SharedFile {
+            if template.features().pool_has_owner {
                 // A shared directory has the marker of one cluster, so ours is another one.
                 let text = "it has disks in its shared directory, which this cluster does not \
                             use; move those instances first, with `gnt-backup move`";
@@ -125,13 +125,9 @@ fn content(repository: &Repository) -> impl PartialEq {
 
 /// Where the nodes keep disks of a template.
 fn pool(cluster: &Cluster, template: DiskTemplate) -> Value {
-    match template {
-        DiskTemplate::File => json!({ "file_storage_dir": cluster.file_storage_dir }),
-        DiskTemplate::Gluster => {
-            json!({ "gluster_storage_dir": cluster.settings.gluster_storage_dir })
-        }
-        _ if template.is_on_lvm() => json!({ "vg_name": cluster.settings.vg_name }),
-        _ => Value::Null,
+    match template.features().pool_setting {
+        Some(setting) => json!({ setting: (template.rules().pool)(cluster) }),
+        None => Value::Null,
     }
 }
 

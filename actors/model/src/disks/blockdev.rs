@@ -1,6 +1,6 @@
 //! Block devices that an administrator has attached to all nodes (rows D9, D77).
 
-use super::{DiskKind, DiskLocation, Reach, Rules};
+use super::{Backing, DiskKind, DiskLocation, Features, Reach, Rules};
 use crate::params::is_plain_path;
 
 /// Only the names below it are the same on every node and after every boot.
@@ -8,11 +8,10 @@ const STABLE_NAMES: &str = "/dev/disk/";
 
 /// Such a disk is always adopted, and keeps its path.
 pub(super) const RULES: Rules = Rules {
+    features: Features { backing: Backing::ExistingDevices, adopts: true, ..Features::NONE },
     in_ganeti: "blockdev",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
-    pool_option: None,
-    adopts: true,
     pool: |_| STABLE_NAMES,
     locate: |_| DiskLocation::Blockdev { path: STABLE_NAMES.to_owned() },
     pool_of: path,

@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules, plain};
+use super::{
+    Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules, plain,
+};
 use crate::params::{InheritedValue, REDACTED, inherited_params};
 use crate::units::MiB;
 
@@ -112,11 +114,16 @@ impl InheritedValue for DrbdBarriers {
 }
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        backing: Backing::VolumeGroup,
+        network_replication: true,
+        in_place_conversion: Some(DiskTemplate::Plain),
+        pool_setting: Some("vg_name"),
+        ..Features::NONE
+    },
     in_ganeti: "drbd",
     reach: Reach::Pair,
     kind: DiskKind::BlockDevice,
-    pool_option: Some("vg"),
-    adopts: false,
     locate,
     pool_of: |location| location.logical_volumes().first().map_or("", |(group, _)| group),
     id,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{DiskAccess, DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{Backing, DiskAccess, DiskKind, DiskLocation, Features, Lookup, NewDisk, Reach, Rules};
 use crate::params::inherited_params;
 use crate::search_paths::is_program_name;
 
@@ -17,11 +17,15 @@ inherited_params! {
 }
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        backing: Backing::Provider,
+        userspace_access: true,
+        lookup: Lookup::Attach,
+        ..Features::NONE
+    },
     in_ganeti: "ext",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
-    pool_option: None,
-    adopts: false,
     pool: |_| "external storage",
     locate,
     pool_of: |_| "external storage",
@@ -56,6 +60,23 @@ pub enum ExtParamsError {
     InvalidProvider { name: String },
     #[error("parameter {key:?} cannot be passed to a script")]
     InvalidParameter { key: String },
+}
+
+impl DiskLocation {
+    /// The name of its external provider, if it has one.
+    #[must_use]
+    pub fn provider(&self) -> Option<&str> {
+        if let Self::Ext { provider, .. } = self { Some(provider) } else { None }
+    }
+
+    /// The options that give a new disk the same provider and parameters. Empty without a provider.
+    #[must_use]
+    pub fn provider_options(&self) -> BTreeMap<String, String> {
+        let Self::Ext { provider, parameters, .. } = self else { return BTreeMap::new() };
+        let mut options = parameters.clone();
+        options.insert(PROVIDER.to_owned(), provider.clone());
+        options
+    }
 }
 
 /// Whether these name a provider, and can be given to its scripts as variables.

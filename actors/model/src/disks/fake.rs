@@ -1,13 +1,12 @@
 //! Disks that exist only in a record, for tests.
 
-use super::{DiskKind, DiskLocation, Reach, Rules};
+use super::{DiskKind, DiskLocation, Features, Reach, Rules};
 
 pub(super) const RULES: Rules = Rules {
+    features: Features::NONE,
     in_ganeti: "file",
     reach: Reach::Node,
     kind: DiskKind::Record,
-    pool_option: None,
-    adopts: false,
     pool: |_| "",
     locate: |_| DiskLocation::Fake,
     pool_of: |_| "",

@@ -1,16 +1,20 @@
 //! Image files in a directory of the node (row D72).
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{Backing, DiskKind, DiskLocation, Features, NewDisk, Reach, Rules};
 
 /// The driver of disks in files, of which Ganeti has one for each hypervisor; this is its default.
 const DRIVER: &str = "loop";
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        backing: Backing::Directory,
+        user_snapshots: true,
+        pool_setting: Some("file_storage_dir"),
+        ..Features::NONE
+    },
     in_ganeti: "file",
     reach: Reach::Node,
     kind: DiskKind::File,
-    pool_option: None,
-    adopts: false,
     pool: |cluster| &cluster.file_storage_dir,
     locate: |new| DiskLocation::File { path: path(new) },
     pool_of: file,

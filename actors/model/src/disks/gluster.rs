@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{DiskKind, DiskLocation, Features, Lookup, NewDisk, Reach, Rules};
 use crate::params::{InheritedValue, inherited_params};
 
 inherited_params! {
@@ -42,11 +42,16 @@ impl InheritedValue for GlusterAccess {
 pub const GLUSTER_DIRECTORY: &str = "/var/run/gantry/gluster";
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        // A guest's device for Gluster has fewer features than the others, and cannot change.
+        live_conversion: false,
+        lookup: Lookup::Remote,
+        pool_setting: Some("gluster_storage_dir"),
+        ..Features::NONE
+    },
     in_ganeti: "gluster",
     reach: Reach::Everywhere,
     kind: DiskKind::File,
-    pool_option: None,
-    adopts: false,
     pool: |cluster| &cluster.settings.gluster_storage_dir,
     locate,
     pool_of: path,

@@ -9,12 +9,14 @@ mod drbd;
 mod ext;
 mod fake;
 mod fake_mirrored;
+mod features;
 mod file;
 mod gluster;
 mod health;
 mod parameters;
 mod plain;
 mod rbd;
+mod request;
 mod sharedfile;
 mod temporary;
 mod thin;
@@ -29,11 +31,15 @@ pub use self::drbd::{
     PORT_SPARE_LAST, SharedSecret, drbd_metadata_for, drbd_size_max,
 };
 pub use self::ext::{ExtOverrides, ExtParams, ExtParamsError, PROVIDER, check_ext_params};
+pub use self::features::{Backing, Features, Fencing, Lookup};
 pub use self::gluster::{GLUSTER_DIRECTORY, GlusterAccess, GlusterOverrides, GlusterParams};
 pub use self::health::DiskTrouble;
 pub use self::parameters::{DISK_PARAMETERS, DiskAccess, DiskOverrides, disk_parameters_of};
-pub use self::plain::{LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name};
+pub use self::plain::{
+    LvmNameError, PlainOverrides, PlainParams, check_group_name, check_volume_name,
+};
 pub use self::rbd::{RbdOverrides, RbdParams};
+pub use self::request::DiskOptionError;
 pub use self::thin::THIN_POOL;
 
 use crate::ids::DiskUuid;
@@ -50,10 +56,7 @@ pub struct Rules {
     pub reach: Reach,
     /// What such a disk is on its node.
     pub kind: DiskKind,
-    /// The option by which a new disk chooses another pool than the cluster's.
-    pub pool_option: Option<&'static str>,
-    /// Whether a new disk can be made of one that exists.
-    pub adopts: bool,
+    pub features: Features,
     /// The cluster's pool for such disks: a directory, a volume group. Empty if it has none, or if
     /// such disks need none.
     pub pool: fn(&Cluster) -> &str,
@@ -254,6 +257,12 @@ templates! {
 }
 
 impl DiskTemplate {
+    /// What its storage can do.
+    #[must_use]
+    pub fn features(self) -> &'static Features {
+        &self.rules().features
+    }
+
     /// Whether each disk has a replica on a second node, which can take the instance over.
     #[must_use]
     pub fn is_mirrored(self) -> bool {
@@ -269,25 +278,25 @@ impl DiskTemplate {
     /// Whether the disks are files below a directory of the cluster.
     #[must_use]
     pub fn is_files(self) -> bool {
-        matches!(self, Self::File | Self::SharedFile)
+        self.features().backing == Backing::Directory
     }
 
     /// Whether users can keep snapshots of such disks.
     #[must_use]
     pub fn has_snapshots(self) -> bool {
-        self.is_files() || matches!(self, Self::Thin | Self::Rbd)
+        self.features().user_snapshots
     }
 
     /// Whether Gantry creates and grows such disks. The others can only be adopted.
     #[must_use]
     pub fn is_allocated(self) -> bool {
-        self != Self::Blockdev
+        self.features().backing != Backing::ExistingDevices
     }
 
     /// Whether the disks take their space from volume groups.
     #[must_use]
     pub fn is_on_lvm(self) -> bool {
-        self.rules().pool_option == Some("vg")
+        self.features().backing == Backing::VolumeGroup
     }
 
     /// The template of Ganeti's that behaves like it, for tools that know no others.
@@ -314,6 +323,29 @@ impl DiskLocation {
     #[must_use]
     pub fn volume(group: String, name: String) -> Self {
         Self::Plain { group, name, stripes: 1, spindles: None }
+    }
+
+    /// The volume or device called `name` that a new disk of `template` adopts.
+    #[must_use]
+    pub fn adopted(template: DiskTemplate, pool: &str, name: String) -> Self {
+        if template.is_allocated() {
+            Self::volume(pool.to_owned(), name)
+        } else {
+            Self::Blockdev { path: name }
+        }
+    }
+
+    /// Whether the hypervisor connects to the storage itself, without a device on the node.
+    #[must_use]
+    pub fn is_userspace(&self) -> bool {
+        matches!(self, Self::Rbd { userspace: true, .. } | Self::Ext { userspace: true, .. })
+    }
+
+    /// Gives the logical volume that holds its data another name, if it has such a volume.
+    pub fn rename_data_volume(&mut self, new_name: &str) {
+        if let Self::Plain { name, .. } | Self::Drbd { name, .. } = self {
+            new_name.clone_into(name);
+        }
     }
 
     /// How many physical volumes it has to itself, if any.

@@ -1,6 +1,6 @@
 //! Logical volumes of LVM (rows D2, D35, D50, D70).
 
-use super::{DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{Backing, DiskKind, DiskLocation, DiskTemplate, Features, NewDisk, Reach, Rules};
 use crate::params::inherited_params;
 
 inherited_params! {
@@ -12,11 +12,17 @@ inherited_params! {
 }
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        backing: Backing::VolumeGroup,
+        adopts: true,
+        spindles: true,
+        in_place_conversion: Some(DiskTemplate::Drbd),
+        pool_setting: Some("vg_name"),
+        ..Features::NONE
+    },
     in_ganeti: "plain",
     reach: Reach::Node,
     kind: DiskKind::BlockDevice,
-    pool_option: Some("vg"),
-    adopts: true,
     pool: |cluster| cluster.settings.vg_name.as_deref().unwrap_or_default(),
     locate,
     pool_of: |location| id(location).0,

@@ -1,6 +1,6 @@
 //! Images in a Ceph cluster (rows D7, D36 to D38, D50).
 
-use super::{DiskAccess, DiskKind, DiskLocation, NewDisk, Reach, Rules};
+use super::{DiskAccess, DiskKind, DiskLocation, Features, Fencing, Lookup, NewDisk, Reach, Rules};
 use crate::params::inherited_params;
 
 inherited_params! {
@@ -16,11 +16,17 @@ inherited_params! {
 }
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        user_snapshots: true,
+        tracks_changes: true,
+        userspace_access: true,
+        lookup: Lookup::Remote,
+        fencing: Fencing::Blocklist,
+        ..Features::NONE
+    },
     in_ganeti: "rbd",
     reach: Reach::Everywhere,
     kind: DiskKind::BlockDevice,
-    pool_option: None,
-    adopts: false,
     pool: |_| "Ceph",
     locate,
     pool_of: |_| "Ceph",
@@ -41,4 +47,15 @@ fn locate(new: &NewDisk<'_>) -> DiskLocation {
 fn id(location: &DiskLocation) -> Vec<(&'static str, String)> {
     let DiskLocation::Rbd { pool, name, .. } = location else { return Vec::new() };
     vec![("DRIVER", "rbd".to_owned()), ("ID", name.clone()), ("POOL", pool.clone())]
+}
+
+impl DiskLocation {
+    /// The URI by which QEMU's tools reach an RBD image with `access=userspace`.
+    #[must_use]
+    pub fn userspace_uri(&self) -> Option<String> {
+        let Self::Rbd { pool, namespace, name, user, userspace: true } = self else { return None };
+        let namespace = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
+        let user = if user.is_empty() { String::new() } else { format!(":id={user}") };
+        Some(format!("rbd:{pool}/{namespace}{name}{user}"))
+    }
 }

@@ -1,8 +1,16 @@
 //! Image files in a directory that all nodes share (row D73).
 
-use super::{DiskLocation, Reach, Rules, file};
+use super::{Backing, DiskLocation, Features, Fencing, Reach, Rules, file};
 
 pub(super) const RULES: Rules = Rules {
+    features: Features {
+        backing: Backing::Directory,
+        user_snapshots: true,
+        fencing: Fencing::LockLease,
+        pool_setting: Some("shared_file_storage_dir"),
+        pool_has_owner: true,
+        ..Features::NONE
+    },
     in_ganeti: "sharedfile",
     reach: Reach::Everywhere,
     pool: |cluster| &cluster.shared_file_storage_dir,

@@ -1,15 +1,29 @@
 //! Thin volumes of LVM, which take space only for what is written. Ganeti has none.
 
-use super::{DiskLocation, Rules, plain};
+use super::{Backing, DiskLocation, Features, Rules, plain};
 
 /// The name of the thin pool in each volume group that has one for disks.
 pub const THIN_POOL: &str = "thin";
 
 pub(super) const RULES: Rules = Rules {
-    adopts: false,
+    features: Features {
+        backing: Backing::VolumeGroup,
+        user_snapshots: true,
+        tracks_changes: true,
+        pool_setting: Some("vg_name"),
+        explain_full_pool: Some(explain_full_pool),
+        ..Features::NONE
+    },
     locate: |new| DiskLocation::Thin {
         group: new.pool.to_owned(),
         name: format!("{}.disk{}", new.uuid, new.index),
     },
     ..plain::RULES
 };
+
+fn explain_full_pool(group: &str) -> String {
+    format!(
+        "until its thin pool is 90 % full; `lvextend -L +SIZE {group}/{THIN_POOL}` \
+         extends the pool"
+    )
+}

@@ -8,12 +8,11 @@ use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::RepositoryName;
 use gantry_model::node_calls::{BackupAction, BackupSource, InstanceCapture, NewBackup};
-use gantry_model::objects::{DiskTemplate, Instance, Node, Volume};
+use gantry_model::objects::{Instance, Node, Volume};
 use gantry_model::opcodes::BackupCreate;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::config::{Contents, of_instance};
@@ -43,7 +42,7 @@ fn of_running(
     if kind == HypervisorKind::Kvm && !is_passed {
         return Ok((BackupSource::Guest(kind), instance.volumes(node.uuid)));
     }
-    if [DiskTemplate::Thin, DiskTemplate::Rbd].contains(&instance.disk_template) {
+    if instance.disk_template.features().tracks_changes {
         return Ok((BackupSource::Marks(kind), instance.volumes(node.uuid)));
     }
     let Some(pairs) = snapshots(instance) else {
@@ -103,7 +102,7 @@ impl LogicalUnit for BackupCreate {
             disks: instance.disks.iter().map(|disk| disk.uuid).zip(sources).collect(),
             reads,
             has_padding: reads == BackupSource::Snapshots
-                && instance.disk_template == DiskTemplate::Drbd,
+                && instance.disk_template.features().network_replication,
             full: self.full,
             series: series(&repository.name),
             other_series: (state.repositories.keys().map(series))

@@ -13,14 +13,13 @@ use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
-use gantry_model::objects::{AdminState, Disk, DiskLocation, GuestSpec, Instance, Node, Volume};
+use gantry_model::objects::{AdminState, Disk, GuestSpec, Instance, Node, Volume};
 use gantry_model::opcodes::{BackupExport, ExportStatus, InstanceRemove};
 use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
 use gantry_model::steps::{Act, Step, StepRecord, StepResult};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Keeper, compression, config, keepers, remove_from};
@@ -102,10 +101,7 @@ pub(super) fn outdated(
 }
 
 fn provider(disk: &Disk) -> Option<&str> {
-    match &disk.location {
-        DiskLocation::Ext { provider, .. } => Some(provider),
-        _ => None,
-    }
+    disk.location.provider()
 }
 
 /// Whether a guest that runs during the export has its disks captured.

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
+use gantry_model::disks::Lookup;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::{Disk, DiskTemplate, Instance, Volume};
+use gantry_model::objects::{Disk, Instance, Volume};
 use gantry_model::opcodes::{ClusterRepairDiskSizes, ResizedDisk};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::lu::verify::{self, Depth, Evidence};
 use crate::lu::{LogicalUnit, guest, log_entry, one_stage};
@@ -113,8 +113,10 @@ impl LogicalUnit for ClusterRepairDiskSizes {
         for instance in instances(self, state)? {
             for node in instance.nodes().filter(is_online) {
                 // Looking for the disk of a provider attaches it.
-                let is_wanted =
-                    |it: &Volume| it.template() != DiskTemplate::Ext || !self.instances.is_empty();
+                let is_wanted = |disk: &Volume| {
+                    disk.template().features().lookup != Lookup::Attach
+                        || !self.instances.is_empty()
+                };
                 let disks = instance.volumes(node).into_iter().filter(is_wanted);
                 all.entry(node).or_default().disks.extend(disks);
             }

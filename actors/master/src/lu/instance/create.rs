@@ -31,10 +31,9 @@ use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-pub(in crate::lu) use self::disks::check_disk;
 pub(super) use self::disks::create_disk;
+pub(in crate::lu) use self::disks::{check_disk, check_disk_size};
 use self::import::{Import, is_import};
 pub(super) use self::mirrored::create_replica;
 use self::mirrored::{check_secondary, find_secondary, other_replica};

@@ -1,10 +1,10 @@
 //! Keeps a node that has not confirmed the end of its guest from writing to shared disks.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskKind;
+use gantry_model::disks::{DiskKind, Fencing};
 use gantry_model::ids::NodeUuid;
 use gantry_model::node_calls::DiskFence;
-use gantry_model::objects::{DiskTemplate, Instance};
+use gantry_model::objects::Instance;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use super::activate_disks::steps_on;
@@ -16,7 +16,7 @@ const WAITS_FOR_LEASE: &str = "* waiting until the old node's locks on the disks
 pub(super) fn steps(instance: &Instance, node: NodeUuid) -> Vec<Step> {
     let mut steps = Vec::new();
     for disk in instance.volumes(node).into_iter().filter(|disk| disk.template().is_everywhere()) {
-        let says = (disk.index == 0 && disk.template() == DiskTemplate::SharedFile)
+        let says = (disk.index == 0 && disk.template().features().fencing == Fencing::LockLease)
             .then(|| WAITS_FOR_LEASE.to_owned());
         let name = format!("keep other nodes from writing to disk {}", disk.index);
         steps.push(Step::new(name, Act::call(node, DiskFence { disk })).says_if(says));
@@ -43,7 +43,7 @@ pub(super) fn release_or_fence(
     forced: bool,
     done: &[StepRecord],
 ) -> Vec<Step> {
-    let can_fence = instance.disk_template == DiskTemplate::Rbd;
+    let can_fence = instance.disk_template.features().fencing == Fencing::Blocklist;
     let releases = release_steps(instance).into_iter();
     let mut all: Vec<_> = releases.map(|step| step.may_fail_if(can_fence || forced)).collect();
     let is_release = |record: &StepRecord| all.iter().any(|step| step.act == record.step.act);

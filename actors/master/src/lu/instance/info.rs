@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskLocation;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::in_ganeti;
-use gantry_model::objects::{Disk, Instance, MirrorState, ReplicaTrouble};
+use gantry_model::objects::{AdminState, Disk, Instance, MirrorState, ReplicaTrouble};
 use gantry_model::opcodes::InstanceQueryData;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
@@ -129,7 +128,8 @@ fn details(
         ])
     });
     all["nics"] = nics.collect();
-    all["run_state"] = json!(runs.map(|runs| match (runs, all["config_state"] == "offline") {
+    let is_offline = instance.admin_state == AdminState::Offline;
+    all["run_state"] = json!(runs.map(|runs| match (runs, is_offline) {
         (true, _) => "up",
         (false, true) => "offline",
         (false, false) => "down",
@@ -146,8 +146,7 @@ fn disk(state: &ClusterState, instance: &Instance, disk: &Disk, replicas: &Repli
         "mode": disk.mode, "size": disk.size, "spindles": null, "name": disk.name,
         "uuid": disk.uuid,
     });
-    let (DiskLocation::Drbd { link, .. }, Some(secondary)) = (&disk.location, instance.secondary)
-    else {
+    let (Some(link), Some(secondary)) = (disk.location.link(), instance.secondary) else {
         if disk.template().is_mirrored() {
             // It has no device, so Ganeti's tools must not take it for DRBD.
             all["dev_type"] = json!(disk.template());

@@ -11,6 +11,7 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::InstanceChange;
+use gantry_model::disks::Fencing;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, RunEpoch};
@@ -270,7 +271,7 @@ pub(super) fn check(
     let inactive = Replicas::of(instance, target.uuid).inactive(facts);
     let is_unconfirmed = !source_answers || fence::has_lost_target(state, instance);
     // A lock that never ends can be overridden. Scripts often force, and still get the blocklist.
-    let skips_lease = forced && instance.disk_template == DiskTemplate::SharedFile;
+    let skips_lease = forced && instance.disk_template.features().fencing == Fencing::LockLease;
     let fences = if is_unconfirmed && !skips_lease {
         fence::steps(instance, target.uuid)
     } else {

@@ -6,18 +6,19 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
+use gantry_model::disks::Lookup;
 use gantry_model::errors::Fault;
 use gantry_model::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Node};
+use gantry_model::objects::{AdminState, Disk, Instance, Node};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
 use gantry_model::replicas::ReplicaUpdate;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
-use super::create::{check_disk, create_disk, create_replica, wipe_disks};
+use super::create::{check_disk, check_disk_size, create_disk, create_replica, wipe_disks};
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::disk_sizes::{allocated, reads_as_zeros};
 use crate::lu::links::{self, Space};
@@ -64,11 +65,15 @@ fn outline<'a>(
         (disk.size, disk.mode) =
             (values.size.unwrap_or(disk.size), values.mode.unwrap_or(disk.mode));
         disk.location = disk.location.clone().with(None, values.spindles);
-        // The limits of the size are the same for every template.
-        let like = if values.spindles.is_some() { template } else { DiskTemplate::Fake };
-        let request =
-            DiskRequest { size: disk.size, spindles: values.spindles, ..DiskRequest::default() };
-        check_disk(like, index as usize, &request)?;
+        check_disk_size(index as usize, disk.size)?;
+        if values.spindles.is_some() {
+            let request = DiskRequest {
+                size: disk.size,
+                spindles: values.spindles,
+                ..DiskRequest::default()
+            };
+            check_disk(template, index as usize, &request)?;
+        }
     }
     if !op.disks.is_empty() {
         firmware::check(&new, &guest::cluster(state)?.hvparams_of(&new))?;
@@ -95,11 +100,9 @@ fn outline<'a>(
 
 /// Of a replica only the volume with the data counts: it is worth saving without its metadata.
 fn size_of_data(instance: &Instance, disk: &Disk, node: NodeUuid) -> Question<DiskRoom> {
-    let mut volume = instance.volume(disk, node);
-    if let DiskLocation::Drbd { group, name, .. } = disk.location.clone() {
-        (volume.location, volume.replica) = (DiskLocation::volume(group, name), None);
-    }
-    Question::disk_room(volume)
+    let volume = instance.volume(disk, node);
+    let data = volume.data_volume().filter(|_| disk.template().features().network_replication);
+    Question::disk_room(data.unwrap_or(volume))
 }
 
 /// Where the disks might still exist: on the old nodes that can be asked, and on the new ones.
@@ -245,7 +248,7 @@ impl LogicalUnit for InstanceRecreateDisks {
         for disk in new.disks.iter_mut().filter(|disk| indexes.contains(&disk.index)) {
             disk.growth = None;
             // A provider cannot prove that a volume is gone, and a rollback removes the new one.
-            if disk.template() == DiskTemplate::Ext {
+            if disk.template().features().lookup == Lookup::Attach {
                 let name = DiskUuid(guest::derived(facts, "disk", disk.index));
                 disk.location = disk.location.named_after(name, disk.index);
             }

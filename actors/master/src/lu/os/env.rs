@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::objects::{DiskLocation, Instance, NicMode};
+use gantry_model::objects::{Instance, NicMode};
 use gantry_model::os::variable_of;
 use gantry_model::params::{ParamRef, ParameterSet as _};
 use gantry_model::units::Timestamp;
@@ -28,16 +28,6 @@ impl Env {
 
 fn seconds(time: Timestamp) -> String {
     format!("{}.{:06}", time.0 / 1_000_000, time.0 % 1_000_000)
-}
-
-/// How QEMU's tools reach a disk with `access=userspace` (X79).
-fn uri(location: &DiskLocation) -> Option<String> {
-    let DiskLocation::Rbd { pool, namespace, name, user, userspace: true } = location else {
-        return None;
-    };
-    let namespace = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
-    let user = if user.is_empty() { String::new() } else { format!(":id={user}") };
-    Some(format!("rbd:{pool}/{namespace}{name}{user}"))
 }
 
 pub(super) fn of_instance(
@@ -73,7 +63,7 @@ pub(super) fn of_instance(
             if disk.template().is_files() { "file:loop" } else { "block" },
         );
         env.set_some(name("NAME"), disk.name.as_ref());
-        env.set_some(name("URI"), uri(&disk.location));
+        env.set_some(name("URI"), disk.location.userspace_uri());
         env.set_some(name("FRONTEND_TYPE"), frontend("disk_type"));
     }
     env.set("NIC_COUNT", instance.nics.len());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use gantry_engine::query::Picture;
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::Lookup;
 use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::{DiskUuid, GroupUuid, NodeUuid};
 use gantry_model::messages::Report;
@@ -29,11 +30,10 @@ pub(crate) enum Depth {
 
 impl Depth {
     pub(super) fn includes(self, disk: &Disk) -> bool {
-        match disk.template() {
-            // Looking for one attaches and detaches it, which would disturb a start.
-            DiskTemplate::Ext => false,
-            DiskTemplate::Rbd | DiskTemplate::Gluster => self == Self::Live,
-            _ => true,
+        match disk.template().features().lookup {
+            Lookup::Local => true,
+            Lookup::Remote => self == Self::Live,
+            Lookup::Attach => false,
         }
     }
 }
@@ -143,12 +143,13 @@ fn without_guests(state: &ClusterState, cluster: &Cluster, node: &Node, oob: &[S
     if !node.vm_capable || node.witness {
         return checkup;
     }
-    let has_pool = |template: &&DiskTemplate| {
-        template.is_on_lvm() || matches!(template, DiskTemplate::File | DiskTemplate::SharedFile)
-    };
+    let has_pool = |template: &&DiskTemplate| template.is_on_lvm() || template.is_files();
     let pool = |template: &DiskTemplate| (*template, (template.rules().pool)(cluster).to_owned());
     let pools = cluster.enabled_disk_templates.iter().filter(has_pool).map(pool);
-    let replicates = cluster.enabled_disk_templates.contains(&DiskTemplate::Drbd);
+    let replicates = cluster
+        .enabled_disk_templates
+        .iter()
+        .any(|template| template.features().network_replication);
     Checkup {
         hypervisors: cluster.enabled_hypervisors.clone(),
         pools: pools.filter(|(_, name)| !name.is_empty()).collect(),

@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use gantry_engine::query::{Condition, condition};
 use gantry_model::disks::DiskTrouble;
 use gantry_model::messages::is_merge_tag;
-use gantry_model::objects::{
-    AdminState, Defaults, DetachedDisk, Disk, DiskTemplate, Instance, Node,
-};
+use gantry_model::objects::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::verify::{Code, DiskDefect, Problem};
 
 use super::{Findings, Scope};
@@ -148,11 +146,11 @@ fn on_node(scope: &Scope<'_>, instance: &Instance, node: &Node, found: &mut Find
     let mut on_lvm = instance.disks.iter().filter(|disk| disk.template().is_on_lvm());
     let unfit = on_lvm.find(|disk| disk.location.spindles().is_none());
     if let Some(disk) = unfit.filter(|_| scope.state.has_exclusive_storage(node)) {
-        let (code, what) = match disk.template() {
-            DiskTemplate::Plain => {
-                (Code::InstanceMissingCfgParameter, "has no spindles".to_owned())
-            }
-            other => (Code::InstanceUnsuitableNode, format!("has template {other}")),
+        let template = disk.template();
+        let (code, what) = if template.features().spindles {
+            (Code::InstanceMissingCfgParameter, "has no spindles".to_owned())
+        } else {
+            (Code::InstanceUnsuitableNode, format!("has template {template}"))
         };
         let text = format!("disk/{} {what}, but {node_name} has exclusive storage", disk.index);
         let fix = format!(

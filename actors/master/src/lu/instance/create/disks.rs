@@ -4,10 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{
-    ACCESS, DiskKind, LvmNameError, NewDisk, check_device_path, check_ext_params, check_group_name,
-    check_volume_name,
-};
+use gantry_model::disks::{DiskKind, NewDisk};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
@@ -23,7 +20,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::{DISK_SIZE_MAX, DISKS_MAX};
-use crate::lu::{guest, links, need};
+use crate::lu::{guest, links, need, wrong_input};
 
 /// Checks what the opcode says of its disks alone.
 pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
@@ -42,60 +39,28 @@ pub(super) fn check_arguments(op: &InstanceCreate) -> Result<(), Fault> {
     check_directory(op)
 }
 
-/// Checks what is said of one new disk.
+/// Checks the request for one new disk.
 pub(in crate::lu) fn check_disk(
     template: DiskTemplate,
-    idx: usize,
+    index: usize,
     disk: &DiskRequest,
 ) -> Result<(), Fault> {
-    let refuse =
-        |text: String| Err(Fault::new(FaultCode::WrongInput, format!("disk {idx}: {text}")));
-    if disk.adopt.is_none() && (disk.size.0 == 0 || disk.size > DISK_SIZE_MAX) {
-        return refuse(format!("size {} is not between 1 and {DISK_SIZE_MAX}", disk.size));
+    if disk.adopt.is_none() {
+        check_disk_size(index, disk.size)?;
     }
     if disk.name.as_ref().is_some_and(|name| !is_device_name(name)) {
-        return refuse(format!("its name is not {DEVICE_NAME}"));
+        return Err(wrong_input(format!("disk {index}: its name is not {DEVICE_NAME}")));
     }
-    let rules = template.rules();
-    if disk.vg.is_some() && rules.pool_option != Some("vg") {
-        return refuse(format!("template {template} has no volume groups"));
+    template.check_options(disk).map_err(|error| wrong_input(format!("disk {index}: {error}")))
+}
+
+/// The limits of the size are the same for every template.
+pub(in crate::lu) fn check_disk_size(index: usize, size: MiB) -> Result<(), Fault> {
+    if size.0 == 0 || size > DISK_SIZE_MAX {
+        let text = format!("disk {index}: size {size} is not between 1 and {DISK_SIZE_MAX}");
+        return Err(wrong_input(text));
     }
-    if disk.metavg.is_some() && template != DiskTemplate::Drbd {
-        return refuse("metavg is only for template drbd".to_owned());
-    }
-    let is_own = template == DiskTemplate::Plain && disk.adopt.is_none();
-    if disk.spindles.is_some_and(|spindles| spindles == 0 || !is_own) {
-        return refuse("spindles must be at least 1, and is only for new plain disks".to_owned());
-    }
-    if disk.adopt.is_some() && !rules.adopts {
-        return refuse(format!("template {template} cannot adopt an existing disk"));
-    }
-    let has_access = [DiskTemplate::Ext, DiskTemplate::Rbd].contains(&template);
-    match disk.ext_params.get(ACCESS).map(String::as_str) {
-        None | Some("kernelspace") => {}
-        Some("userspace") if has_access => {}
-        Some("userspace") => return refuse(format!("template {template} has no access=userspace")),
-        Some(other) => return refuse(format!("access {other:?} is not kernelspace or userspace")),
-    }
-    if template == DiskTemplate::Ext {
-        check_ext_params(&disk.ext_params).or_else(|error| refuse(error.to_string()))?;
-    } else if let Some(key) = disk.ext_params.keys().find(|key| *key != ACCESS) {
-        return refuse(format!("{key} is only for template ext"));
-    }
-    if !template.is_allocated() {
-        let Some(path) = &disk.adopt else {
-            return refuse(format!(
-                "template {template} only adopts devices, when an instance is added"
-            ));
-        };
-        return check_device_path(path).or_else(|why| refuse(format!("{path:?} {why}")));
-    }
-    let named = |name: &Option<String>, check: fn(&str) -> Result<(), LvmNameError>| {
-        let name = name.as_deref().unwrap_or("usable");
-        check(name).or_else(|why| refuse(format!("{name:?} {why}")))
-    };
-    named(&disk.vg, check_group_name).and(named(&disk.metavg, check_group_name))?;
-    named(&disk.adopt, check_volume_name)
+    Ok(())
 }
 
 /// Row S78: all disks or none, and only on a node that is named.
@@ -174,10 +139,7 @@ fn adopted(
         mode: disk.mode,
         replica: None,
         firmware: None,
-        location: match op.disk_template.is_allocated() {
-            true => DiskLocation::volume(pool(op, cluster, disk).into(), name),
-            false => DiskLocation::Blockdev { path: name },
-        },
+        location: DiskLocation::adopted(op.disk_template, pool(op, cluster, disk), name),
     })
 }
 

@@ -8,7 +8,7 @@ use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::{BackupAction, LiveRestore, LiveStage};
-use gantry_model::objects::{Disk, DiskLocation};
+use gantry_model::objects::Disk;
 use gantry_model::params::{HvParams, SecurityModel};
 use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
@@ -24,10 +24,7 @@ pub(super) fn is_lent(disk: &Disk) -> bool {
 
 /// QEMU must have the disks as files or devices of the node, to which the daemon writes too.
 pub(super) fn check(plan: &Plan) -> Result<(), Fault> {
-    let is_in_userspace = |disk: &Disk| match &disk.location {
-        DiskLocation::Rbd { userspace, .. } | DiskLocation::Ext { userspace, .. } => *userspace,
-        _ => false,
-    };
+    let is_in_userspace = |disk: &Disk| disk.location.is_userspace();
     let problem = match &plan.spec.hvparams {
         _ if !plan.instance.disks.iter().any(is_lent) => "no disks",
         HvParams::Kvm(kvm) if kvm.disk_type.is_passthrough() => "SCSI passthrough",

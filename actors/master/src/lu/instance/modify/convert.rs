@@ -42,15 +42,14 @@ pub(super) fn check_arguments(op: &InstanceSetParams) -> Result<(), Fault> {
 }
 
 fn is_in_place(old: &Instance, new: DiskTemplate) -> bool {
-    let pair = [old.disk_template, new];
     let is_stopped = old.admin_state != AdminState::Up;
-    is_stopped && pair.contains(&DiskTemplate::Plain) && pair.contains(&DiskTemplate::Drbd)
+    is_stopped && old.disk_template.features().in_place_conversion == Some(new)
 }
 
 /// Whether the guest runs, and its hypervisor can copy the disks meanwhile.
 fn is_live(plan: &Plan, new: DiskTemplate) -> bool {
-    // A guest's device for Gluster has fewer features than the others, and cannot change.
-    let keeps_device = ![plan.old.disk_template, new].contains(&DiskTemplate::Gluster);
+    let keeps_device =
+        plan.old.disk_template.features().live_conversion && new.features().live_conversion;
     let can_copy = plan.old.hypervisor() == HypervisorKind::Kvm && keeps_device;
     plan.runs && plan.old.admin_state == AdminState::Up && can_copy
 }
@@ -104,10 +103,8 @@ fn locate(
     let ext_params = &op.ext_params;
     let new = NewDisk { uuid, index, instance, pool, directory: None, ext_params, defaults };
     let mut location = (template.rules().locate)(&new);
-    if let (Some((_, kept)), DiskLocation::Plain { name, .. } | DiskLocation::Drbd { name, .. }) =
-        (kept, &mut location)
-    {
-        kept.clone_into(name);
+    if let Some((_, name)) = kept {
+        location.rename_data_volume(name);
     }
     Ok(location)
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, DiskLocation, NewDisk, PROVIDER};
+use gantry_model::disks::{DiskKind, NewDisk};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
@@ -244,11 +244,10 @@ fn new_disk(
         DiskRequest { size, vg, ext_params: op.ext_params.clone(), ..DiskRequest::default() };
     (request.metavg, request.spindles) = (values.metavg.clone(), values.spindles);
     // Unless others are given, the provider and the parameters are those of the first disk.
-    let first = instance.disks.first().filter(|_| op.ext_params.is_empty()).map(|it| &it.location);
-    if let Some(DiskLocation::Ext { provider, parameters, .. }) = first {
-        request
-            .ext_params
-            .extend(parameters.clone().into_iter().chain([(PROVIDER.into(), provider.clone())]));
+    if op.ext_params.is_empty()
+        && let Some(first) = instance.disks.first()
+    {
+        request.ext_params = first.location.provider_options();
     }
     check_disk(template, at, &request)?;
     let (index, pool) =

@@ -7,13 +7,14 @@
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::disks::Fencing;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::InstanceStop;
-use gantry_model::objects::{AdminState, DiskTemplate, Instance, Node};
+use gantry_model::objects::{AdminState, Instance, Node};
 use gantry_model::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
@@ -142,7 +143,8 @@ pub(super) fn old_guests(
     for instance in state
         .instances
         .values()
-        .filter(|one| one.disk_template == DiskTemplate::Rbd && one.unstopped.contains(&node.uuid))
+        .filter(|instance| instance.disk_template.features().fencing == Fencing::Blocklist)
+        .filter(|instance| instance.unstopped.contains(&node.uuid))
     {
         if old.iter().all(|guest| guest.stop.instance != instance.uuid) {
             let stop = InstanceStop {
