@@ -8,7 +8,7 @@ use std::sync::Arc;
 use gantry_model::errors::FaultCode;
 use gantry_model::objects::{Instance, Node};
 use gantry_model::params::InheritedOverrides;
-use gantry_model::query::{Cell, FieldKind, TablePlace};
+use gantry_model::query::{Cell, FieldKind, ListedRole, TablePlace};
 use gantry_model::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
@@ -94,20 +94,19 @@ fn names(instances: &[Arc<Instance>]) -> Cell {
     sorted_names(instances.iter().map(|instance| instance.name.as_str()))
 }
 
-/// Ganeti's letters: master, candidate, regular, drained, offline; and one of ours, witness.
-fn role(state: &ClusterState, node: &Node) -> &'static str {
+fn role(state: &ClusterState, node: &Node) -> ListedRole {
     if state.master == Some(node.uuid) {
-        "M"
+        ListedRole::Master
     } else if node.master_candidate {
-        "C"
+        ListedRole::Candidate
     } else if node.drained {
-        "D"
+        ListedRole::Drained
     } else if node.offline {
-        "O"
+        ListedRole::Offline
     } else if node.is_witness() {
-        "W"
+        ListedRole::Witness
     } else {
-        "R"
+        ListedRole::Regular
     }
 }
 
@@ -136,7 +135,7 @@ pub(super) const COLUMNS: Columns<Node> =
 /// What is configured.
 const CONFIGURED: &[Column<Node>] = &[
     column!(Name: "name", "Node", Text, "Node name", |_, _, n| text(n.name.as_str())),
-    column!("role", "Role", Text, ROLE_DOC, |s, _, n| text(role(s, n))),
+    column!("role", "Role", Text, ROLE_DOC, |s, _, n| text(role(s, n).as_str())),
     column!("master", "IsMaster", Bool, "Whether node is master", |s, _, n| {
         flag(s.master == Some(n.uuid))
     }),

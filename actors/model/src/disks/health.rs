@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::InstanceName;
 use crate::objects::DiskDamage;
+use crate::query::DiskHealth;
 use crate::units::{MiB, Timestamp};
 
 /// What is wrong with a disk, as one of its nodes sees it.
@@ -31,21 +32,21 @@ pub enum DiskTrouble {
 }
 
 impl DiskTrouble {
-    /// One word, for lists and filters.
+    /// How lists and filters show it.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub fn health(self) -> DiskHealth {
         match self {
-            Self::Failed => "failed",
-            Self::OnlyCopyFailed => "only-copy-failed",
-            Self::Outdated { .. } => "outdated",
-            Self::PeerFailed => "secondary-failed",
-            Self::Disconnected => "disconnected",
-            Self::StandAlone => "standalone",
-            Self::Syncing { .. } => "syncing",
-            Self::Damaged(DiskDamage::PartlyRestored) => "partly-restored",
-            Self::Damaged(DiskDamage::PartlyInstalled) => "partly-installed",
-            Self::Damaged(DiskDamage::Lost) => "lost",
-            Self::PoolFull { .. } => "pool-full",
+            Self::Failed => DiskHealth::Failed,
+            Self::OnlyCopyFailed => DiskHealth::OnlyCopyFailed,
+            Self::Outdated { .. } => DiskHealth::Outdated,
+            Self::PeerFailed => DiskHealth::SecondaryFailed,
+            Self::Disconnected => DiskHealth::Disconnected,
+            Self::StandAlone => DiskHealth::StandAlone,
+            Self::Syncing { .. } => DiskHealth::Syncing,
+            Self::Damaged(DiskDamage::PartlyRestored) => DiskHealth::PartlyRestored,
+            Self::Damaged(DiskDamage::PartlyInstalled) => DiskHealth::PartlyInstalled,
+            Self::Damaged(DiskDamage::Lost) => DiskHealth::Lost,
+            Self::PoolFull { .. } => DiskHealth::PoolFull,
         }
     }
 

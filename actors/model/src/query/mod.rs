@@ -2,6 +2,7 @@
 
 mod filter;
 mod pattern;
+mod words;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ pub use filter::{
 pub use pattern::{
     PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError,
 };
+pub use words::{DiskHealth, InstanceStatus, ListedRole};
 
 /// What is listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use gantry_model::disks::DiskTrouble::{self, Disconnected, Failed, PeerFailed, StandAlone};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::{AdminState, Disk, Instance};
-use gantry_model::query::{Cell, FieldKind};
+use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 
 use super::super::picture::Picture;
@@ -84,7 +84,8 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
          otherwise ok",
         |state, l, i| {
             let Some(mut all) = troubles(state, l.picture, i) else { return Cell::NoData };
-            text(all.find_map(|(_, trouble)| trouble).map_or("ok", DiskTrouble::as_str))
+            let trouble = all.find_map(|(_, trouble)| trouble);
+            text(trouble.map_or(DiskHealth::Healthy, DiskTrouble::health).as_str())
         }
     ),
     column!(

@@ -17,7 +17,7 @@ use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::objects::{Disk, Instance};
-use gantry_model::query::TablePlace;
+use gantry_model::query::{InstanceStatus, TablePlace};
 
 pub use self::health::cut_off_instances;
 pub use self::standing::console_of;
@@ -25,7 +25,7 @@ use super::homes::Homes;
 use super::nice_sort::nice_rank;
 use super::page::{Row, Rows, last_of};
 use super::picture::Picture;
-use super::table::{Columns, Live, Names, text};
+use super::table::{Columns, Live, Names};
 use crate::state::{ClusterState, not_found};
 
 pub(super) const COLUMNS: Columns<Instance> = Columns {
@@ -77,12 +77,15 @@ pub fn condition<'a>(
     let (jobs, homes) = (BTreeMap::new(), Homes::default());
     let live =
         Live { picture, jobs: &jobs, archived: &[], locks: &[], cluster: None, homes: &homes };
-    let status =
-        (!picture.awaits(instance.primary)).then(|| standing::status(state, live, instance));
+    let status = if picture.awaits(instance.primary) {
+        None
+    } else {
+        standing::status(state, live, instance)
+    };
     let troubles = health::troubles(state, picture, instance).into_iter().flatten();
     Condition {
-        is_down: status == Some(text("ERROR_down")),
-        is_unwanted: status == Some(text("ERROR_up")),
+        is_down: status == Some(InstanceStatus::ErrorDown),
+        is_unwanted: status == Some(InstanceStatus::ErrorUp),
         wrong_nodes: standing::wrong_nodes(state, live, instance).collect(),
         troubles: troubles.filter_map(|(disk, trouble)| Some((disk, trouble?))).collect(),
     }

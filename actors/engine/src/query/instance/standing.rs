@@ -4,7 +4,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{LocalAct, LocalActKind};
 use gantry_model::objects::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::params::ParamRef;
-use gantry_model::query::{Cell, FieldKind};
+use gantry_model::query::{Cell, FieldKind, InstanceStatus};
 use gantry_model::report::{GuestReport, GuestState, UnreadableGuest};
 use gantry_model::transitions::Transition;
 use serde_json::json;
@@ -120,16 +120,20 @@ fn local_act_cell(state: &ClusterState, live: Live<'_>, instance: &Instance) -> 
     }))
 }
 
-/// Ganeti's words for the state of an instance; it has none for one that cannot be found out.
-pub(super) fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) -> Cell {
+/// The status of an instance; `None` if it cannot be found out, for which Ganeti has no word.
+pub(super) fn status(
+    state: &ClusterState,
+    live: Live<'_>,
+    instance: &Instance,
+) -> Option<InstanceStatus> {
     if live.picture.is_past() || unreadable(state, live, instance).is_some() {
-        return Cell::NoData;
+        return None;
     }
-    let word = match guest(state, live, instance) {
-        Err(Cell::Offline) => "ERROR_nodeoffline",
+    let status = match guest(state, live, instance) {
+        Err(Cell::Offline) => InstanceStatus::NodeOffline,
         Err(_) if live.picture.awaits(instance.primary) => last_status(state, instance),
-        Err(_) => "ERROR_nodedown",
-        Ok(_) if wrong_nodes(state, live, instance).next().is_some() => "ERROR_wrongnode",
+        Err(_) => InstanceStatus::NodeDown,
+        Ok(_) if wrong_nodes(state, live, instance).next().is_some() => InstanceStatus::WrongNode,
         Ok(Some(report)) if report.state == GuestState::Shutdown => {
             down_status(instance, may_end(state, instance))
         }
@@ -141,33 +145,33 @@ pub(super) fn status(state: &ClusterState, live: Live<'_>, instance: &Instance) 
             down_status(instance, false)
         }
         // Nobody wants this start of it to run.
-        Ok(Some(report)) if is_passed(live, instance, report) => "ERROR_up",
+        Ok(Some(report)) if is_passed(live, instance, report) => InstanceStatus::ErrorUp,
         Ok(Some(_)) => match instance.admin_state {
-            AdminState::Up => "running",
-            AdminState::Down | AdminState::Offline => "ERROR_up",
+            AdminState::Up => InstanceStatus::Running,
+            AdminState::Down | AdminState::Offline => InstanceStatus::ErrorUp,
         },
         Ok(None) => down_status(instance, was_shut_down_inside(state, instance)),
     };
-    text(word)
+    Some(status)
 }
 
 /// The status according to what the previous master has recorded.
-fn last_status(state: &ClusterState, instance: &Instance) -> &'static str {
+fn last_status(state: &ClusterState, instance: &Instance) -> InstanceStatus {
     let last = state.last_transition(instance.uuid).and_then(|last| last.state);
     match (last.is_some_and(|last| !last.is_over()), instance.admin_state) {
-        (true, AdminState::Up) => "running",
-        (true, _) => "ERROR_up",
+        (true, AdminState::Up) => InstanceStatus::Running,
+        (true, _) => InstanceStatus::ErrorUp,
         (false, _) => down_status(instance, was_shut_down_inside(state, instance)),
     }
 }
 
 /// The status of an instance whose guest does not run; `by_user` if its user shut it down.
-fn down_status(instance: &Instance, by_user: bool) -> &'static str {
+fn down_status(instance: &Instance, by_user: bool) -> InstanceStatus {
     match instance.admin_state {
-        AdminState::Up if by_user => "USER_down",
-        AdminState::Up => "ERROR_down",
-        AdminState::Down => "ADMIN_down",
-        AdminState::Offline => "ADMIN_offline",
+        AdminState::Up if by_user => InstanceStatus::UserDown,
+        AdminState::Up => InstanceStatus::ErrorDown,
+        AdminState::Down => InstanceStatus::AdminDown,
+        AdminState::Offline => InstanceStatus::AdminOffline,
     }
 }
 
@@ -202,7 +206,7 @@ pub(super) fn is_down(state: &ClusterState, live: Live<'_>, instance: &Instance)
     }
     let was_stopped =
         local_act(live, instance).is_some_and(|(_, act)| act.kind == LocalActKind::Stop);
-    !was_stopped && status(state, live, instance) == text("ERROR_down")
+    !was_stopped && status(state, live, instance) == Some(InstanceStatus::ErrorDown)
 }
 
 /// What became of its guest, newest first, as documents.
@@ -332,7 +336,9 @@ pub(super) const COLUMNS: &[Column<Instance>] = &[
         }
     }),
     column!(Name: "pnode", "Primary_node", Text, "Primary node", |s, _, i| node_name(s, i)),
-    column!("status", "Status", Text, STATUS_DOC, status),
+    column!("status", "Status", Text, STATUS_DOC, |s, l, i| {
+        status(s, l, i).map_or(Cell::NoData, |status| text(status.as_str()))
+    }),
     column!(
         "status.fault",
         "Status_fault",
