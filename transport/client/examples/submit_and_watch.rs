@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use futures_util::future::try_join_all;
+use gantry_client::views::NodeView;
 use gantry_client::{Client, ClientConfig};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::{OpRequest, TestDelay};
-use gantry_model::query::{Cell, Resource};
+use gantry_model::query::ListedRole;
 use gantry_model::units::Millis;
 
 /// How long the goodbye may take.
@@ -51,11 +52,9 @@ pub(crate) async fn run(config: ClientConfig) -> Result<Vec<String>, Box<dyn Err
     let ended = try_join_all(jobs.iter().map(|job| end_of(&client, *job))).await?;
     let mut lines: Vec<String> =
         jobs.iter().zip(ended).map(|(job, status)| format!("job {job}: {status}")).collect();
-    let nodes = client.query(Resource::Node, &["name", "master"], &[]).await?;
-    for row in nodes.rows {
-        if let [Cell::Value(name), Cell::Value(master)] = row.as_slice() {
-            lines.push(format!("node {name}, master: {master}"));
-        }
+    for node in client.list::<NodeView>(&[]).await? {
+        let is_master = node.role == ListedRole::Master;
+        lines.push(format!("node {:?}, master: {is_master}", node.name.as_str()));
     }
     client.close(GRACE).await;
     Ok(lines)

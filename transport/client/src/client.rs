@@ -19,7 +19,7 @@ use gantry_model::messages::{
 };
 use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::plan::JobPlan;
-use gantry_model::query::{Cell, Pattern, Resource, Table};
+use gantry_model::query::{Pattern, Resource, Table};
 use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
 use uuid::Uuid;
@@ -281,7 +281,8 @@ impl Client {
         JobWatch::new(self.clone(), job)
     }
 
-    /// Asks for a table: no fields is all fields, no names is all rows.
+    /// Asks for a table: no fields is all fields, no names is all rows. [`Client::list`] returns
+    /// typed rows instead.
     ///
     /// # Errors
     /// When a name does not exist, or there is no answer.
@@ -556,12 +557,8 @@ impl Client {
     }
 
     async fn uuid_of(&self, resource: Resource, name: &str) -> Result<Uuid, ClientError> {
-        let table = self.query(resource, &["uuid"], &[name.to_owned()]).await?;
-        let uuid = match table.rows.first().and_then(|row| row.first()) {
-            Some(Cell::Value(value)) => value.as_str().and_then(|text| text.parse().ok()),
-            _ => None,
-        };
-        uuid.ok_or_else(|| ClientError::Protocol {
+        let mut uuids: Vec<Uuid> = self.column(resource, "uuid", &[name.to_owned()]).await?;
+        uuids.pop().ok_or_else(|| ClientError::Protocol {
             message: QueryTable::WIRE_NAME,
             reason: format!("no id for {} {name}", resource.as_str()),
         })

@@ -33,6 +33,8 @@ mod patience;
 mod quic;
 mod shell;
 mod transport;
+mod view;
+pub mod views;
 mod watch;
 
 pub use client::{Client, OnDelay, RequestIds};
@@ -47,4 +49,5 @@ pub use patience::{
 };
 pub use quic::QuicTransport;
 pub use transport::Transport;
+pub use view::View;
 pub use watch::JobWatch;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
+use gantry_client::views::JobView;
 use gantry_client::{
     ATTEMPT_TIMEOUT, BACKOFF_FIRST, Client, ClientConfig, ClientError, InProcess, SUBMIT_PATIENCE,
     WATCH_PATIENCE,
@@ -13,9 +14,9 @@ use gantry_client::{
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::{JobStatus, LogKind, LogLine};
-use gantry_model::messages::{JobChange, NewJob, SubmitJobs, WaitJob};
+use gantry_model::messages::{JobChange, NewJob, QueryTable, SubmitJobs, WaitJob};
 use gantry_model::opcodes::TestDelay;
-use gantry_model::query::{Cell, Resource, Table};
+use gantry_model::query::{Cell, FieldDef, Filter, Resource, Table};
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};
 
@@ -198,9 +199,31 @@ async fn a_watch_gives_up_when_nobody_answers_for_long() {
 #[tokio::test(start_paused = true)]
 async fn a_table_with_ragged_rows_is_refused() {
     let table = Table { rows: vec![vec![Cell::NoData]], ..Table::default() };
-    let script = Script::new(vec![done::<gantry_model::messages::QueryTable>(&Ok(table))]);
+    let script = Script::new(vec![done::<QueryTable>(&Ok(table))]);
     let error = script.client().query(Resource::Node, &["name"], &[]).await.expect_err("ragged");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_asks_only_for_its_own_fields() {
+    let fields = ["id", "status", "summary"];
+    let row = vec![
+        Cell::Value(7.into()),
+        Cell::Value("running".into()),
+        Cell::Value(vec!["TEST_DELAY(1)"].into()),
+    ];
+    let table =
+        Table { fields: fields.map(FieldDef::unknown).into(), rows: vec![row], ..Table::default() };
+    let script = Script::new(vec![done::<QueryTable>(&Ok(table))]);
+    let filter = Filter::IsTrue { field: "archived".to_owned() };
+
+    let jobs: Vec<JobView> = script.client().list_matching(filter.clone()).await.expect("fits");
+
+    assert_eq!((jobs[0].id, jobs[0].status), (JobId(7), JobStatus::Running));
+    let asked = script.asked::<QueryTable>().remove(0);
+    assert_eq!(asked.resource, Resource::Job);
+    assert_eq!(asked.fields, fields);
+    assert_eq!(asked.filter, Some(filter));
 }
 
 #[tokio::test(start_paused = true)]

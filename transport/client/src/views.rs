@@ -1,0 +1,168 @@
+//! Views of the cluster's objects for common uses, to be read with [`Client::list`].
+//!
+//! Declare a [`View`] of your own for other fields, or to request fewer in a large cluster.
+//!
+//! [`Client::list`]: crate::Client::list
+
+use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
+use gantry_model::jobs::JobStatus;
+use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
+use gantry_model::objects::{Address, AdminState, AllocPolicy, DiskTemplate, Subnet};
+use gantry_model::params::HypervisorKind;
+use gantry_model::query::{InstanceStatus, ListedRole, Resource};
+use gantry_model::units::MiB;
+use serde::Deserialize;
+
+use crate::View;
+
+/// An instance: where it is, what it has, and what it does.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct InstanceView {
+    /// Its full name.
+    pub name: InstanceName,
+    /// Its id, which stays the same when it is renamed.
+    pub uuid: InstanceUuid,
+    /// The hypervisor that runs it.
+    pub hypervisor: HypervisorKind,
+    /// The node that it runs on.
+    #[serde(rename = "pnode")]
+    pub primary_node: NodeName,
+    /// The node with the replicas of its disks, if any; there is at most one.
+    #[serde(rename = "snodes")]
+    pub secondary_nodes: Vec<NodeName>,
+    /// The state that the operator has requested.
+    pub admin_state: AdminState,
+    /// `None` if its node cannot read the guest's state, and in queries about the past.
+    pub status: Option<InstanceStatus>,
+    /// The most memory that it is configured to use.
+    #[serde(rename = "be/maxmem")]
+    pub max_memory: MiB,
+    /// The number of virtual CPUs that it is configured to have.
+    #[serde(rename = "be/vcpus")]
+    pub vcpus: u32,
+    /// How its disks are stored.
+    pub disk_template: DiskTemplate,
+    /// The size of each disk, as the guest sees it.
+    #[serde(rename = "disk.sizes")]
+    pub disk_sizes: Vec<MiB>,
+    /// Its tags.
+    pub tags: Vec<String>,
+}
+
+impl View for InstanceView {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+/// Only the status of an instance, which is cheap enough to poll.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct InstanceStatusView {
+    /// Its full name.
+    pub name: InstanceName,
+    /// `None` if its node cannot read the guest's state, and in queries about the past.
+    pub status: Option<InstanceStatus>,
+}
+
+impl View for InstanceStatusView {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+/// The configuration of a node. All of it is known even if the node is down.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct NodeView {
+    /// Its full name.
+    pub name: NodeName,
+    /// Its id.
+    pub uuid: NodeUuid,
+    /// The group that it belongs to.
+    pub group: GroupName,
+    /// Its role, as `gantry node list` shows it.
+    pub role: ListedRole,
+    /// Whether it may become the master. This is true of the master too.
+    pub master_candidate: bool,
+    /// Whether it is marked offline. A node that merely does not answer is not.
+    pub offline: bool,
+    /// Whether it is marked to get no new instances.
+    pub drained: bool,
+    /// Whether it may run instances.
+    pub vm_capable: bool,
+    /// Its tags.
+    pub tags: Vec<String>,
+}
+
+impl View for NodeView {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+/// A node group.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct GroupView {
+    /// Its name.
+    pub name: GroupName,
+    /// Its id.
+    pub uuid: GroupUuid,
+    /// Whether allocators may put instances there.
+    pub alloc_policy: AllocPolicy,
+    /// Its nodes, sorted by name.
+    #[serde(rename = "node_list")]
+    pub nodes: Vec<NodeName>,
+    /// Its tags.
+    pub tags: Vec<String>,
+}
+
+impl View for GroupView {
+    const RESOURCE: Resource = Resource::Group;
+}
+
+/// A network from which instances get their addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct NetworkView {
+    /// Its name.
+    pub name: NetworkName,
+    /// Its id.
+    pub uuid: NetworkUuid,
+    /// Its IPv4 subnet, if it has one.
+    #[serde(rename = "network")]
+    pub subnet: Option<Subnet>,
+    /// Its IPv4 gateway, if it has one.
+    pub gateway: Option<Address>,
+    /// Its IPv6 subnet, if it has one.
+    #[serde(rename = "network6")]
+    pub subnet6: Option<Subnet>,
+    /// Its IPv6 gateway, if it has one.
+    pub gateway6: Option<Address>,
+    /// How many addresses `ip=pool` can still hand out.
+    pub free_count: u64,
+    /// Its tags.
+    pub tags: Vec<String>,
+}
+
+impl View for NetworkView {
+    const RESOURCE: Resource = Resource::Network;
+}
+
+/// A job, without its logs and results; [`Client::jobs`] has these.
+///
+/// The name of a job is its number. A number that the cluster does not know has no status, so
+/// asking for it fails with [`ClientError::Protocol`].
+///
+/// [`Client::jobs`]: crate::Client::jobs
+/// [`ClientError::Protocol`]: crate::ClientError::Protocol
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct JobView {
+    /// Its number.
+    pub id: JobId,
+    /// How far it has come.
+    pub status: JobStatus,
+    /// One line for each opcode, such as `INSTANCE_STARTUP(web1.example)`.
+    pub summary: Vec<String>,
+}
+
+impl View for JobView {
+    const RESOURCE: Resource = Resource::Job;
+}
