@@ -14,6 +14,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use gantry_client::views::InstanceView;
 use gantry_client::{Client, ClientConfig};
 use gantry_daemon::{Ending, InitOptions, NodeOptions, RunningNode, StateDir, init};
 use gantry_model::messages::NewJob;
@@ -21,7 +22,6 @@ use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::opcodes::{InstanceCreate, OpRequest};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
-use gantry_model::query::{Cell, Resource};
 
 /// How long the goodbye of the client may take.
 const GRACE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Everything; gives what the list of instances says at the end.
+/// Everything; returns the name and the status of the instance.
 pub(crate) async fn run(place: &Path) -> Result<String, Box<dyn Error>> {
     // Once in the life of a cluster.
     let state_dir = StateDir::new(place.join("state"));
@@ -99,12 +99,9 @@ async fn talk(state_dir: &StateDir) -> Result<String, Box<dyn Error>> {
             return Err(fault.into());
         }
     }
-    let table = client.query(Resource::Instance, &["name", "status"], &[]).await?;
-    let cells = table.rows.iter().flatten().map(|cell| match cell {
-        Cell::Value(value) => value.as_str().map_or_else(|| value.to_string(), str::to_owned),
-        other => format!("{other:?}"),
-    });
-    let seen = cells.collect::<Vec<_>>().join(" ");
+    let instance: InstanceView = client.get("web1.example").await?;
+    let status = instance.status.ok_or("the node cannot read the guest's state")?;
+    let seen = format!("{} {status}", instance.name);
     client.close(GRACE).await;
     Ok(seen)
 }

@@ -1,6 +1,9 @@
 //! The examples do what they say.
 
-use gantry_client::ClientConfig;
+use std::time::Duration;
+
+use gantry_client::views::{GroupView, InstanceStatusView, JobView, NetworkView};
+use gantry_client::{Client, ClientConfig};
 use gantry_daemon::{NodeOptions, RunningNode, StateDir};
 
 #[path = "../examples/embedded_node.rs"]
@@ -23,5 +26,14 @@ async fn a_node_runs_in_another_program_and_clients_talk_to_it() {
     let lines = submit_and_watch::run(config).await.expect("runs");
     let expected = ["job 2: success", "job 3: success", "node \"node1.example\", master: true"];
     assert_eq!(lines, expected);
+
+    // The views that the examples do not use fit the master's columns too.
+    let config = ClientConfig::discover(state_dir.path(), None).await.expect("is there");
+    let client = Client::connect(config).await.expect("connects");
+    assert_eq!(client.list::<InstanceStatusView>(&[]).await.expect("fits").len(), 1);
+    assert_eq!(client.list::<GroupView>(&[]).await.expect("fits").len(), 1);
+    assert!(client.list::<NetworkView>(&[]).await.expect("fits").is_empty());
+    assert_eq!(client.get::<JobView>("2").await.expect("fits").summary.len(), 1);
+    client.close(Duration::from_secs(1)).await;
     node.run(std::future::ready(())).await.expect("stops");
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use gantry_client::views::InstanceStatusView;
 use gantry_client::{Client, ClientConfig};
-use gantry_model::ids::InstanceUuid;
-use gantry_model::messages::{QueryTable, ReadConsole};
+use gantry_model::messages::ReadConsole;
 use gantry_model::node_calls::instance_path;
 use gantry_model::params::HypervisorKind;
-use gantry_model::query::{Cell, Resource};
+use gantry_model::query::InstanceStatus;
 use gantry_model::units::Millis;
 use tokio::time::Instant;
 
@@ -84,10 +84,10 @@ impl Guests {
         stage.headline("The daemon of node2 is killed; its guest does not notice", say);
         let before = status(stage, "web1.demo").await?;
         stage.kill_daemon(2, say).await?;
-        wait_for_status(stage, "web1.demo", "ERROR_nodedown").await?;
+        wait_for_status(stage, "web1.demo", Some(InstanceStatus::NodeDown)).await?;
         stage.gantry(1, &["instance", "list"], say).await?;
         stage.start_daemon(2, say).await?;
-        wait_for_status(stage, "web1.demo", &before).await?;
+        wait_for_status(stage, "web1.demo", before).await?;
         stage.gantry(1, &["instance", "list"], say).await?;
         if self.real() {
             // What it says now was not said to the old daemon: consoles begin anew with each.
@@ -116,32 +116,16 @@ async fn client(stage: &Stage) -> Result<Client, DaemonError> {
     Client::connect(config).await.map_err(DaemonError::part("connect to the daemon of node1"))
 }
 
-/// One row of the instance list.
-async fn row(stage: &Stage, name: &str) -> Result<(InstanceUuid, String), DaemonError> {
-    let query = QueryTable {
-        at: None,
-        resource: Resource::Instance,
-        fields: vec!["uuid".into(), "status".into()],
-        names: vec![name.into()],
-        archived: false,
-        filter: None,
-        from: None,
-    };
-    let table = client(stage).await?.table(&query).await;
-    let table = table.map_err(DaemonError::part("ask for the instance"))?;
-    let text = |idx: usize| match table.rows.first().and_then(|row| row.get(idx)) {
-        Some(Cell::Value(value)) => value.as_str().unwrap_or_default().to_owned(),
-        _ => String::new(),
-    };
-    let uuid = text(0).parse().map_err(DaemonError::part("read the id of the instance"))?;
-    Ok((uuid, text(1)))
+async fn status(stage: &Stage, name: &str) -> Result<Option<InstanceStatus>, DaemonError> {
+    let instance = client(stage).await?.get::<InstanceStatusView>(name).await;
+    Ok(instance.map_err(DaemonError::part("ask for the instance"))?.status)
 }
 
-async fn status(stage: &Stage, name: &str) -> Result<String, DaemonError> {
-    Ok(row(stage, name).await?.1)
-}
-
-async fn wait_for_status(stage: &Stage, name: &str, wanted: &str) -> Result<(), DaemonError> {
+async fn wait_for_status(
+    stage: &Stage,
+    name: &str,
+    wanted: Option<InstanceStatus>,
+) -> Result<(), DaemonError> {
     let deadline = Instant::now() + ADOPT_WAIT;
     loop {
         let now = status(stage, name).await?;
@@ -149,6 +133,8 @@ async fn wait_for_status(stage: &Stage, name: &str, wanted: &str) -> Result<(), 
             return Ok(());
         }
         if Instant::now() > deadline {
+            let now = now.map_or("unknown", InstanceStatus::as_str);
+            let wanted = wanted.map_or("unknown", InstanceStatus::as_str);
             let text = format!("{name} is {now} after {ADOPT_WAIT:?}, expected {wanted}");
             return Err(DaemonError::Input(text));
         }
@@ -163,8 +149,9 @@ async fn hear(
     wanted: &str,
     mut offset: u64,
 ) -> Result<Heard, DaemonError> {
-    let (uuid, _) = row(stage, name).await?;
     let client = client(stage).await?;
+    let uuid =
+        client.instance_uuid(name).await.map_err(DaemonError::part("ask for the instance"))?;
     let deadline = Instant::now() + BOOT_WAIT;
     let mut seen = String::new();
     while Instant::now() < deadline {

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_client::views::NodeView;
 use gantry_client::{Client, LocalTransport};
 use gantry_commands::machine::Finding;
 use gantry_link::local::{LocalClient, LocalDialError};
-use gantry_model::ids::NodeUuid;
+use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::{ClusterInfo, LocalGuest, QueryCluster, cluster_path};
-use gantry_model::query::{Cell, Resource};
+use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::units::Timestamp;
 use gantry_wire::{BootId, ErrorChain, Role};
-use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Subject, failed, ok, show, warning};
@@ -201,14 +201,9 @@ pub(super) async fn master(daemon: Option<&Client>) -> (Finding, Option<ClusterI
 /// The nodes that are not marked offline. Other checks say why if the cluster does not answer.
 pub(super) async fn online_nodes(daemon: Option<&Client>) -> Vec<(String, NodeUuid)> {
     let Some(client) = daemon else { return Vec::new() };
-    let table = client.query(Resource::Node, &["name", "uuid", "offline"], &[]).await;
-    let node = |row: Vec<Cell>| match row.as_slice() {
-        [Cell::Value(name), Cell::Value(id), Cell::Value(offline)] if offline == false => {
-            Some((name.as_str()?.to_owned(), id.as_str()?.parse().ok()?))
-        }
-        _ => None,
-    };
-    table.into_iter().flat_map(|table| table.rows).filter_map(node).collect()
+    let Ok(nodes) = client.list::<NodeView>(&[]).await else { return Vec::new() };
+    let online = nodes.into_iter().filter(|node| !node.offline);
+    online.map(|node| (node.name.to_string(), node.uuid)).collect()
 }
 
 /// Whether the other nodes that keep the configuration answer the master.
@@ -234,12 +229,11 @@ pub(super) fn others(cluster: &ClusterInfo, n_online: usize) -> Finding {
 pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
     const CHECK: &str = "guests";
     let Some(client) = daemon else { return ok(CHECK, "skipped: no daemon answers here") };
-    let known = client.query(Resource::Instance, &["uuid"], &[]).await;
+    let known = client.column::<InstanceUuid>(Resource::Instance, "uuid", &[]).await;
     let (Ok(here), Ok(known)) = (client.local_guests(false).await, known) else {
         return warning(CHECK, "could not be compared with the configuration", "run this as root");
     };
-    let known: Vec<Cell> = known.rows.into_iter().flatten().collect();
-    let is_known = |guest: &LocalGuest| known.contains(&Cell::Value(json!(guest.instance)));
+    let is_known = |guest: &LocalGuest| known.contains(&guest.instance);
     let running = here.guests.iter().filter(|guest| guest.state.is_some());
     let named = |guest: &LocalGuest| format!("{} ({})", guest.name, guest.instance);
     let strange: Vec<String> = running.filter(|guest| !is_known(guest)).map(named).collect();
@@ -256,17 +250,16 @@ pub(super) async fn guests(daemon: Option<&Client>) -> Finding {
 /// Whether all instances are in the state that was requested.
 pub(super) async fn instances(client: &Client) -> Finding {
     const CHECK: &str = "instances";
-    let table = match client.query(Resource::Instance, &["status"], &[]).await {
-        Ok(table) => table,
+    let answer = client.column(Resource::Instance, "status", &[]).await;
+    let statuses: Vec<Option<InstanceStatus>> = match answer {
+        Ok(statuses) => statuses,
         Err(error) => return warning(CHECK, ErrorChain(&error).to_string(), "try again"),
     };
-    let is_fine =
-        |cell: &Cell| matches!(cell, Cell::Value(Value::String(it)) if !it.starts_with("ERROR"));
-    match table.rows.iter().flatten().filter(|cell| !is_fine(cell)).count() {
+    match statuses.iter().filter(|status| status.is_none_or(InstanceStatus::is_error)).count() {
         0 => ok(CHECK, "none is in an error state"),
         n_wrong => warning(
             CHECK,
-            format!("{n_wrong} of {} in an error state", table.rows.len()),
+            format!("{n_wrong} of {} in an error state", statuses.len()),
             "see `gnt-instance list`; `gnt-instance info NAME` shows what happened",
         ),
     }
