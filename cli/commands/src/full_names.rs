@@ -7,8 +7,7 @@ use gantry_model::names::InstanceName;
 use gantry_model::query::Resource;
 
 use crate::context::Context;
-use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::records::records;
+use crate::error::CommandError;
 
 /// The error of a command on one instance in the words that Ganeti has for it, which are others
 /// than those of a list: `said` of an instance that does not exist. Of several names it is not
@@ -34,13 +33,6 @@ pub(crate) async fn instances(
     let typed: Vec<String> = typed.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &typed);
     let client = ctx.client().await?;
-    let table = client.query(Resource::Instance, &["name"], &typed).await;
-    let table = table.map_err(|error| in_words(error, &typed, "not known"))?;
-    let names = records(&table).map(|row| {
-        InstanceName::new(&row.text("name")).map_err(|error| {
-            let bug = Failure::Bug(format!("the cluster has an instance of this name: {error}"));
-            CommandError::new(CommandErrorKind::Internal, bug)
-        })
-    });
-    names.collect()
+    let names = client.column(Resource::Instance, "name", &typed).await;
+    names.map_err(|error| in_words(error, &typed, "not known"))
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use gantry_client::views::NodeView;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::query::Resource;
+use gantry_model::query::{ListedRole, Resource};
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
-use crate::records::{Record, records};
 
 /// A node that is not marked offline.
 pub(crate) struct Reached {
@@ -33,31 +33,27 @@ impl NodesArgs {
         let client = ctx.client().await?;
         let mut group = None;
         if let Some(name) = &self.node_group {
-            let table = client.query(Resource::Group, &["name"], &[name.to_string()]).await?;
-            group = records(&table).next().map(|row| row.text("name"));
+            let typed = [name.to_string()];
+            group = client.column::<GroupName>(Resource::Group, "name", &typed).await?.pop();
         }
         let names: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
         ctx.typed(Resource::Node, &names);
-        let fields = ["name", "uuid", "offline", "master", "group"];
-        let table = client.query(Resource::Node, &fields, &names).await?;
-        let is_meant = |row: &Record<'_>| group.as_ref().is_none_or(|it| row.text("group") == *it);
-        let (offline, mut online): (Vec<_>, Vec<_>) =
-            records(&table).filter(is_meant).partition(|row| row.flag("offline") == Some(true));
+        let mut nodes: Vec<NodeView> = client.list(&names).await?;
+        if let Some(group) = &group {
+            nodes.retain(|node| node.group == *group);
+        }
+        let offline: Vec<&str> =
+            nodes.iter().filter(|node| node.offline).map(|node| node.name.as_str()).collect();
         if !offline.is_empty() {
-            let names: Vec<String> = offline.iter().map(|row| row.text("name")).collect();
-            ctx.warn(&format!("Note: skipping offline node(s): {}", names.join(", ")))?;
+            ctx.warn(&format!("Note: skipping offline node(s): {}", offline.join(", ")))?;
         }
         let mut seen = BTreeSet::new();
-        online.retain(|row| seen.insert(row.text("uuid")));
-        online.sort_by_key(|row| row.flag("master"));
-        let reached = |row: &Record<'_>| {
-            let name = NodeName::new(&row.text("name")).ok()?;
-            Some(Reached { uuid: row.text("uuid").parse().ok()?, name })
-        };
-        match online.iter().filter_map(reached).collect::<Vec<_>>() {
-            all if all.is_empty() => Err(CommandError::argument("no online node is selected")),
-            all => Ok(all),
+        nodes.retain(|node| !node.offline && seen.insert(node.uuid));
+        if nodes.is_empty() {
+            return Err(CommandError::argument("no online node is selected"));
         }
+        nodes.sort_by_key(|node| node.role == ListedRole::Master);
+        Ok(nodes.into_iter().map(|node| Reached { uuid: node.uuid, name: node.name }).collect())
     }
 }
 

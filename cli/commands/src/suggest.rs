@@ -2,7 +2,7 @@
 
 use gantry_client::Client;
 use gantry_model::errors::{FaultCode, FaultDetail};
-use gantry_model::query::{Cell, Resource};
+use gantry_model::query::Resource;
 
 use crate::error::{CommandError, Failure};
 
@@ -29,15 +29,8 @@ pub(crate) async fn suggest_names(
     let (Some(client), Some((resource, typed)), true) = (client, typed, is_unknown) else {
         return error;
     };
-    let Ok(table) = client.query(resource, &["name"], &[]).await else { return error };
-    let known: Vec<&str> = table
-        .rows
-        .iter()
-        .filter_map(|row| match row.first() {
-            Some(Cell::Value(value)) => value.as_str(),
-            _ => None,
-        })
-        .collect();
+    let Ok(names) = client.column::<String>(resource, "name", &[]).await else { return error };
+    let known: Vec<&str> = names.iter().map(String::as_str).collect();
     typed.iter().filter(|name| !known.contains(&name.as_str())).fold(error, |error, name| {
         match nearest(name, &known) {
             Some(near) => error.hint(format!("did you mean '{near}'?")),

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use gantry_client::View;
 use gantry_model::backups::BackupInfo;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::query::{Cell, FieldKind, Resource};
+use gantry_model::units::Timestamp;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_query;
 use crate::options::{ListArgs, OpOptions, UnitsArgs};
-use crate::records::{Record, records};
 use crate::repository::RepositoryArg;
 use crate::rows::{Column, column, show_usual_rows_in};
 
@@ -69,16 +70,27 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if is_overview { warn_of_missing(ctx, &rows).await } else { Ok(()) }
 }
 
+#[derive(Deserialize)]
+struct InstanceAge {
+    name: InstanceName,
+    ctime: Timestamp,
+}
+
+impl View for InstanceAge {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 /// An instance whose backups always fail has no row that could look old.
 async fn warn_of_missing(ctx: &mut Context<'_>, rows: &[BackupInfo]) -> Result<(), CommandError> {
     let saved: BTreeMap<_, _> =
         rows.iter().filter_map(|it| Some((it.instance.as_ref()?.as_str(), it.id.0))).collect();
-    let table = ctx.client().await?.query(Resource::Instance, &["name", "ctime"], &[]).await?;
+    let instances: Vec<InstanceAge> = ctx.client().await?.list(&[]).await?;
     // An older backup belongs to an earlier instance with that name.
-    let lacks_one = |row: &Record<'_>| {
-        saved.get(row.text("name").as_str()).copied() < row.value("ctime").and_then(Value::as_u64)
-    };
-    let missing: Vec<_> = records(&table).filter(lacks_one).map(|row| row.text("name")).collect();
+    let missing: Vec<&str> = instances
+        .iter()
+        .filter(|instance| saved.get(instance.name.as_str()).copied() < Some(instance.ctime.0))
+        .map(|instance| instance.name.as_str())
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use gantry_client::View;
 use gantry_model::exports::{HANDSHAKE, SECRET};
 use gantry_model::metadata::NIC_PREFIX;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{Cluster, DiskTemplate};
+use gantry_model::objects::{AdminState, Cluster, DiskTemplate};
 use gantry_model::opcodes::{
     BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
     InstanceStartup, MoveOffer, OpRequest,
@@ -17,7 +18,8 @@ use gantry_model::opcodes::{
 use gantry_model::params::{GivenParams, HvOverrides, PrivateParams};
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::confirm::ask;
@@ -33,7 +35,6 @@ use crate::parse::keyval::{KeyValues, parse_named_key_values};
 use crate::parse::nic::{NicOption, collect_nics, parse_nic};
 use crate::parse::params::{backend_overrides, hypervisor_overrides};
 use crate::parse::template::parse_template;
-use crate::records::records;
 
 /// Move instances to another cluster
 ///
@@ -105,11 +106,25 @@ pub(crate) struct Args {
     force: bool,
 }
 
+/// An instance that is to be moved.
+#[derive(Deserialize)]
+struct Source {
+    name: InstanceName,
+    admin_state: AdminState,
+    disk_template: DiskTemplate,
+    #[serde(rename = "nic.names")]
+    nic_names: Vec<Option<String>>,
+}
+
+impl View for Source {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 /// One instance on its way.
 struct Move {
     name: InstanceName,
-    /// `up`, `down` or `offline`, just before the move.
-    admin_state: String,
+    /// Just before the move.
+    admin_state: AdminState,
     /// Its serial once it is offered.
     serial: Option<u64>,
     /// Without the handshake.
@@ -201,7 +216,8 @@ impl Move {
         let preview = |offer| vec![BackupPrepare { preview: true, ..self.prepare(offer) }.into()];
         let secret = new_secret();
         let import = self.import(&secret, &make_offer(ctx, preview(secret.clone())).await?);
-        let mut op = OpRequest::from(InstanceCreate { start: self.admin_state == "up", ..import });
+        let mut op =
+            OpRequest::from(InstanceCreate { start: self.admin_state == AdminState::Up, ..import });
         op.common.dry_run = true;
         let checked = job_in(ctx, other, op).await;
         checked.and(job(ctx, preview(PrivateParams::default())).await.map(drop))
@@ -209,9 +225,8 @@ impl Move {
 
     /// Earlier moves and the question may have taken long.
     async fn refresh(&mut self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
-        let names = [self.name.to_string()];
-        let table = ctx.client().await?.query(Resource::Instance, &["admin_state"], &names).await?;
-        self.admin_state = records(&table).map(|row| row.text("admin_state")).collect();
+        let source: Source = ctx.client().await?.get(self.name.as_str()).await?;
+        self.admin_state = source.admin_state;
         Ok(())
     }
 
@@ -229,7 +244,7 @@ impl Move {
             force: false,
             ignore_offline_nodes: false,
         };
-        let mark = self.admin_state != "offline";
+        let mark = self.admin_state != AdminState::Offline;
         let offer = BackupPrepare { mark, ..self.prepare(secret.clone()) }.into();
         let ops = mark.then(|| shutdown.into()).into_iter().chain([offer]);
         let offered = make_offer(ctx, ops.collect()).await?;
@@ -241,11 +256,11 @@ impl Move {
     /// removed: another one may stand for a guest that runs elsewhere, and prevents the start.
     async fn take_back(&self, ctx: &mut Context<'_>) -> Result<(), CommandError> {
         if self.serial.is_some() {
-            let mark = self.admin_state != "offline";
+            let mark = self.admin_state != AdminState::Offline;
             let withdraw = BackupPrepare { mark, ..self.prepare(PrivateParams::default()) };
             job(ctx, vec![withdraw.into()]).await?;
         }
-        if self.admin_state == "up" {
+        if self.admin_state == AdminState::Up {
             job(ctx, vec![InstanceStartup::new(self.name.clone()).into()]).await?;
         }
         Ok(())
@@ -269,7 +284,10 @@ impl Move {
         ));
         if let Err(error) = self.copy(ctx, other, args.shutdown_timeout).await {
             return Err(error.hint(match self.take_back(ctx).await {
-                Ok(()) => format!("instance {name} stays here, and is {} again", self.admin_state),
+                Ok(()) => format!(
+                    "instance {name} stays here, and is {} again",
+                    self.admin_state.as_str()
+                ),
                 Err(_) => format!("instance {name} stays here, but may be offline or stopped"),
             }));
         }
@@ -287,16 +305,16 @@ impl Move {
                 "the other cluster has a stopped copy {new_name}; remove one of them"
             ))
         })?;
-        let next: Option<OpRequest> = match self.admin_state.as_str() {
-            "up" => Some(InstanceStartup::new(new_name.clone()).into()),
-            "offline" => Some(
+        let next: Option<OpRequest> = match self.admin_state {
+            AdminState::Up => Some(InstanceStartup::new(new_name.clone()).into()),
+            AdminState::Offline => Some(
                 InstanceSetParams {
                     offline: Some(true),
                     ..InstanceSetParams::new(new_name.clone())
                 }
                 .into(),
             ),
-            _ => None,
+            AdminState::Down => None,
         };
         if let Some(op) = next {
             let hint =
@@ -312,14 +330,13 @@ impl Move {
 async fn look_at_other(
     ctx: &mut Context<'_>,
     args: &Args,
-) -> Result<(Cluster, DiskTemplate, Vec<String>), CommandError> {
+) -> Result<(Cluster, DiskTemplate, Vec<InstanceName>), CommandError> {
     let client = ctx.client().await?;
     let template = match args.dest_disk_template {
         Some(template) => template,
         None => default_template(ctx).await?,
     };
-    let table = client.query(Resource::Instance, &["name"], &[]).await?;
-    let names = records(&table).map(|row| row.text("name")).collect();
+    let names: Vec<InstanceName> = client.column(Resource::Instance, "name", &[]).await?;
     Ok((Cluster::clone(&client.cluster().await?.cluster), template, names))
 }
 
@@ -332,8 +349,8 @@ async fn move_all(
         full_names::instances(ctx, &args.instances).await?.into_iter().collect();
     let texts: Vec<_> = names.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &texts);
-    let (client, fields) = (ctx.client().await?, ["name", "disk_template", "nic.names"]);
-    let table = client.query(Resource::Instance, &fields, &texts).await?;
+    let client = ctx.client().await?;
+    let sources: Vec<Source> = client.list(&texts).await?;
     ctx.swap_cluster(other);
     let found = look_at_other(ctx, args).await;
     ctx.swap_cluster(other);
@@ -344,20 +361,25 @@ async fn move_all(
     }
     let mut moves = Vec::new();
     for name in &names {
-        let row = records(&table).find(|row| row.text("name") == name.as_str());
-        let row = row.ok_or_else(|| CommandError::argument(format!("no instance {name}")))?;
-        let is_diskless = row.text("disk_template") == DiskTemplate::Diskless.as_str();
+        let source = sources.iter().find(|source| source.name == *name);
+        let source = source.ok_or_else(|| CommandError::argument(format!("no instance {name}")))?;
+        let is_diskless = source.disk_template == DiskTemplate::Diskless;
         let mut create =
             creation(args, name, if is_diskless { DiskTemplate::Diskless } else { template })?;
-        let mut nics = row.items("nic.names").iter().filter_map(Value::as_str);
+        let mut nics = source.nic_names.iter().flatten();
         create.instance_communication = nics.any(|it| it.starts_with(NIC_PREFIX));
-        if taken.iter().any(|it| it == create.instance_name.as_str()) {
+        if taken.contains(&create.instance_name) {
             let text = format!("cluster {} has an instance {}", cluster.name, create.instance_name);
             return Err(
                 CommandError::argument(text).hint("choose a name with --dest-instance-name")
             );
         }
-        moves.push(Move { name: name.clone(), admin_state: String::new(), serial: None, create });
+        moves.push(Move {
+            name: name.clone(),
+            admin_state: source.admin_state,
+            serial: None,
+            create,
+        });
     }
     if !args.force {
         let fate = if args.keep_source_instance { "stay offline" } else { "are removed" };

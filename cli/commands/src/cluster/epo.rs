@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use crate::jobs::run_query;
-use gantry_client::Client;
-use gantry_model::names::{InstanceName, NodeName};
+use gantry_client::{Client, View};
+use gantry_model::names::{GroupName, InstanceName, NodeName};
+use gantry_model::objects::AdminState;
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterSetParams, InstanceShutdown, InstanceStartup, OobCommand, OpCode,
 };
-use gantry_model::query::{Resource, Table};
-use gantry_model::units::Millis;
+use gantry_model::query::Resource;
+use gantry_model::units::{MiB, Millis};
+use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::confirm::ask;
@@ -20,13 +22,10 @@ use crate::jobs::{run_many, run_one};
 use crate::node::{power_delay, show_power};
 use crate::options::{HeaderArgs, OpOptions, SubmitArgs};
 use crate::parse::duration::parse_duration;
-use crate::records::{Record, records};
 
 /// How long the watcher leaves the stopped instances alone: longer than an outage lasts. Nobody
 /// can type this time, so it also tells that the pause is ours.
 const WATCHER_PAUSE: Millis = Millis(7 * 24 * 3600 * 1000 + 1);
-
-const INSTANCE_FIELDS: [&str; 4] = ["name", "pnode", "admin_state", "oper_state"];
 
 /// How long machines may take to boot, as in Ganeti, and how often they are looked for.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(15 * 60);
@@ -68,6 +67,64 @@ pub(crate) struct Args {
     power_delay: Millis,
 }
 
+/// A node and its power switch.
+#[derive(Deserialize)]
+struct Machine {
+    name: NodeName,
+    group: GroupName,
+    offline: bool,
+    /// `None` if it has no `oob_program`.
+    powered: Option<bool>,
+    master: bool,
+}
+
+impl View for Machine {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+/// Tells whether a node has reported to the master.
+#[derive(Deserialize)]
+struct NodeReport {
+    name: NodeName,
+    offline: bool,
+    /// `None` until it has reported.
+    #[serde(rename = "mtotal")]
+    memory: Option<MiB>,
+}
+
+impl View for NodeReport {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+#[derive(Deserialize)]
+struct Guest {
+    name: InstanceName,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    admin_state: AdminState,
+    /// `None` if its node does not say.
+    #[serde(rename = "oper_state")]
+    runs: Option<bool>,
+}
+
+impl View for Guest {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+impl Guest {
+    fn may_run(&self) -> bool {
+        self.runs != Some(false)
+    }
+
+    fn is_down(&self) -> bool {
+        self.admin_state == AdminState::Up && self.runs != Some(true)
+    }
+
+    fn is_on(&self, nodes: &[String]) -> bool {
+        nodes.iter().any(|node| node == self.primary.as_str())
+    }
+}
+
 /// The nodes that are meant, without those that are marked offline.
 struct Selected {
     all: Vec<String>,
@@ -76,25 +133,23 @@ struct Selected {
 }
 
 async fn select(client: &Client, args: &Args) -> Result<Selected, CommandError> {
-    let mut groups = Vec::new();
+    let mut machines: Vec<Machine>;
     if args.groups {
-        let table = client.query(Resource::Group, &["name"], &args.names).await?;
-        groups.extend(records(&table).map(|row| row.text("name")));
+        let groups: Vec<GroupName> = client.column(Resource::Group, "name", &args.names).await?;
+        machines = client.list(&[]).await?;
+        machines.retain(|machine| groups.contains(&machine.group));
+    } else {
+        machines = client.list(&args.names).await?;
     }
-    let names = if args.groups { &[][..] } else { &args.names };
-    let fields = ["name", "group", "offline", "powered", "master"];
-    let table = client.query(Resource::Node, &fields, names).await?;
-    let is_meant = |row: &Record<'_>| {
-        row.flag("offline") != Some(true) && (!args.groups || groups.contains(&row.text("group")))
-    };
+    machines.retain(|machine| !machine.offline);
     let voters = client.cluster().await?.holders.voters;
-    let switched = records(&table).filter(is_meant).filter(|row| {
-        let stays = row.flag("master") == Some(true) || voters.contains(&row.text("name"));
-        row.flag("powered").is_some_and(|powered| if args.on { !powered } else { !stays })
+    let switched = machines.iter().filter(|machine| {
+        let stays = machine.master || voters.contains(&machine.name.to_string());
+        machine.powered.is_some_and(|powered| if args.on { !powered } else { !stays })
     });
     Ok(Selected {
-        switched: switched.filter_map(|row| NodeName::new(&row.text("name")).ok()).collect(),
-        all: records(&table).filter(is_meant).map(|row| row.text("name")).collect(),
+        switched: switched.map(|machine| machine.name.clone()).collect(),
+        all: machines.iter().map(|machine| machine.name.to_string()).collect(),
     })
 }
 
@@ -146,13 +201,12 @@ async fn off(
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
         ctx.say("Automatic failover is now off; switch it on again with `gnt-cluster modify`.")?;
     }
-    let may_run = |row: &Record<'_>| row.flag("oper_state") != Some(false);
     let stop = |instance_name| {
         let (timeout, force, ignore_offline_nodes) = (args.shutdown_timeout.into(), true, false);
         InstanceShutdown { instance_name, timeout, no_remember: true, force, ignore_offline_nodes }
             .into()
     };
-    let stopped = on_instances(ctx, &nodes.all, may_run, stop).await;
+    let stopped = on_instances(ctx, &nodes.all, Guest::may_run, stop).await;
     stopped.map_err(|error| error.hint("no machine was switched off, because guests may run"))?;
     let is_left = |name: &&String| nodes.switched.iter().all(|it| it.as_str() != *name);
     let left: Vec<&str> = nodes.all.iter().filter(is_left).map(String::as_str).collect();
@@ -175,11 +229,11 @@ async fn on(
     let mut started = Ok(());
     let mut waiting = nodes.all.clone();
     while !waiting.is_empty() && begun.elapsed() < BOOT_TIME_MAX {
-        let table = client.query(Resource::Node, &["name", "mtotal"], &waiting).await?;
+        let reports: Vec<NodeReport> = client.list(&waiting).await?;
         let up;
-        (up, waiting) = by_answer(&table);
+        (up, waiting) = by_answer(&reports);
         let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
-        started = started.and(on_instances(ctx, &up, is_down, start).await);
+        started = started.and(on_instances(ctx, &up, Guest::is_down, start).await);
         if !waiting.is_empty() {
             if told != waiting {
                 ctx.say(&format!("Waiting for {} ...", waiting.join(", ")))?;
@@ -193,10 +247,6 @@ async fn on(
     switched.and(started).and(late)
 }
 
-fn is_down(row: &Record<'_>) -> bool {
-    row.text("admin_state") == "up" && row.flag("oper_state") != Some(true)
-}
-
 /// Only our own pause ends, and only if the watcher would not start the guests of other nodes.
 async fn end_pause(
     ctx: &mut Context<'_>,
@@ -207,9 +257,9 @@ async fn end_pause(
     let Some(pause) = pause.filter(|it| it.in_force_until((ctx.io.now)()).is_some()) else {
         return Ok(());
     };
-    let table = client.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
-    let mut others = records(&table).filter(|row| !nodes.all.contains(&row.text("pnode")));
-    if pause.time != WATCHER_PAUSE || others.any(|row| is_down(&row)) {
+    let guests: Vec<Guest> = client.list(&[]).await?;
+    let others_are_down = guests.iter().any(|guest| !guest.is_on(&nodes.all) && guest.is_down());
+    if pause.time != WATCHER_PAUSE || others_are_down {
         return ctx.say("The watcher stays paused; `gnt-cluster watcher continue` ends that.");
     }
     client.pause_watcher(None).await?;
@@ -217,11 +267,14 @@ async fn end_pause(
 }
 
 /// The nodes that have reported, or have nothing to report, and the others.
-fn by_answer(table: &Table) -> (Vec<String>, Vec<String>) {
+fn by_answer(reports: &[NodeReport]) -> (Vec<String>, Vec<String>) {
     let (mut up, mut silent) = (Vec::new(), Vec::new());
-    for (row, cells) in records(table).zip(&table.rows) {
-        let is_silent = cells.contains(&gantry_model::query::Cell::NoData);
-        (if is_silent { &mut silent } else { &mut up }).push(row.text("name"));
+    for node in reports {
+        if node.offline || node.memory.is_some() {
+            up.push(node.name.to_string());
+        } else {
+            silent.push(node.name.to_string());
+        }
     }
     (up, silent)
 }
@@ -230,21 +283,22 @@ fn by_answer(table: &Table) -> (Vec<String>, Vec<String>) {
 async fn on_instances(
     ctx: &mut Context<'_>,
     nodes: &[String],
-    is_wanted: impl Fn(&Record<'_>) -> bool,
+    is_wanted: fn(&Guest) -> bool,
     op: impl Fn(InstanceName) -> OpCode,
 ) -> Result<(), CommandError> {
     if nodes.is_empty() {
         return Ok(());
     }
-    let table = ctx.client().await?.query(Resource::Instance, &INSTANCE_FIELDS, &[]).await?;
-    let rows = records(&table).filter(|row| nodes.contains(&row.text("pnode")));
-    let names = rows.filter(is_wanted).filter_map(|row| InstanceName::new(&row.text("name")).ok());
+    let mut guests: Vec<Guest> = ctx.client().await?.list(&[]).await?;
+    guests.retain(|guest| guest.is_on(nodes) && is_wanted(guest));
+    let names = guests.into_iter().map(|guest| guest.name);
     let request =
         |name: InstanceName| (name.to_string(), ctx.request(op(name), &OpOptions::default()));
-    match names.map(request).collect::<Vec<_>>() {
-        requests if requests.is_empty() => Ok(()),
-        requests => run_many(ctx, requests, SubmitArgs::default(), true).await,
+    let requests: Vec<_> = names.map(request).collect();
+    if requests.is_empty() {
+        return Ok(());
     }
+    run_many(ctx, requests, SubmitArgs::default(), true).await
 }
 
 async fn switch(

@@ -1,13 +1,25 @@
 //! Asking the nodes themselves, all or some of them.
 
 use futures_util::future::join_all;
-use gantry_client::{Client, ClientError};
+use gantry_client::{Client, ClientError, View};
 use gantry_model::ids::NodeUuid;
-use gantry_model::query::{Cell, Resource};
+use gantry_model::names::NodeName;
+use gantry_model::query::Resource;
 use gantry_wire::ErrorChain;
+use serde::Deserialize;
 
 use crate::context::Context;
 use crate::error::CommandError;
+
+#[derive(Deserialize)]
+struct NamedNode {
+    name: NodeName,
+    uuid: NodeUuid,
+}
+
+impl View for NamedNode {
+    const RESOURCE: Resource = Resource::Node;
+}
 
 /// Names and ids of the nodes that were named, or of all.
 pub(super) async fn nodes(
@@ -16,16 +28,8 @@ pub(super) async fn nodes(
 ) -> Result<Vec<(String, NodeUuid)>, CommandError> {
     let names: Vec<String> = name.map(str::to_owned).into_iter().collect();
     ctx.typed(Resource::Node, &names);
-    let table = ctx.client().await?.query(Resource::Node, &["name", "uuid"], &names).await?;
-    let text = |cell: &Cell| match cell {
-        Cell::Value(value) => value.as_str().map(str::to_owned),
-        _ => None,
-    };
-    let node = |row: &Vec<Cell>| {
-        let uuid = text(row.get(1)?)?.parse().ok()?;
-        Some((text(row.first()?)?, NodeUuid(uuid)))
-    };
-    Ok(table.rows.iter().filter_map(node).collect())
+    let nodes: Vec<NamedNode> = ctx.client().await?.list(&names).await?;
+    Ok(nodes.into_iter().map(|node| (node.name.to_string(), node.uuid)).collect())
 }
 
 /// Asks each node the same, and returns the answers beside their names. One that was named must

@@ -1,11 +1,13 @@
 //! `gantry debug wconfd` (C39). The master does the work of Ganeti's daemon of that name.
 
+use gantry_client::View;
+use gantry_model::locks::LockMode;
 use gantry_model::query::Resource;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::records::{Record, leaf, records};
 
 /// Ask the master what Ganeti's wconfd is asked
 ///
@@ -39,22 +41,36 @@ enum Function {
     Flushconfig,
 }
 
+#[derive(Deserialize)]
+struct Lock {
+    name: String,
+    mode: Option<LockMode>,
+    /// The numbers of the jobs that hold it.
+    #[serde(rename = "owner")]
+    owners: Vec<String>,
+}
+
+impl View for Lock {
+    const RESOURCE: Resource = Resource::Lock;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let argument = args.argument.unwrap_or_default();
     if matches!(args.function, Function::Listlocks) && argument.parse::<u64>().is_err() {
         return Err(CommandError::argument(format!("{argument:?} is not a job number")));
     }
-    let locks = ctx.client().await?.query(Resource::Lock, &["name", "mode", "owner"], &[]).await?;
-    let held = records(&locks).filter(|lock| !lock.items("owner").is_empty());
-    let is_its = |lock: &Record<'_>| lock.items("owner").iter().any(|job| leaf(job) == argument);
-    let of = |lock: Record<'_>, fields: &[&str]| -> Value {
-        fields.iter().map(|field| json!(lock.value(field))).collect()
-    };
+    let locks: Vec<Lock> = ctx.client().await?.list(&[]).await?;
+    let held = locks.iter().filter(|lock| !lock.owners.is_empty());
     let answer: Value = match args.function {
         Function::Echo => argument.as_str().into(),
-        Function::Listlocks => held.filter(is_its).map(|it| of(it, &["name", "mode"])).collect(),
-        Function::Listalllocks => held.map(|it| it.text("name")).collect(),
-        Function::Listalllocksowners => held.map(|it| of(it, &["name", "mode", "owner"])).collect(),
+        Function::Listlocks => held
+            .filter(|lock| lock.owners.contains(&argument))
+            .map(|lock| json!([lock.name, lock.mode]))
+            .collect(),
+        Function::Listalllocks => held.map(|lock| lock.name.as_str()).collect(),
+        Function::Listalllocksowners => {
+            held.map(|lock| json!([lock.name, lock.mode, lock.owners])).collect()
+        }
         Function::Cleanuplocks => "nothing to do: the end of a job releases its locks".into(),
         Function::Flushconfig => "nothing to do: each change is on disk before it counts".into(),
     };

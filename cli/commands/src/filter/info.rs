@@ -1,12 +1,15 @@
 //! `gantry filter info` (C44)
 
+use gantry_client::View;
+use gantry_model::ids::{FilterUuid, JobId};
 use gantry_model::query::Resource;
+use serde::Deserialize;
+use serde_json::Value;
 
-use super::list::DEFAULT_FIELDS;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::json::table_document;
-use crate::records::records;
+use crate::records::leaf;
 
 /// Show job filters
 ///
@@ -18,18 +21,35 @@ pub(crate) struct Args {
     uuids: Vec<String>,
 }
 
+#[derive(Deserialize)]
+struct FilterDetails {
+    uuid: FilterUuid,
+    watermark: JobId,
+    priority: u32,
+    predicates: Value,
+    /// A word, or a list of a word and its argument.
+    action: Value,
+    reason_trail: Value,
+}
+
+impl View for FilterDetails {
+    const RESOURCE: Resource = Resource::Filter;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let table = ctx.client().await?.query(Resource::Filter, &DEFAULT_FIELDS, &args.uuids).await?;
+    let client = ctx.client().await?;
+    let table = client.query(Resource::Filter, FilterDetails::fields(), &args.uuids).await?;
     if ctx.json() {
         ctx.set_document(table_document(&table));
         return Ok(());
     }
-    for filter in records(&table) {
-        ctx.say(&format!("UUID: {}", filter.text("uuid")))?;
-        let titles = ["Watermark", "Priority", "Predicates", "Action", "Reason trail"];
-        for (title, field) in titles.iter().zip(&DEFAULT_FIELDS[1..]) {
-            ctx.say(&format!("  {title}: {}", filter.text(field)))?;
-        }
+    for filter in FilterDetails::from_table(&table)? {
+        ctx.say(&format!("UUID: {}", filter.uuid))?;
+        ctx.say(&format!("  Watermark: {}", filter.watermark))?;
+        ctx.say(&format!("  Priority: {}", filter.priority))?;
+        ctx.say(&format!("  Predicates: {}", filter.predicates))?;
+        ctx.say(&format!("  Action: {}", leaf(&filter.action)))?;
+        ctx.say(&format!("  Reason trail: {}", filter.reason_trail))?;
     }
     Ok(())
 }

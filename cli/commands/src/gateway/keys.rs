@@ -2,19 +2,20 @@
 
 use std::path::PathBuf;
 
+use gantry_client::View;
 use gantry_client::{Client, ClientError};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::Ran;
 use gantry_model::query::Resource;
 use gantry_model::units::Millis;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::parse::words::shell_word;
 use crate::reached::{NodesArgs, Reached, all_done, why_not};
-use crate::records::records;
 use crate::tools::GatewayKey;
 
 /// Each command only looks at a directory, or renames a file. The user waits this long for a node
@@ -76,10 +77,19 @@ impl From<ClientError> for NodeError {
     }
 }
 
+#[derive(Deserialize)]
+struct Candidacy {
+    name: NodeName,
+    master_candidate: bool,
+}
+
+impl View for Candidacy {
+    const RESOURCE: Resource = Resource::Node;
+}
+
 async fn candidates(client: &Client) -> Result<Vec<NodeName>, CommandError> {
-    let all = client.query(Resource::Node, &["name", "master_candidate"], &[]).await?;
-    let own = records(&all).filter(|node| node.flag("master_candidate") == Some(true));
-    Ok(own.filter_map(|node| node.text("name").parse().ok()).collect())
+    let nodes: Vec<Candidacy> = client.list(&[]).await?;
+    Ok(nodes.into_iter().filter(|node| node.master_candidate).map(|node| node.name).collect())
 }
 
 async fn shell(client: &Client, node: &Reached, command: String) -> Result<Ran, NodeError> {
@@ -154,8 +164,8 @@ impl KeyArgs {
                 key.map(|it| ctx.machine.gateway_key(it)).transpose()?.map(|it| (name, it)),
             );
         }
-        let all = ctx.client().await?.query(Resource::Node, &["name"], &[]).await?;
-        let mut left_out = Vec::from_iter(records(&all).map(|node| node.text("name")));
+        let client = ctx.client().await?;
+        let mut left_out: Vec<String> = client.column(Resource::Node, "name", &[]).await?;
         left_out.retain(|name| nodes.iter().all(|node| node.name.as_str() != name));
         Ok(Renewal { directory, files, nodes, candidates, left_out })
     }

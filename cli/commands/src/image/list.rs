@@ -1,8 +1,12 @@
 //! `gantry image list`
 
+use gantry_client::View;
+use gantry_model::ids::NodeUuid;
 use gantry_model::images::Image;
+use gantry_model::names::NodeName;
 use gantry_model::query::{Cell, FieldKind, Resource};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -33,19 +37,23 @@ const COLUMNS: &[Column<(Image, Vec<String>)>] = &[
     column!("uuid", "UUID", Text, |(it, _)| Cell::Value(json!(it.uuid))),
 ];
 
+#[derive(Deserialize)]
+struct NamedNode {
+    name: NodeName,
+    uuid: NodeUuid,
+}
+
+impl View for NamedNode {
+    const RESOURCE: Resource = Resource::Node;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let images = client.cluster().await?.cluster.images;
-    let nodes = client.query(Resource::Node, &["uuid", "name"], &[]).await?.rows;
+    let nodes: Vec<NamedNode> = client.list(&[]).await?;
     let with_nodes = |image: Image| {
-        let has_copy = |uuid: &Value| image.nodes.iter().any(|it| json!(it) == *uuid);
-        let names = nodes.iter().filter_map(|row| match &row[..] {
-            [Cell::Value(uuid), Cell::Value(name)] if has_copy(uuid) => {
-                name.as_str().map(str::to_owned)
-            }
-            _ => None,
-        });
-        let names = names.collect();
+        let with_copy = nodes.iter().filter(|node| image.nodes.contains(&node.uuid));
+        let names: Vec<String> = with_copy.map(|node| node.name.to_string()).collect();
         (image, names)
     };
     let rows: Vec<_> = images.into_iter().map(with_nodes).collect();

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeSet;
 
+use gantry_client::{ClientError, View};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::messages::QueryTable;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::query::{Resource, Table};
+use gantry_model::params::HypervisorKind;
+use gantry_model::query::Resource;
 use gantry_model::tags::check_tag;
-use serde_json::Value;
+use serde::Deserialize;
 
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::NOTHING_SELECTED;
 use crate::parse::filter::{NamedBy, Wanted, wanted};
-use crate::records::{Record, records};
 
 /// Every option of the group, each of which takes back all others.
 const MODES: [&str; 10] = [
@@ -91,12 +91,42 @@ enum Place {
 }
 
 /// An instance that is meant.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize)]
 pub(super) struct Target {
     /// Its whole name.
     pub(super) name: InstanceName,
     /// What runs it.
-    pub(super) hypervisor: String,
+    pub(super) hypervisor: HypervisorKind,
+}
+
+impl View for Target {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+/// An instance with everything that it can be selected by.
+#[derive(Deserialize)]
+struct Candidate {
+    name: InstanceName,
+    hypervisor: HypervisorKind,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    tags: Vec<String>,
+}
+
+impl View for Candidate {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+#[derive(Deserialize)]
+struct TaggedNode {
+    name: NodeName,
+    tags: Vec<String>,
+}
+
+impl View for TaggedNode {
+    const RESOURCE: Resource = Resource::Node;
 }
 
 /// The instances that are meant.
@@ -180,22 +210,18 @@ impl ChosenArgs {
             Mode::Names => by_name(ctx, &self.names).await?,
             Mode::All => matching(ctx, |_| true).await?,
             Mode::Filter => by_filter(ctx, &self.names).await?,
-            Mode::Tags => {
-                let tags: BTreeSet<&str> = self.names.iter().map(String::as_str).collect();
-                matching(ctx, |row| has_any(row.items("tags"), &tags)).await?
-            }
+            Mode::Tags => matching(ctx, |instance| has_any(&instance.tags, &self.names)).await?,
             Mode::Nodes(place) => {
                 ctx.typed(Resource::Node, &self.names);
-                let nodes = named(ctx, Resource::Node, &["name"], &self.names).await?;
-                let nodes = records(&nodes).map(|row| row.text("name")).collect();
-                on_nodes(ctx, &nodes, place).await?
+                let client = ctx.client().await?;
+                let nodes = client.column::<NodeName>(Resource::Node, "name", &self.names).await;
+                let nodes = nodes.map_err(|error| selection_error(error, &self.names))?;
+                on_nodes(ctx, &BTreeSet::from_iter(nodes), place).await?
             }
             Mode::NodeTags(place) => {
-                let tags: BTreeSet<&str> = self.names.iter().map(String::as_str).collect();
-                let nodes =
-                    ctx.client().await?.query(Resource::Node, &["name", "tags"], &[]).await?;
-                let tagged = records(&nodes).filter(|row| has_any(row.items("tags"), &tags));
-                let nodes = tagged.map(|row| row.text("name")).collect();
+                let mut tagged: Vec<TaggedNode> = ctx.client().await?.list(&[]).await?;
+                tagged.retain(|node| has_any(&node.tags, &self.names));
+                let nodes = tagged.into_iter().map(|node| node.name).collect();
                 on_nodes(ctx, &nodes, place).await?
             }
         };
@@ -210,84 +236,62 @@ impl ChosenArgs {
 /// Each once, in the order in which they were typed.
 async fn by_name(ctx: &mut Context<'_>, names: &[String]) -> Result<Vec<Target>, CommandError> {
     ctx.typed(Resource::Instance, names);
-    let table = named(ctx, Resource::Instance, &["name", "hypervisor"], names).await?;
-    let (mut all, mut seen) = (targets(&table, |_| true)?, BTreeSet::new());
+    let answer = ctx.client().await?.list::<Target>(names).await;
+    let mut all = answer.map_err(|error| selection_error(error, names))?;
+    let mut seen = BTreeSet::new();
     all.retain(|target| seen.insert(target.name.clone()));
     Ok(all)
 }
 
 async fn by_filter(ctx: &mut Context<'_>, words: &[String]) -> Result<Vec<Target>, CommandError> {
-    let (names, filter) = match wanted(words, true, NamedBy::Name)? {
-        Wanted::Filter(filter) => (Vec::new(), Some(filter)),
-        Wanted::Names(names) => (names, None),
-    };
-    let (resource, fields) = (Resource::Instance, vec!["name".into(), "hypervisor".into()]);
-    let asked =
-        QueryTable { resource, fields, names, archived: false, filter, from: None, at: None };
-    targets(&ctx.client().await?.table(&asked).await?, |_| true)
+    let selection = wanted(words, true, NamedBy::Name)?;
+    let client = ctx.client().await?;
+    Ok(match selection {
+        Wanted::Filter(filter) => client.list_matching(filter).await?,
+        Wanted::Names(names) => client.list(&names).await?,
+    })
 }
 
-/// What has these names. If the only one is nobody's, nothing is selected, in Ganeti's words. Of
-/// several names each must be somebody's: Ganeti leaves out the others without a word, and a
+/// The error of a query for these names. If the only one does not exist, nothing is selected, in
+/// Ganeti's words. Of several names each must exist: Ganeti silently leaves out the others, and a
 /// misspelt name is then taken for done.
-async fn named(
-    ctx: &mut Context<'_>,
-    resource: Resource,
-    fields: &[&str],
-    names: &[String],
-) -> Result<Table, CommandError> {
-    let answer = ctx.client().await?.query(resource, fields, names).await;
-    answer.map_err(|error| match error.fault() {
+fn selection_error(error: ClientError, names: &[String]) -> CommandError {
+    match error.fault() {
         Some(fault) if names.len() == 1 && fault.code == FaultCode::UnknownEntity => {
             let nothing = Failure::NothingSelected(fault.clone());
             CommandError::new(CommandErrorKind::Failed, nothing)
         }
         _ => error.into(),
-    })
+    }
 }
 
 /// Of all instances those that are wanted, by name.
 async fn matching(
     ctx: &mut Context<'_>,
-    wanted: impl Fn(&Record<'_>) -> bool,
+    wanted: impl Fn(&Candidate) -> bool,
 ) -> Result<Vec<Target>, CommandError> {
-    let fields = ["name", "hypervisor", "pnode", "snodes", "tags"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
-    targets(&table, wanted)
+    let instances: Vec<Candidate> = ctx.client().await?.list(&[]).await?;
+    let target = |Candidate { name, hypervisor, .. }| Target { name, hypervisor };
+    Ok(instances.into_iter().filter(wanted).map(target).collect())
 }
 
 async fn on_nodes(
     ctx: &mut Context<'_>,
-    nodes: &BTreeSet<String>,
+    nodes: &BTreeSet<NodeName>,
     place: Place,
 ) -> Result<Vec<Target>, CommandError> {
-    let names: BTreeSet<&str> = nodes.iter().map(String::as_str).collect();
-    matching(ctx, |row| {
-        let primary = || nodes.contains(&row.text("pnode"));
-        let secondary = || has_any(row.items("snodes"), &names);
+    matching(ctx, |instance| {
+        let primary = nodes.contains(&instance.primary);
+        let secondary = instance.secondaries.iter().any(|node| nodes.contains(node));
         match place {
-            Place::Either => primary() || secondary(),
-            Place::Primary => primary(),
-            Place::Secondary => secondary(),
+            Place::Either => primary || secondary,
+            Place::Primary => primary,
+            Place::Secondary => secondary,
         }
     })
     .await
 }
 
-fn has_any(items: &[Value], wanted: &BTreeSet<&str>) -> bool {
-    items.iter().filter_map(Value::as_str).any(|item| wanted.contains(item))
-}
-
-fn targets(
-    table: &Table,
-    wanted: impl Fn(&Record<'_>) -> bool,
-) -> Result<Vec<Target>, CommandError> {
-    let targets = records(table).filter(|row| wanted(row)).map(|row| {
-        let name = InstanceName::new(&row.text("name")).map_err(|error| {
-            let bug = Failure::Bug(format!("the cluster has an instance of this name: {error}"));
-            CommandError::new(CommandErrorKind::Internal, bug)
-        })?;
-        Ok(Target { name, hypervisor: row.text("hypervisor") })
-    });
-    targets.collect()
+fn has_any(tags: &[String], wanted: &[String]) -> bool {
+    tags.iter().any(|tag| wanted.contains(tag))
 }

@@ -1,17 +1,19 @@
 //! `gantry instance console` (C62)
 
+use gantry_client::View;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::names::InstanceName;
-use gantry_model::query::Resource;
-use serde_json::json;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::query::{InstanceStatus, Resource};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::console_io::{End, Line, attach};
 use super::display::Display;
 use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::full_names::in_words;
-use crate::records::{Record, records};
+use crate::records::Parameters;
 
 /// Connect to the console of an instance
 ///
@@ -38,6 +40,28 @@ pub(crate) struct Args {
     graphical: bool,
 }
 
+/// What decides which console an instance has, and whether it can be reached.
+#[derive(Deserialize)]
+struct Guest {
+    name: InstanceName,
+    hvparams: Parameters,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    network_port: Option<u16>,
+    status: Option<InstanceStatus>,
+}
+
+impl View for Guest {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+impl Guest {
+    fn is_down(&self) -> bool {
+        use InstanceStatus::{AdminDown, ErrorDown, UserDown};
+        matches!(self.status, Some(AdminDown | ErrorDown | UserDown))
+    }
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let name = args.instance_name;
     ctx.typed(Resource::Instance, &[name.to_string()]);
@@ -52,28 +76,21 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
         return Err(CommandError::argument(text));
     }
     let instance = find(ctx, &name).await?;
-    let (fields, names) =
-        (["name", "hvparams", "pnode", "network_port", "status"], [name.to_string()]);
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
-    let is_cut_off = |status: &str| ["ERROR_nodedown", "ERROR_nodeoffline"].contains(&status);
-    if let Some(record) = records(&table).find(|record| is_cut_off(&record.text("status"))) {
-        let text = format!("node {} of instance {name} is down or offline", record.text("pnode"));
+    let guest: Guest = ctx.client().await?.get(name.as_str()).await?;
+    if matches!(guest.status, Some(InstanceStatus::NodeDown | InstanceStatus::NodeOffline)) {
+        let text = format!("node {} of instance {name} is down or offline", guest.primary);
         let fault = Fault::new(FaultCode::WrongState, text);
         return Err(CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault)));
     }
-    let record = records(&table).next();
-    let has_serial = record
-        .as_ref()
-        .and_then(|it| it.value("hvparams"))
-        .is_none_or(|params| params["serial_console"] != false);
+    let has_serial = guest.hvparams.get("serial_console") != Some(&Value::Bool(false));
+    let has_display =
+        Display::of(&guest.name, &guest.primary, &guest.hvparams, guest.network_port).is_some();
     let start = format!("gantry instance startup {name}");
-    let is_down = record.as_ref().is_some_and(|it| it.text("status").ends_with("_down"));
-    let has_display = record.as_ref().and_then(Display::of).is_some();
-    if let Some(record) = record.filter(|_| args.graphical || (has_display && !has_serial)) {
-        return match is_down && has_display {
-            true => Err(not_running(&name, &start)),
-            false => show(ctx, instance, &record, is_down).await,
-        };
+    if args.graphical || (has_display && !has_serial) {
+        if has_display && guest.is_down() {
+            return Err(not_running(&name, &start));
+        }
+        return show(ctx, instance, &guest).await;
     }
     if has_display {
         ctx.warn("This is the serial console. For the screen, use --graphical.")?;
@@ -88,7 +105,7 @@ fn not_running(name: &InstanceName, start: &str) -> CommandError {
     error.hint(format!("start it with `{start}`"))
 }
 
-fn no_display(name: &str) -> CommandError {
+fn no_display(name: &InstanceName) -> CommandError {
     let fault = Fault::new(FaultCode::WrongState, format!("instance {name} has no display"));
     let error = CommandError::new(CommandErrorKind::Failed, Failure::Refused(fault));
     error.hint("set the parameter vnc_bind_address or spice_bind, and reboot it")
@@ -99,15 +116,14 @@ fn no_display(name: &str) -> CommandError {
 async fn show(
     ctx: &mut Context<'_>,
     instance: InstanceUuid,
-    record: &Record<'_>,
-    is_down: bool,
+    guest: &Guest,
 ) -> Result<(), CommandError> {
-    let name = record.text("name");
-    if is_down || record.value("hvparams").is_none_or(|it| it["vnc_bind_address"].is_null()) {
-        return Err(no_display(&name));
+    if guest.is_down() || guest.hvparams.get("vnc_bind_address").is_none_or(Value::is_null) {
+        return Err(no_display(&guest.name));
     }
     let opened = ctx.client().await?.open_display(instance).await?;
-    let display = Display::opened(record, &opened).ok_or_else(|| no_display(&name))?;
+    let display = Display::opened(&guest.name, &guest.primary, &opened);
+    let display = display.ok_or_else(|| no_display(&guest.name))?;
     let ticket = opened.ticket;
     let (password, seconds) = ticket.map(|it| (it.password, it.valid_for.0 / 1000)).unzip();
     ctx.set_document(json!({

@@ -3,9 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 use gantry_model::messages::OpenedDisplay;
+use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::ParamRef;
+use serde_json::Value;
 
-use crate::records::Record;
+use crate::records::Parameters;
 
 /// The port of VNC's display 0.
 const VNC_BASE_PORT: u16 = 5900;
@@ -26,25 +28,33 @@ pub(super) struct Display {
 }
 
 impl Display {
-    /// According to the configuration: the fields `name`, `hvparams`, `pnode` and `network_port`.
-    pub(super) fn of(instance: &Record<'_>) -> Option<Self> {
-        let params = instance.value("hvparams")?;
-        let port = instance.number("network_port")?.try_into().ok()?;
-        let uses_tls = params["spice_use_tls"] == true;
-        Self::new(instance, port, uses_tls, |name| params[name].as_str())
+    /// According to the configuration of an instance on this node.
+    pub(super) fn of(
+        instance: &InstanceName,
+        node: &NodeName,
+        hvparams: &Parameters,
+        port: Option<u16>,
+    ) -> Option<Self> {
+        let uses_tls = hvparams.get("spice_use_tls") == Some(&Value::Bool(true));
+        Self::new(instance, node, port?, uses_tls, |name| hvparams.get(name)?.as_str())
     }
 
     /// The display that the running guest was started with.
-    pub(super) fn opened(instance: &Record<'_>, opened: &OpenedDisplay) -> Option<Self> {
+    pub(super) fn opened(
+        instance: &InstanceName,
+        node: &NodeName,
+        opened: &OpenedDisplay,
+    ) -> Option<Self> {
         let uses_tls = opened.hvparams.get("spice_use_tls") == Some(ParamRef::Flag(true));
-        Self::new(instance, opened.port?, uses_tls, |name| match opened.hvparams.get(name) {
+        Self::new(instance, node, opened.port?, uses_tls, |name| match opened.hvparams.get(name) {
             Some(ParamRef::Text(text)) => Some(text),
             _ => None,
         })
     }
 
     fn new<'a>(
-        instance: &Record<'_>,
+        instance: &InstanceName,
+        node: &NodeName,
         port: u16,
         uses_tls: bool,
         parameter: impl Fn(&str) -> Option<&'a str>,
@@ -53,11 +63,11 @@ impl Display {
         let vnc = text("vnc_bind_address").map(|bind| ("vnc", bind));
         let (protocol, mut bind) = vnc.or_else(|| Some(("spice", text("spice_bind")?)))?;
         if bind.starts_with('/') {
-            bind = format!("{bind}/{}.{protocol}", instance.text("name"));
+            bind = format!("{bind}/{instance}.{protocol}");
         }
         Some(Self {
             protocol,
-            node: instance.text("pnode"),
+            node: node.to_string(),
             bind,
             port,
             uses_tls,

@@ -3,10 +3,16 @@
 //! Deliberately absent: the data on its disks, its addresses, its nodes, and its private
 //! parameters.
 
+use std::net::IpAddr;
+
+use gantry_client::View;
 use gantry_model::images::image_of;
-use gantry_model::names::InstanceName;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::names::{InstanceName, NetworkName};
+use gantry_model::objects::{DiskMode, DiskTemplate, NicOverrides};
+use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
+use gantry_model::units::MiB;
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::context::Context;
@@ -15,8 +21,7 @@ use crate::node::HOME_TAG;
 use crate::parse::disk::{DiskOption, parse_disk};
 use crate::parse::keyval::{KeyValue, KeyValues};
 use crate::parse::nic::{NicOption, parse_nic};
-use crate::parse::template::parse_template;
-use crate::records::{Record, leaf, records};
+use crate::records::Parameters;
 
 /// What is copied.
 pub(super) struct Definition {
@@ -31,85 +36,119 @@ pub(super) struct Definition {
     pub(super) tags: Vec<String>,
 }
 
-const FIELDS: [&str; 16] = [
-    "disk_template",
-    "disk.sizes",
-    "disk.modes",
-    "disk.names",
-    "disk.spindles",
-    "disk.logical_ids",
-    "custom_nicparams",
-    "nic.networks.names",
-    "nic.ips",
-    "nic.names",
-    "hypervisor",
-    "custom_hvparams",
-    "custom_beparams",
-    "os",
-    "custom_osparams",
-    "tags",
-];
+/// The instance to copy. Each list has one item for each disk or interface.
+#[derive(Deserialize)]
+struct Original {
+    disk_template: DiskTemplate,
+    #[serde(rename = "disk.sizes")]
+    disk_sizes: Vec<MiB>,
+    #[serde(rename = "disk.modes")]
+    disk_modes: Vec<DiskMode>,
+    #[serde(rename = "disk.names")]
+    disk_names: Vec<Option<String>>,
+    #[serde(rename = "disk.spindles")]
+    disk_spindles: Vec<Option<u32>>,
+    #[serde(rename = "disk.logical_ids")]
+    disk_logical_ids: Vec<Option<Vec<String>>>,
+    custom_nicparams: Vec<NicOverrides>,
+    #[serde(rename = "nic.networks.names")]
+    nic_networks: Vec<Option<NetworkName>>,
+    #[serde(rename = "nic.ips")]
+    nic_ips: Vec<Option<IpAddr>>,
+    #[serde(rename = "nic.names")]
+    nic_names: Vec<Option<String>>,
+    hypervisor: HypervisorKind,
+    custom_hvparams: Parameters,
+    custom_beparams: Parameters,
+    os: Option<String>,
+    custom_osparams: Parameters,
+    tags: Vec<String>,
+}
+
+impl View for Original {
+    const RESOURCE: Resource = Resource::Instance;
+}
 
 /// Asks the cluster for it.
 pub(super) async fn of(
     ctx: &mut Context<'_>,
     name: &InstanceName,
 ) -> Result<Definition, CommandError> {
-    let names = [name.to_string()];
-    ctx.typed(Resource::Instance, &names);
-    let table = ctx.client().await?.query(Resource::Instance, &FIELDS, &names).await?;
-    let definition = records(&table).next().and_then(|row| read(&row));
-    definition.ok_or_else(|| CommandError::argument(format!("--like: cannot copy {name}")))
+    ctx.typed(Resource::Instance, &[name.to_string()]);
+    let original: Original = ctx.client().await?.get(name.as_str()).await?;
+    original
+        .definition()
+        .ok_or_else(|| CommandError::argument(format!("--like: cannot copy {name}")))
 }
 
-fn read(row: &Record<'_>) -> Option<Definition> {
-    let item = |field, index: usize| row.items(field).get(index).filter(|it| !it.is_null());
-    let pair = |key, value: Option<&Value>| value.map(|value| format!("{key}={}", text(value)));
-    let is_plain = row.text("disk_template") == "plain";
-    let disk = |index| {
-        let group = item("disk.logical_ids", index).and_then(|id| id.get("VG").or(id.get(0)));
-        let fields = [
-            ("size", "disk.sizes"),
-            ("mode", "disk.modes"),
-            ("name", "disk.names"),
-            ("spindles", "disk.spindles"),
+impl Original {
+    fn definition(&self) -> Option<Definition> {
+        // The column shows the file of an instance that has no OS like a stored image.
+        let has_file = self.custom_osparams.contains_key("os-image");
+        let os = self.os.clone().filter(|os| !has_file || image_of(os).is_none());
+        let disks = (0..self.disk_sizes.len()).map(|index| self.disk(index));
+        let nics = (0..self.custom_nicparams.len()).map(|index| self.nic(index));
+        Some(Definition {
+            template: self.disk_template,
+            disks: disks.collect::<Option<_>>()?,
+            nics: nics.collect::<Option<_>>()?,
+            hypervisor: self.hypervisor.as_str().to_owned(),
+            hvparams: key_values(&self.custom_hvparams),
+            beparams: key_values(&self.custom_beparams),
+            os: os.unwrap_or_default(),
+            osparams: key_values(&self.custom_osparams),
+            tags: self.tags.iter().filter(|tag| !tag.starts_with(HOME_TAG)).cloned().collect(),
+        })
+    }
+
+    /// The option `--disk` for a disk like this one.
+    fn disk(&self, index: usize) -> Option<DiskOption> {
+        let mut pairs = vec![
+            format!("size={}", self.disk_sizes.get(index)?.0),
+            format!("mode={}", self.disk_modes.get(index)?.as_str()),
         ];
-        let pairs = fields.map(|(key, field)| pair(key, item(field, index)));
-        let pairs = pairs.into_iter().chain([pair("vg", group.filter(|_| is_plain))]).flatten();
-        parse_disk(&format!("{index}:{}", pairs.collect::<Vec<_>>().join(","))).ok()
-    };
-    let nic = |(index, own): (usize, &Value)| {
-        let mut pairs = vec![Some("mac=auto".to_owned()), pair("name", item("nic.names", index))];
-        match pair("network", item("nic.networks.names", index)) {
-            None => pairs.extend(
-                ["mode", "link", "vlan"]
-                    .map(|key| pair(key, own.get(key).filter(|it| !it.is_null() && **it != ""))),
-            ),
-            network => pairs.extend([network, item("nic.ips", index).map(|_| "ip=pool".into())]),
+        if let Some(name) = self.disk_names.get(index)? {
+            pairs.push(format!("name={name}"));
         }
-        let pairs: Vec<String> = pairs.into_iter().flatten().collect();
+        if let Some(spindles) = self.disk_spindles.get(index)? {
+            pairs.push(format!("spindles={spindles}"));
+        }
+        if self.disk_template == DiskTemplate::Plain {
+            let volume_group = self.disk_logical_ids.get(index)?.as_ref()?.first()?;
+            pairs.push(format!("vg={volume_group}"));
+        }
+        parse_disk(&format!("{index}:{}", pairs.join(","))).ok()
+    }
+
+    /// The option `--net` for an interface like this one.
+    fn nic(&self, index: usize) -> Option<NicOption> {
+        let mut pairs = vec!["mac=auto".to_owned()];
+        if let Some(name) = self.nic_names.get(index)? {
+            pairs.push(format!("name={name}"));
+        }
+        if let Some(network) = self.nic_networks.get(index)? {
+            pairs.push(format!("network={network}"));
+            if self.nic_ips.get(index)?.is_some() {
+                pairs.push("ip=pool".to_owned());
+            }
+        } else {
+            let own = self.custom_nicparams.get(index)?;
+            if let Some(mode) = own.mode {
+                pairs.push(format!("mode={mode}"));
+            }
+            for (key, value) in [("link", own.link.as_deref()), ("vlan", own.vlan.as_deref())] {
+                if let Some(value) = value.filter(|value| !value.is_empty()) {
+                    pairs.push(format!("{key}={value}"));
+                }
+            }
+        }
         parse_nic(&format!("{index}:{}", pairs.join(","))).ok()
-    };
-    let parameters = |field| {
-        let all = row.value(field).and_then(Value::as_object).into_iter().flatten();
-        let set = all.filter(|(_, value)| !value.is_null());
-        set.map(|(key, value)| (key.clone(), KeyValue::Text(text(value)))).collect()
-    };
-    let tags = row.items("tags").iter().map(leaf);
-    // The column shows the file of an instance that has no OS like a stored image.
-    let has_file = row.value("custom_osparams").is_some_and(|all| all.get("os-image").is_some());
-    let os = row.value("os").map(text).filter(|os| !has_file || image_of(os).is_none());
-    Some(Definition {
-        template: parse_template(&row.text("disk_template")).ok()?,
-        disks: (0..row.items("disk.sizes").len()).map(disk).collect::<Option<_>>()?,
-        nics: row.items("custom_nicparams").iter().enumerate().map(nic).collect::<Option<_>>()?,
-        hypervisor: row.text("hypervisor"),
-        hvparams: parameters("custom_hvparams"),
-        beparams: parameters("custom_beparams"),
-        os: os.unwrap_or_default(),
-        osparams: parameters("custom_osparams"),
-        tags: tags.filter(|tag| !tag.starts_with(HOME_TAG)).collect(),
-    })
+    }
+}
+
+fn key_values(parameters: &Parameters) -> KeyValues {
+    let set = parameters.iter().filter(|(_, value)| !value.is_null());
+    set.map(|(key, value)| (key.clone(), KeyValue::Text(text(value)))).collect()
 }
 
 fn text(value: &Value) -> String {

@@ -1,8 +1,11 @@
 //! `gantry instance list-snapshots`
 
+use gantry_client::View;
 use gantry_model::names::InstanceName;
+use gantry_model::objects::Snapshot;
 use gantry_model::query::Resource;
 use gantry_model::units::Timestamp;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -10,7 +13,6 @@ use crate::error::CommandError;
 use crate::options::HeaderArgs;
 use crate::output::table::{Column, format_table};
 use crate::output::time::format_time;
-use crate::records::records;
 
 /// List the snapshots of instances
 ///
@@ -26,16 +28,27 @@ pub(crate) struct Args {
     headers: HeaderArgs,
 }
 
+#[derive(Deserialize)]
+struct InstanceSnapshots {
+    name: InstanceName,
+    #[serde(rename = "snapshot.details")]
+    snapshots: Vec<Snapshot>,
+}
+
+impl View for InstanceSnapshots {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let names: Vec<_> = args.instance_names.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Instance, &names);
-    let fields = ["name", "snapshot.details"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &names).await?;
+    let instances: Vec<InstanceSnapshots> = ctx.client().await?.list(&names).await?;
     let mut all = Vec::new();
-    for instance in records(&table) {
-        for mut snapshot in instance.items("snapshot.details").iter().cloned() {
-            snapshot["instance"] = json!(instance.text("name"));
-            all.push(snapshot);
+    for instance in &instances {
+        for snapshot in &instance.snapshots {
+            let mut document = json!(snapshot);
+            document["instance"] = json!(instance.name);
+            all.push(document);
         }
     }
     if ctx.json() {

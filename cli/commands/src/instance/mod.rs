@@ -8,6 +8,7 @@ mod chosen;
 mod console;
 mod console_io;
 mod deactivate_disks;
+mod details;
 mod display;
 mod failover;
 mod grow_disk;

@@ -48,7 +48,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 fn opcode(args: &Args, target: &Target) -> Result<OpCode, CommandError> {
     let hvparams = args.hypervisor_parameters.as_ref();
-    let hvparams = hvparams.map(|pairs| hypervisor_overrides(&target.hypervisor, &pairs.0));
+    let hvparams = hvparams.map(|pairs| hypervisor_overrides(target.hypervisor.as_str(), &pairs.0));
     let hvparams = hvparams.transpose()?;
     let beparams = args.backend_parameters.as_ref().map(|pairs| backend_overrides(&pairs.0));
     let op = InstanceStartup {

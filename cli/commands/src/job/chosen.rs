@@ -2,7 +2,8 @@
 //! said of each.
 
 use futures_util::future::BoxFuture;
-use gantry_client::{Client, ClientError};
+use gantry_client::views::JobView;
+use gantry_client::{Client, ClientError, View as _};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
@@ -17,7 +18,6 @@ use crate::context::Context;
 use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::options::{ListArgs, UnitsArgs};
 use crate::output::cells::format_answer;
-use crate::records::records;
 
 /// The jobs meant.
 #[derive(Clone, Debug, clap::Args)]
@@ -82,13 +82,11 @@ impl ChosenArgs {
     ) -> Result<Vec<JobId>, CommandError> {
         let client = ctx.client().await?;
         let mut table = client.query(Resource::Job, &DEFAULT_FIELDS, &[]).await?;
-        let wanted = |word: &str| states.iter().any(|state| state.as_str() == word);
-        let ids: Vec<Option<JobId>> = records(&table)
-            .map(|job| job.number("id").filter(|_| wanted(&job.text("status"))).map(JobId))
-            .collect();
-        let mut kept = ids.iter();
-        table.rows.retain(|_| kept.next().is_some_and(Option::is_some));
-        let ids: Vec<JobId> = ids.into_iter().flatten().collect();
+        let jobs = JobView::from_table(&table)?;
+        let ids: Vec<JobId> =
+            jobs.iter().filter(|job| states.contains(&job.status)).map(|job| job.id).collect();
+        let mut of_rows = jobs.iter();
+        table.rows.retain(|_| of_rows.next().is_some_and(|job| states.contains(&job.status)));
         if ids.is_empty() {
             let text = "No jobs with the requested status have been found";
             return Err(Fault::new(FaultCode::WrongState, text).into());

@@ -17,7 +17,6 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::fault_text;
 use crate::options::SubmitArgs;
 use crate::output::json::fault_document;
-use crate::records::{leaf, records};
 
 /// Submits one job per name, all at once, and waits for each in turn. Which jobs there are is said
 /// where `several` things are meant, even if they are one.
@@ -111,9 +110,10 @@ pub(crate) async fn follow_submitted(
         return Ok(());
     }
     let ids: Vec<String> = jobs.iter().map(ToString::to_string).collect();
-    let table = ctx.client().await?.query(Resource::Job, &["summary"], &ids).await?;
-    let names = records(&table)
-        .map(|job| job.items("summary").iter().map(leaf).collect::<Vec<_>>().join(", "));
+    // A job that is no longer known has no summary.
+    let summaries: Vec<Option<Vec<String>>> =
+        ctx.client().await?.column(Resource::Job, "summary", &ids).await?;
+    let names = summaries.into_iter().map(|summary| summary.unwrap_or_default().join(", "));
     let named = names.chain(std::iter::repeat(String::new())).zip(jobs.into_iter().map(Ok));
     end_many(ctx, named.collect(), SubmitArgs::default(), true).await
 }

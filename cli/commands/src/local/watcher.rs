@@ -2,13 +2,17 @@
 
 use std::path::PathBuf;
 
+use gantry_client::View;
+use gantry_client::views::{InstanceStatusView, JobView};
+use gantry_model::jobs::JobStatus;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::opcodes::{
     GroupVerifyDisks, InstanceActivateDisks, InstanceStartup, OpRequest, Reason,
 };
-use gantry_model::query::Resource;
+use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::units::Millis;
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::context::Context;
@@ -16,7 +20,6 @@ use crate::error::{CommandError, CommandErrorKind};
 use crate::jobs::{JobEnd, run_quietly};
 use crate::options::Priority;
 use crate::parse::duration::parse_duration;
-use crate::records::{items, leaf, records};
 
 /// The source in the reason trail, by which the master counts attempts to start an instance.
 const WATCHER: &str = "gnt:watcher";
@@ -92,8 +95,10 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
 
 /// One line for each instance, as in Ganeti (S179).
 async fn write_status(ctx: &mut Context<'_>, file: Option<PathBuf>) -> Result<(), CommandError> {
-    let table = ctx.client().await?.query(Resource::Instance, &["name", "status"], &[]).await?;
-    let lines = records(&table).map(|row| format!("{} {}\n", row.text("name"), row.text("status")));
+    let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
+    let lines = instances.iter().map(|instance| {
+        format!("{} {}\n", instance.name, instance.status.map_or("", InstanceStatus::as_str))
+    });
     let file = file.unwrap_or_else(|| ctx.state_dir().join("instance-status"));
     crate::state::save(&file, lines.collect::<String>().as_bytes())
 }
@@ -106,22 +111,31 @@ async fn groups(
     let Some(typed) = &args.node_group else {
         return Ok(info.groups.iter().map(|group| group.name.clone()).collect());
     };
-    let table = ctx.client().await?.query(Resource::Group, &["name"], &[typed.to_string()]).await?;
-    Ok(records(&table).filter_map(|row| GroupName::new(&row.text("name")).ok()).collect())
+    Ok(ctx.client().await?.column(Resource::Group, "name", &[typed.to_string()]).await?)
+}
+
+#[derive(Deserialize)]
+struct Guest {
+    name: InstanceName,
+    status: Option<InstanceStatus>,
+    #[serde(rename = "pnode.group")]
+    group: GroupName,
+}
+
+impl View for Guest {
+    const RESOURCE: Resource = Resource::Instance;
 }
 
 async fn starts(
     ctx: &mut Context<'_>,
     groups: &[GroupName],
 ) -> Result<Vec<OpRequest>, CommandError> {
-    let fields = ["name", "status", "pnode.group"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
-    let down = records(&table).filter(|row| {
-        let group = row.text("pnode.group");
-        row.text("status") == "ERROR_down" && groups.iter().any(|it| it.as_str() == group)
+    let guests: Vec<Guest> = ctx.client().await?.list(&[]).await?;
+    let down = guests.into_iter().filter(|guest| {
+        guest.status == Some(InstanceStatus::ErrorDown) && groups.contains(&guest.group)
     });
     let start = |name| InstanceStartup { if_wanted: true, ..InstanceStartup::new(name) }.into();
-    Ok(down.filter_map(|row| InstanceName::new(&row.text("name")).ok()).map(start).collect())
+    Ok(down.map(|guest| guest.name).map(start).collect())
 }
 
 async fn activations(
@@ -130,10 +144,10 @@ async fn activations(
     is_strict: bool,
 ) -> Result<Vec<OpRequest>, CommandError> {
     // While long jobs hold the locks, each run would add another one that waits.
-    let table = ctx.client().await?.query(Resource::Job, &["status", "summary"], &[]).await?;
-    let is_pending = records(&table).any(|job| {
-        matches!(job.text("status").as_str(), "queued" | "waiting" | "running")
-            && job.text("summary").contains("GROUP_VERIFY_DISKS")
+    let jobs: Vec<JobView> = ctx.client().await?.list(&[]).await?;
+    let is_pending = jobs.iter().any(|job| {
+        matches!(job.status, JobStatus::Queued | JobStatus::Waiting | JobStatus::Running)
+            && job.summary.iter().any(|op| op.contains("GROUP_VERIFY_DISKS"))
     });
     let groups = groups.into_iter().filter(|_| !is_pending);
     let ops = groups.map(|group_name| GroupVerifyDisks { group_name, is_strict }.into()).collect();

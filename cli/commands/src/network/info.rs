@@ -1,30 +1,69 @@
 //! `gantry network info` (S122), in Ganeti's layout.
 
-use gantry_model::query::{Resource, Table};
+use std::net::IpAddr;
+
+use gantry_client::View;
+use gantry_model::ids::{NetworkUuid, Serial};
+use gantry_model::names::{GroupName, InstanceName, NetworkName};
+use gantry_model::objects::{Address, AddressRange, MacPrefix, NicMode, Subnet};
+use gantry_model::query::Resource;
+use serde::Deserialize;
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::output::json::table_document;
 use crate::past::AtArgs;
-use crate::records::{Record, leaf, records};
+use crate::records::or_none;
 
-const FIELDS: [&str; 15] = [
-    "name",
-    "uuid",
-    "serial_no",
-    "network",
-    "gateway",
-    "network6",
-    "gateway6",
-    "mac_prefix",
-    "pools",
-    "free_count",
-    "reserved_count",
-    "map",
-    "external_reservations",
-    "group_list",
-    "inst_list",
-];
+#[derive(Deserialize)]
+struct NetworkDetails {
+    name: NetworkName,
+    uuid: NetworkUuid,
+    serial_no: Serial,
+    #[serde(rename = "network")]
+    subnet: Option<Subnet>,
+    gateway: Option<Address>,
+    #[serde(rename = "network6")]
+    subnet6: Option<Subnet>,
+    gateway6: Option<Address>,
+    mac_prefix: Option<MacPrefix>,
+    pools: Vec<AddressRange>,
+    free_count: u64,
+    reserved_count: u64,
+    /// One character for each address; `None` if the subnet is too large for that.
+    map: Option<String>,
+    /// Separated by commas.
+    external_reservations: String,
+    #[serde(rename = "group_list")]
+    connections: Vec<Connection>,
+}
+
+impl View for NetworkDetails {
+    const RESOURCE: Resource = Resource::Network;
+}
+
+/// How a node group is connected to a network. The column has these fields as a list.
+#[derive(Deserialize)]
+struct Connection {
+    group: GroupName,
+    mode: NicMode,
+    link: String,
+    vlan: String,
+}
+
+/// Each list has one item for each interface.
+#[derive(Deserialize)]
+struct InstanceNics {
+    name: InstanceName,
+    #[serde(rename = "nic.ips")]
+    ips: Vec<Option<IpAddr>>,
+    #[serde(rename = "nic.networks")]
+    networks: Vec<Option<NetworkUuid>>,
+}
+
+impl View for InstanceNics {
+    const RESOURCE: Resource = Resource::Instance;
+}
 
 /// Addresses in one line of the map.
 const MAP_COLUMNS: usize = 64;
@@ -45,76 +84,74 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     args.at.announce(ctx).await?;
     ctx.typed(Resource::Network, &args.names);
     let client = ctx.client().await?;
-    let table = client.query(Resource::Network, &FIELDS, &args.names).await?;
+    // Only the JSON document has the plain list of instances.
+    let fields = [NetworkDetails::fields(), &["inst_list"]].concat();
+    let table = client.query(Resource::Network, &fields, &args.names).await?;
     if ctx.json() {
         ctx.set_document(table_document(&table));
         return Ok(());
     }
     // Not by their names: one may have been removed meanwhile.
-    let instances =
-        client.query(Resource::Instance, &["name", "nic.ips", "nic.networks"], &[]).await?;
-    for network in records(&table) {
+    let instances: Vec<InstanceNics> = client.list(&[]).await?;
+    for network in NetworkDetails::from_table(&table)? {
         let lines = [addresses(&network), groups(&network), users(&network, &instances)].concat();
         lines.iter().try_for_each(|line| ctx.say(line))?;
     }
     Ok(())
 }
 
-fn addresses(network: &Record<'_>) -> Vec<String> {
-    let shown = |field| network.value(field).map_or("None".to_owned(), leaf);
-    let free = network.number("free_count").unwrap_or_default();
-    let size = free.saturating_add(network.number("reserved_count").unwrap_or_default());
+fn addresses(network: &NetworkDetails) -> Vec<String> {
+    let free = network.free_count;
+    let size = free.saturating_add(network.reserved_count);
     let mut lines = vec![
-        format!("Network name: {}", shown("name")),
-        format!("UUID: {}", shown("uuid")),
-        format!("Serial number: {}", shown("serial_no")),
-        format!("  Subnet: {}", shown("network")),
-        format!("  Gateway: {}", shown("gateway")),
-        format!("  IPv6 Subnet: {}", shown("network6")),
-        format!("  IPv6 Gateway: {}", shown("gateway6")),
-        format!("  Mac Prefix: {}", shown("mac_prefix")),
+        format!("Network name: {}", network.name),
+        format!("UUID: {}", network.uuid),
+        format!("Serial number: {}", network.serial_no),
+        format!("  Subnet: {}", or_none(network.subnet)),
+        format!("  Gateway: {}", or_none(network.gateway)),
+        format!("  IPv6 Subnet: {}", or_none(network.subnet6)),
+        format!("  IPv6 Gateway: {}", or_none(network.gateway6)),
+        format!("  Mac Prefix: {}", or_none(network.mac_prefix)),
         format!("  Size: {size}"),
         format!("  Free: {free} ({:.2}%)", 100.0 * free as f64 / size.max(1) as f64),
     ];
-    lines.extend(network.items("pools").iter().map(|pool| format!("  Pool: {}", leaf(pool))));
-    if network.value("map").is_some() {
+    lines.extend(network.pools.iter().map(|pool| format!("  Pool: {pool}")));
+    if let Some(map) = &network.map {
         lines.push("  Usage map:".into());
-        let map = network.text("map");
         for (first, line) in (0..).step_by(MAP_COLUMNS).zip(map.as_bytes().chunks(MAP_COLUMNS)) {
             let (line, last) = (String::from_utf8_lossy(line), first + MAP_COLUMNS - 1);
             lines.push(format!("     {first:>4} {line:<MAP_COLUMNS$} {last}"));
         }
         lines.push("         (X) used    (.) free".into());
     }
-    let reserved = network.text("external_reservations");
-    let reserved: Vec<&str> = reserved.split_inclusive(", ").collect();
+    let reserved: Vec<&str> = network.external_reservations.split_inclusive(", ").collect();
     lines.extend((!reserved.is_empty()).then(|| "  externally reserved IPs:".to_owned()));
     lines.extend(reserved.chunks(4).map(|some| format!("    {}", some.concat().trim_end())));
     lines
 }
 
-fn groups(network: &Record<'_>) -> Vec<String> {
-    let groups = network.items("group_list");
+fn groups(network: &NetworkDetails) -> Vec<String> {
+    let groups = &network.connections;
     let title = if groups.is_empty() {
         "not connected to any node group"
     } else {
         "connected to node groups:"
     };
-    let lines = groups.iter().map(|group| {
-        let [name, mode, link, vlan] = [0, 1, 2, 3].map(|at| leaf(&group[at]));
-        format!("    {name} (mode:{mode} link:{link} vlan:{vlan})")
+    let lines = groups.iter().map(|Connection { group, mode, link, vlan }| {
+        format!("    {group} (mode:{mode} link:{link} vlan:{vlan})")
     });
     std::iter::once(format!("  {title}")).chain(lines).collect()
 }
 
-fn users(network: &Record<'_>, instances: &Table) -> Vec<String> {
-    let line = |instance: Record<'_>| {
-        let nics = instance.items("nic.ips").iter().zip(instance.items("nic.networks")).enumerate();
-        let nics = nics.filter(|(_, (_, id))| network.value("uuid") == Some(*id));
-        let nics: Vec<String> = nics.map(|(at, (ip, _))| format!("{at}:{}", leaf(ip))).collect();
-        (!nics.is_empty()).then(|| format!("    {}: {}", instance.text("name"), nics.join(", ")))
+fn users(network: &NetworkDetails, instances: &[InstanceNics]) -> Vec<String> {
+    let line = |instance: &InstanceNics| {
+        let nics = instance.ips.iter().zip(&instance.networks).enumerate();
+        let nics = nics.filter(|(_, (_, id))| **id == Some(network.uuid));
+        let nics: Vec<String> =
+            nics.map(|(at, (ip, _))| format!("{at}:{}", or_none(*ip))).collect();
+        (!nics.is_empty()).then(|| format!("    {}: {}", instance.name, nics.join(", ")))
     };
-    let mut lines: Vec<String> = records(instances).filter_map(line).collect();
+    let mut lines: Vec<String> = instances.iter().filter_map(line).collect();
     let title = match lines.len() {
         0 => "  not used by any instances".to_owned(),
         n_instances => format!("  used by {n_instances} instances:"),

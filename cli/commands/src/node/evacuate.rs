@@ -1,15 +1,16 @@
 //! `gantry node evacuate` (C107)
 
+use gantry_client::View;
 use gantry_model::names::NodeName;
 use gantry_model::opcodes::{EvacuationMode, NodeEvacuate};
 use gantry_model::query::Resource;
+use serde::Deserialize;
 
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_with_follow_ups;
 use crate::options::{Allocator, JobArgs, allocator_argument};
-use crate::records::{Record, leaf, records};
 
 /// Move all instances off a node
 ///
@@ -49,37 +50,52 @@ pub(crate) struct Args {
     job: JobArgs,
 }
 
+/// The names of the instances that have a node as their primary or secondary node.
+#[derive(Deserialize)]
+struct NodeInstances {
+    #[serde(rename = "pinst_list")]
+    primary: Vec<String>,
+    #[serde(rename = "sinst_list")]
+    secondary: Vec<String>,
+}
+
+impl View for NodeInstances {
+    const RESOURCE: Resource = Resource::Node;
+}
+
 /// The names of the instances that have this primary node.
 pub(super) async fn primary_instances(
     ctx: &mut Context<'_>,
     node: &NodeName,
 ) -> Result<Vec<String>, CommandError> {
-    instances_in(ctx, node, &["pinst_list"]).await
+    instances_in(ctx, node, EvacuationMode::PrimaryOnly).await
 }
 
 async fn instances_in(
     ctx: &mut Context<'_>,
     node: &NodeName,
-    fields: &[&str],
+    mode: EvacuationMode,
 ) -> Result<Vec<String>, CommandError> {
-    let names = [node.to_string()];
-    ctx.typed(Resource::Node, &names);
-    let table = ctx.client().await?.query(Resource::Node, fields, &names).await?;
-    let of_node = |node: Record<'_>| -> Vec<String> {
-        fields.iter().flat_map(|field| node.items(field)).map(leaf).collect()
-    };
-    Ok(records(&table).flat_map(of_node).collect())
+    ctx.typed(Resource::Node, &[node.to_string()]);
+    let NodeInstances { primary, secondary } =
+        ctx.client().await?.get::<NodeInstances>(node.as_str()).await?;
+    Ok(match mode {
+        EvacuationMode::PrimaryOnly => primary,
+        EvacuationMode::SecondaryOnly => secondary,
+        EvacuationMode::All => [primary, secondary].concat(),
+    })
 }
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (mode, fields): (_, &[&str]) = match args {
-        Args { primary_only: true, .. } => (EvacuationMode::PrimaryOnly, &["pinst_list"]),
-        Args { secondary_only: true, .. } | Args { new_secondary: Some(_), .. } => {
-            (EvacuationMode::SecondaryOnly, &["sinst_list"])
-        }
-        _ => (EvacuationMode::All, &["pinst_list", "sinst_list"]),
+    let mode = if args.primary_only {
+        EvacuationMode::PrimaryOnly
+    } else if args.secondary_only || args.new_secondary.is_some() {
+        EvacuationMode::SecondaryOnly
+    } else {
+        EvacuationMode::All
     };
-    let (node, names) = (&args.node_name, instances_in(ctx, &args.node_name, fields).await?);
+    let node = &args.node_name;
+    let names = instances_in(ctx, node, mode).await?;
     if !args.force && args.job.takes_effect() && !names.is_empty() {
         let question = format!("Relocate instance(s) {} from node {node}?", names.join(", "));
         ask(ctx, &question, &format!("Evacuate node {node}")).await?;

@@ -1,8 +1,11 @@
 //! `gantry node info` (C110)
 
+use gantry_client::View;
+use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::objects::NodeGroup;
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
+use serde::Deserialize;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -10,25 +13,36 @@ use crate::options::RomanArgs;
 use crate::output::info::Info;
 use crate::output::json::table_document;
 use crate::past::AtArgs;
-use crate::records::{Record, filled, records};
+use crate::records::{Parameters, filled};
 
-const FIELDS: [&str; 15] = [
-    "name",
-    "group",
-    "pip",
-    "sip",
-    "master_candidate",
-    "drained",
-    "offline",
-    "powered",
-    "master_capable",
-    "vm_capable",
-    "witness",
-    "pinst_list",
-    "sinst_list",
-    "ndparams",
-    "custom_ndparams",
-];
+#[derive(Deserialize)]
+struct NodeDetails {
+    name: NodeName,
+    group: GroupName,
+    #[serde(rename = "pip")]
+    primary_ip: String,
+    #[serde(rename = "sip")]
+    secondary_ip: String,
+    master_candidate: bool,
+    drained: bool,
+    offline: bool,
+    /// `None` if the node has no power switch.
+    powered: Option<bool>,
+    master_capable: bool,
+    vm_capable: bool,
+    witness: bool,
+    #[serde(rename = "pinst_list")]
+    primary_instances: Vec<InstanceName>,
+    #[serde(rename = "sinst_list")]
+    secondary_instances: Option<Vec<InstanceName>>,
+    ndparams: Parameters,
+    custom_ndparams: Parameters,
+}
+
+impl View for NodeDetails {
+    const RESOURCE: Resource = Resource::Node;
+    const OPTIONAL_FIELDS: &'static [&'static str] = &["sinst_list"];
+}
 
 /// Show the configuration of nodes
 ///
@@ -48,21 +62,23 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     args.at.announce(ctx).await?;
     ctx.typed(Resource::Node, &args.names);
     let client = ctx.client().await?;
-    let table = client.query(Resource::Node, &FIELDS, &args.names).await?;
+    let table = client.query(Resource::Node, NodeDetails::fields(), &args.names).await?;
     if ctx.json() {
         ctx.set_document(table_document(&table));
         return Ok(());
     }
     let groups = client.cluster().await?.groups;
-    let group_of =
-        |node: &Record<'_>| groups.iter().find(|it| it.name.as_str() == node.text("group"));
-    let nodes: Vec<Info> = records(&table).map(|node| tree(&node, group_of(&node))).collect();
+    let mut nodes = Vec::new();
+    for node in NodeDetails::from_table(&table)? {
+        let group = groups.iter().find(|group| group.name == node.group);
+        nodes.push(tree(&node, group));
+    }
     ctx.print(&args.roman.of(Info::List(nodes)).to_text())
 }
 
 /// A value that the group sets says so; other defaults are the cluster's.
-fn node_parameters(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
-    let mut all = filled(node, "ndparams", "custom_ndparams");
+fn node_parameters(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
+    let mut all = filled(&node.ndparams, &node.custom_ndparams);
     if let (Info::Map(entries), Some(group)) = (&mut all, group) {
         for (_, value) in entries
             .iter_mut()
@@ -76,32 +92,29 @@ fn node_parameters(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
     all
 }
 
-fn tree(node: &Record<'_>, group: Option<&NodeGroup>) -> Info {
-    let flag = |field: &str| Info::flag(node.flag(field).unwrap_or_default());
-    let list = |field: &str| Info::List(node.items(field).iter().map(Info::json).collect());
-    // Title, the field it needs, value. What the cluster does not know is left out, not made up.
-    let entries = vec![
-        ("Node name", "name", Info::text(node.text("name"))),
-        ("primary ip", "pip", Info::text(node.text("pip"))),
-        ("secondary ip", "sip", Info::text(node.text("sip"))),
-        ("master candidate", "master_candidate", flag("master_candidate")),
-        ("drained", "drained", flag("drained")),
-        ("offline", "offline", flag("offline")),
-        ("powered", "powered", flag("powered")),
-        ("master_capable", "master_capable", flag("master_capable")),
-        ("vm_capable", "vm_capable", flag("vm_capable")),
-        ("witness", "witness", flag("witness")),
-        ("primary for instances", "pinst_list", list("pinst_list")),
-        ("secondary for instances", "sinst_list", list("sinst_list")),
-        ("node parameters", "ndparams", node_parameters(node, group)),
+fn tree(node: &NodeDetails, group: Option<&NodeGroup>) -> Info {
+    let list = |names: &[InstanceName]| Info::List(names.iter().map(Info::text).collect());
+    let mut entries = vec![
+        ("Node name", Info::text(&node.name)),
+        ("primary ip", Info::text(&node.primary_ip)),
+        ("secondary ip", Info::text(&node.secondary_ip)),
+        ("master candidate", Info::flag(node.master_candidate)),
+        ("drained", Info::flag(node.drained)),
+        ("offline", Info::flag(node.offline)),
     ];
-    // Ganeti has no witnesses: where there are none either, nothing is said of them. And only a
-    // node with a power switch is known to have power.
-    let is_said = |field: &str| match field {
-        "witness" => node.flag(field) == Some(true),
-        "powered" => node.flag(field).is_some(),
-        _ => node.knows(field),
-    };
-    let known = entries.into_iter().filter(|(_, field, _)| is_said(field));
-    Info::map(known.map(|(title, _, value)| (title, value)).collect())
+    if let Some(powered) = node.powered {
+        entries.push(("powered", Info::flag(powered)));
+    }
+    entries.push(("master_capable", Info::flag(node.master_capable)));
+    entries.push(("vm_capable", Info::flag(node.vm_capable)));
+    // Ganeti has no witnesses, so other nodes look as they do there.
+    if node.witness {
+        entries.push(("witness", Info::flag(true)));
+    }
+    entries.push(("primary for instances", list(&node.primary_instances)));
+    if let Some(names) = &node.secondary_instances {
+        entries.push(("secondary for instances", list(names)));
+    }
+    entries.push(("node parameters", node_parameters(node, group)));
+    Info::map(entries)
 }

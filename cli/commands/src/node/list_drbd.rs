@@ -1,16 +1,17 @@
 //! `gantry node list-drbd` (C125)
 
-use gantry_model::names::NodeName;
+use gantry_client::View;
+use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::options::HeaderArgs;
 use crate::output::table::{Column, format_table};
-use crate::records::{leaf, records};
 
-const FIELDS: [&str; 5] = ["name", "pnode", "snodes", "disk_template", "disk.logical_ids"];
 const KEYS: [&str; 6] = ["node", "minor", "instance", "disk", "role", "peer"];
 
 /// The place of the minor in the logical id of a DRBD disk.
@@ -30,30 +31,48 @@ pub(crate) struct Args {
     headers: HeaderArgs,
 }
 
+#[derive(Deserialize)]
+struct InstanceDisks {
+    name: InstanceName,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    disk_template: DiskTemplate,
+    #[serde(rename = "disk.logical_ids")]
+    logical_ids: Vec<Option<Vec<String>>>,
+}
+
+impl View for InstanceDisks {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let (typed, client) = ([args.node_name.to_string()], ctx.client().await?);
     ctx.typed(Resource::Node, &typed);
-    let nodes = client.query(Resource::Node, &["name"], &typed).await?;
-    let node: String = records(&nodes).map(|node| node.text("name")).collect();
-    let instances = client.query(Resource::Instance, &FIELDS, &[]).await?;
+    let full_names: Vec<NodeName> = client.column(Resource::Node, "name", &typed).await?;
+    let node = full_names.first().unwrap_or(&args.node_name);
+    let instances: Vec<InstanceDisks> = client.list(&[]).await?;
     let mut rows = Vec::new();
-    for instance in records(&instances).filter(|it| it.text("disk_template") == "drbd") {
-        let (primary, secondary) =
-            (instance.text("pnode"), instance.items("snodes").iter().map(leaf).collect());
-        let (role, peer): (_, String) = match () {
-            () if primary == node => ("primary", secondary),
-            () if secondary == node => ("secondary", primary),
-            () => continue,
+    for instance in instances.iter().filter(|instance| instance.disk_template == DiskTemplate::Drbd)
+    {
+        let secondary = instance.secondaries.first();
+        let (role, peer) = if instance.primary == *node {
+            ("primary", secondary)
+        } else if secondary == Some(node) {
+            ("secondary", Some(&instance.primary))
+        } else {
+            continue;
         };
-        for (index, id) in instance.items("disk.logical_ids").iter().enumerate() {
-            let (minor, disk) = (leaf(&id[MINOR_AT]), format!("disk/{index}"));
+        for (index, id) in instance.logical_ids.iter().enumerate() {
+            let minor = id.as_ref().and_then(|id| id.get(MINOR_AT));
             rows.push(vec![
-                node.clone(),
-                minor,
-                instance.text("name"),
-                disk,
-                role.into(),
-                peer.clone(),
+                node.to_string(),
+                minor.map_or("None", String::as_str).to_owned(),
+                instance.name.to_string(),
+                format!("disk/{index}"),
+                role.to_owned(),
+                peer.map(ToString::to_string).unwrap_or_default(),
             ]);
         }
     }

@@ -5,15 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use gantry_client::Client;
+use gantry_client::views::NodeView;
+use gantry_client::{Client, View};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::objects::AdminState;
 use gantry_model::opcodes::{
     EvacuationMode, InstanceFailover, InstanceMigrate, NodeEvacuate, NodeSetParams, OpCode,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
 };
-use gantry_model::query::Resource;
+use gantry_model::query::{ListedRole, Resource};
 use gantry_model::tags::TagObject;
+use gantry_model::units::MiB;
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::confirm::ask;
@@ -22,7 +26,6 @@ use crate::error::CommandError;
 use crate::jobs::{end_many, run_one};
 use crate::options::{OpOptions, SubmitArgs};
 use crate::output::table::{Column, format_table};
-use crate::records::{Record, leaf, records};
 
 /// Begins the tag that names the node to which an instance returns.
 pub(crate) const HOME_TAG: &str = "gantry:home:";
@@ -61,29 +64,43 @@ struct Move {
 /// MiB/s of a migration without a limit, for the estimate: about that of a gigabit link.
 const ASSUMED_BANDWIDTH: u64 = 100;
 
-const FIELDS: [&str; 6] =
-    ["name", "pnode", "admin_state", "tags", "be/maxmem", "hv/migration_bandwidth"];
+#[derive(Deserialize)]
+struct Guest {
+    name: InstanceName,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    admin_state: AdminState,
+    tags: Vec<String>,
+    #[serde(rename = "be/maxmem")]
+    memory: MiB,
+    /// In MiB/s. There is no limit if it is 0, or if the hypervisor has no such parameter.
+    #[serde(rename = "hv/migration_bandwidth")]
+    bandwidth: Option<u64>,
+}
+
+impl View for Guest {
+    const RESOURCE: Resource = Resource::Instance;
+}
 
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
-    let (client, typed) = (ctx.client().await?, [args.node_name.to_string()]);
-    ctx.typed(Resource::Node, &typed);
-    let nodes = client.query(Resource::Node, &["name", "master", "offline"], &typed).await?;
-    let row = records(&nodes).next();
-    let node = row.as_ref().and_then(|row| NodeName::new(&row.text("name")).ok());
-    let node = node.unwrap_or(args.node_name);
-    let is = |flag| row.as_ref().is_some_and(|row| row.flag(flag) == Some(true));
-    if is("offline") {
+    let client = ctx.client().await?;
+    ctx.typed(Resource::Node, &[args.node_name.to_string()]);
+    let found: NodeView = client.get(args.node_name.as_str()).await?;
+    let is_master = found.role == ListedRole::Master;
+    let node = found.name;
+    if found.offline {
         let error = CommandError::argument(format!("node {node} is marked offline"));
         return Err(error.hint(format!("first run `gantry node modify --offline no {node}`")));
     }
-    if is("master") && !args.revert {
+    if is_master && !args.revert {
         let error = CommandError::argument(format!("node {node} is the master"));
         return Err(error.hint("first run `gantry cluster master-failover` on another candidate"));
     }
-    let table = client.query(Resource::Instance, &FIELDS, &[]).await?;
-    let instances: BTreeMap<_, _> = records(&table).map(|row| (row.text("name"), row)).collect();
+    let guests: Vec<Guest> = client.list(&[]).await?;
+    let instances: BTreeMap<InstanceName, Guest> =
+        guests.into_iter().map(|guest| (guest.name.clone(), guest)).collect();
     let moves = match args.revert {
-        true => instances.values().filter_map(|row| way_back(row, &node)).collect(),
+        true => instances.values().filter_map(|guest| way_back(guest, &node)).collect(),
         false => ways_out(ctx, &client, &node).await?,
     };
     // The allocator knows where there is room, but not whether a guest can migrate as it runs.
@@ -99,7 +116,7 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     if !args.force && !moves.is_empty() {
         ask(ctx, &format!("Move {} instance(s)?", moves.len()), "Move them").await?;
     }
-    if !is("master") {
+    if !is_master {
         let drained = Some(!args.revert);
         let op = NodeSetParams { drained, auto_promote: true, ..NodeSetParams::new(node.clone()) };
         run_one(ctx, ctx.request(op, &OpOptions::default()), SubmitArgs::default()).await?;
@@ -148,12 +165,17 @@ async fn ways_out(
     Ok(ops.filter_map(|request| to_move(request.op)).collect())
 }
 
-fn way_back(row: &Record<'_>, node: &NodeName) -> Option<Move> {
-    row.items("tags").iter().find(|tag| leaf(tag) == format!("{HOME_TAG}{node}"))?;
-    let (instance, target_node) = (InstanceName::new(&row.text("name")).ok()?, Some(node.clone()));
-    let op = match row.text("admin_state").as_str() {
-        "up" => InstanceMigrate { target_node, ..InstanceMigrate::new(instance.clone()) }.into(),
-        _ => OpCode::from(InstanceFailover {
+fn way_back(guest: &Guest, node: &NodeName) -> Option<Move> {
+    if !guest.tags.contains(&format!("{HOME_TAG}{node}")) {
+        return None;
+    }
+    let instance = guest.name.clone();
+    let target_node = Some(node.clone());
+    let op = match guest.admin_state {
+        AdminState::Up => {
+            InstanceMigrate { target_node, ..InstanceMigrate::new(instance.clone()) }.into()
+        }
+        AdminState::Down | AdminState::Offline => OpCode::from(InstanceFailover {
             instance_name: instance.clone(),
             shutdown_timeout: SHUTDOWN_TIMEOUT,
             ignore_consistency: false,
@@ -163,7 +185,7 @@ fn way_back(row: &Record<'_>, node: &NodeName) -> Option<Move> {
             ignore_ipolicy: false,
         }),
     };
-    let op = Some(op).filter(|_| row.text("pnode") != node.as_str());
+    let op = (guest.primary != *node).then_some(op);
     Some(Move { instance, target: node.clone(), op })
 }
 
@@ -172,12 +194,13 @@ fn way_back(row: &Record<'_>, node: &NodeName) -> Option<Move> {
 fn job(
     ctx: &Context<'_>,
     Move { instance, op, .. }: Move,
-    instances: &BTreeMap<String, Record<'_>>,
+    instances: &BTreeMap<InstanceName, Guest>,
     node: &NodeName,
     is_back: bool,
 ) -> NewJob {
-    let own = instances.get(instance.as_str()).map_or(&[][..], |row| row.items("tags"));
-    let has_home = own.iter().any(|tag| leaf(tag).starts_with(HOME_TAG));
+    let guest = instances.get(&instance);
+    let has_home =
+        guest.is_some_and(|guest| guest.tags.iter().any(|tag| tag.starts_with(HOME_TAG)));
     let (object, tags) = (TagObject::Instance(instance), vec![format!("{HOME_TAG}{node}")]);
     let ops = match is_back {
         true => [op, Some(TagsDel { object, tags }.into())],
@@ -192,14 +215,14 @@ fn job(
 fn show(
     ctx: &mut Context<'_>,
     moves: &[Move],
-    instances: &BTreeMap<String, Record<'_>>,
+    instances: &BTreeMap<InstanceName, Guest>,
 ) -> Result<(), CommandError> {
     let (mut rows, mut documents, mut total) = (Vec::new(), Vec::new(), 0);
     for Move { instance, target, op } in moves {
-        let number = |field| instances.get(instance.as_str()).and_then(|row| row.number(field));
-        let limit = number("hv/migration_bandwidth").filter(|limit| *limit > 0);
-        let copy_seconds =
-            number("be/maxmem").unwrap_or(0).div_ceil(limit.unwrap_or(ASSUMED_BANDWIDTH));
+        let copy_seconds = instances.get(instance).map_or(0, |guest| {
+            let limit = guest.bandwidth.filter(|limit| *limit > 0);
+            guest.memory.0.div_ceil(limit.unwrap_or(ASSUMED_BANDWIDTH))
+        });
         let (how, seconds) = match op {
             Some(OpCode::InstanceMigrate(_)) => ("live migration", copy_seconds + 1),
             Some(_) => ("stopped, nothing to copy", 1),

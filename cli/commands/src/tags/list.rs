@@ -7,7 +7,6 @@ use serde_json::json;
 use super::typed;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::records::records;
 
 /// Prints the tags of the object, one in a line.
 ///
@@ -37,7 +36,6 @@ async fn column(
     name: &str,
 ) -> Result<Vec<String>, CommandError> {
     let names = [name.to_owned()];
-    let table = ctx.client().await?.query(resource, &["tags"], &names).await?;
-    let tags = records(&table).flat_map(|row| row.items("tags"));
-    Ok(tags.filter_map(|tag| tag.as_str().map(str::to_owned)).collect())
+    let rows: Vec<Vec<String>> = ctx.client().await?.column(resource, "tags", &names).await?;
+    Ok(rows.concat())
 }

@@ -10,16 +10,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Command};
-use gantry_client::Client;
+use gantry_client::{Client, View};
+use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
-use gantry_model::query::{Cell, Resource};
+use gantry_model::query::Resource;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::command_of;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::program::Program;
-use crate::records::records;
 
 /// How long a person who presses Tab is kept waiting for names. A daemon on this machine needs some
 /// milliseconds; higher makes the shell seem to hang, lower loses names on a busy machine.
@@ -191,17 +192,26 @@ impl Expected {
     }
 }
 
+#[derive(Deserialize)]
+struct JobProgress {
+    id: JobId,
+    status: JobStatus,
+}
+
+impl View for JobProgress {
+    const RESOURCE: Resource = Resource::Job;
+}
+
 /// The names of the objects that a value is one of; `None` when it is none of them, or nobody says.
 async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<String>> {
     let column = |resource, field: &'static str| async move {
-        let table = client.query(resource, &[field], &[]).await.ok()?;
-        Some(table.rows.into_iter().flatten().collect::<Vec<Cell>>())
+        client.column::<Value>(resource, field, &[]).await.ok()
     };
     if value_name == "GUEST" {
         let guests = client.local_guests(false).await.ok()?.guests;
         return Some(guests.into_iter().map(|guest| guest.name.to_string()).collect());
     }
-    let cells = match value_name {
+    let values = match value_name {
         "INSTANCE" | "INSTANCES" => column(Resource::Instance, "name").await?,
         "NODE" | "NODES" | "NODE[:NODE]" => column(Resource::Node, "name").await?,
         "GROUP" => column(Resource::Group, "name").await?,
@@ -209,11 +219,9 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
         "FILTER" => column(Resource::Filter, "uuid").await?,
         "JOB" | "JOBS" => column(Resource::Job, "id").await?,
         UNFINISHED => {
-            let table = client.query(Resource::Job, &["id", "status"], &[]).await.ok()?;
-            let is_open =
-                |word: &str| JobStatus::ALL.iter().any(|it| !it.is_final() && it.as_str() == word);
-            let open = records(&table).filter(|job| is_open(&job.text("status")));
-            return Some(open.map(|job| job.text("id")).collect());
+            let jobs: Vec<JobProgress> = client.list(&[]).await.ok()?;
+            let open = jobs.iter().filter(|job| !job.status.is_final());
+            return Some(open.map(|job| job.id.to_string()).collect());
         }
         "TAG" | "TAGS" => {
             let mut tags = column(Resource::Instance, "tags").await.unwrap_or_default();
@@ -228,10 +236,8 @@ async fn names_of(client: &Client, value_name: &str, noun: &str) -> Option<Vec<S
         _ => return None,
     };
     let mut names = BTreeSet::new();
-    for cell in cells {
-        if let Cell::Value(value) = cell {
-            add_names(value, &mut names);
-        }
+    for value in values {
+        add_names(value, &mut names);
     }
     Some(names.into_iter().collect())
 }

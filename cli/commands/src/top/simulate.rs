@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_client::View;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::query::Resource;
+use gantry_model::query::{DiskHealth, InstanceStatus, Resource};
 use gantry_model::units::{MiB, Millis};
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::context::Context;
@@ -13,7 +15,6 @@ use crate::output::listed;
 use crate::output::table::{Column, format_table};
 use crate::placement::complete_info;
 use crate::reached::NodesArgs;
-use crate::records::records;
 use crate::tools::{Forecast, Obstacle, Scenario, Stopped};
 
 /// Show what would happen if nodes failed now
@@ -35,26 +36,59 @@ pub(crate) struct Args {
     node_group: Option<GroupName>,
 }
 
+#[derive(Deserialize)]
+struct NodeMemory {
+    name: NodeName,
+    offline: bool,
+    /// `None` if the node is offline or does not answer.
+    #[serde(rename = "mfree")]
+    free: Option<MiB>,
+}
+
+impl View for NodeMemory {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+#[derive(Deserialize)]
+struct InstanceHealth {
+    name: InstanceName,
+    disk_health: Option<DiskHealth>,
+    status: Option<InstanceStatus>,
+}
+
+impl View for InstanceHealth {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+impl InstanceHealth {
+    fn secondary_lacks_data(&self) -> bool {
+        use DiskHealth::{Disconnected, SecondaryFailed, StandAlone, Syncing};
+        matches!(self.disk_health, Some(SecondaryFailed | Disconnected | StandAlone | Syncing))
+    }
+}
+
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let selected = NodesArgs { nodes: args.nodes, node_group: args.node_group }.find(ctx).await?;
     let mut failing: BTreeSet<NodeName> = selected.into_iter().map(|node| node.name).collect();
     let (client, mut free_memory) = (ctx.client().await?, BTreeMap::new());
     complete_info(ctx, &client).await?;
-    let fields = ["name", "mfree"];
-    for row in records(&client.query(Resource::Node, &fields, &[]).await?) {
-        let Ok(name) = NodeName::new(&row.text("name")) else { continue };
-        if let Some(free) = row.number("mfree") {
-            free_memory.insert(name, MiB(free));
-        } else if row.has_no_data("mfree") && failing.insert(name.clone()) {
+    for NodeMemory { name, offline, free } in client.list::<NodeMemory>(&[]).await? {
+        if let Some(free) = free {
+            free_memory.insert(name, free);
+        } else if !offline && failing.insert(name.clone()) {
             ctx.warn(&format!("Note: {name} does not answer, so it counts as failed too"))?;
         }
     }
-    let table = client.query(Resource::Instance, &["name", "disk_health", "status"], &[]).await?;
-    let lacks_data = ["secondary-failed", "disconnected", "standalone", "syncing"];
-    let degraded = records(&table).filter(|row| lacks_data.contains(&&*row.text("disk_health")));
-    let degraded = degraded.filter_map(|row| InstanceName::new(&row.text("name")).ok()).collect();
-    let user_down = records(&table).filter(|row| row.text("status") == "USER_down");
-    let user_down = user_down.filter_map(|row| InstanceName::new(&row.text("name")).ok()).collect();
+    let mut degraded = BTreeSet::new();
+    let mut user_down = BTreeSet::new();
+    for instance in client.list::<InstanceHealth>(&[]).await? {
+        if instance.secondary_lacks_data() {
+            degraded.insert(instance.name.clone());
+        }
+        if instance.status == Some(InstanceStatus::UserDown) {
+            user_down.insert(instance.name);
+        }
+    }
     let (state, machine) = (client.export_state().await?, ctx.machine.clone());
     if ctx.io.stderr_is_terminal {
         ctx.show_status("Simulating ...")?;

@@ -32,7 +32,7 @@ use serde_json::{Value, json};
 use crate::fake_inside::{
     actors, at_the_desk, cancel, certificates, flight, links, piece_of_state,
 };
-use crate::fake_tables::{WEB1, cluster, instances, nodes, select};
+use crate::fake_tables::{WEB1, cluster, instances, nodes, select, without};
 use crate::harness::NOW;
 use crate::power::machines;
 
@@ -97,6 +97,7 @@ struct State {
     jobs_succeed: bool,
     /// How often the cluster was asked for itself, if it is [`crate::fake_uneven`].
     uneven: Option<usize>,
+    unknown_fields: &'static [&'static str],
 }
 
 fn name(text: &str) -> InstanceName {
@@ -272,6 +273,11 @@ impl FakeCluster {
         self.0.lock().expect("not poisoned").uneven = Some(0);
     }
 
+    /// As an older master, it does not know these fields of nodes and instances from now on.
+    pub(crate) fn lacks_fields(&self, fields: &'static [&'static str]) {
+        self.0.lock().expect("not poisoned").unknown_fields = fields;
+    }
+
     pub(crate) fn fill_queue(&self) {
         self.0.lock().expect("not poisoned").queue_is_full = true;
     }
@@ -343,7 +349,7 @@ impl FakeCluster {
                 let (names, archived, filter, from) = (Vec::new(), false, None, None);
                 let asked =
                     QueryTable { resource, fields, names, archived, filter, from, at: None };
-                reply::<QueryFields>(&table_of(&asked).map(|table| Fields {
+                reply::<QueryFields>(&table_of(&asked, state.unknown_fields).map(|table| Fields {
                     fields: table.fields,
                     unknown_fields: table.unknown_fields,
                 }))
@@ -492,14 +498,14 @@ impl State {
     }
 
     fn table(&self, asked: &QueryTable) -> Result<Bytes, AskError> {
-        reply::<QueryTable>(&table_of(asked))
+        reply::<QueryTable>(&table_of(asked, self.unknown_fields))
     }
 }
 
-fn table_of(asked: &QueryTable) -> Result<Table, Fault> {
+fn table_of(asked: &QueryTable, unknown: &[&str]) -> Result<Table, Fault> {
     match asked.resource {
-        Resource::Instance => select(&instances(), asked, "instance"),
-        Resource::Node => select(&nodes(), asked, "node"),
+        Resource::Instance => select(&without(instances(), unknown), asked, "instance"),
+        Resource::Node => select(&without(nodes(), unknown), asked, "node"),
         Resource::Job => {
             let value =
                 |values: Vec<Value>| values.into_iter().map(Cell::Value).collect::<Vec<Cell>>();

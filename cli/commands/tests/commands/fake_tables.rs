@@ -118,8 +118,14 @@ fn rows(fields: &[Field], names: &[String], what: &str) -> Result<Vec<Result<usi
     names.iter().map(find).collect()
 }
 
+/// The same table without some fields.
+pub(crate) fn without(mut fields: Vec<Field>, unknown: &[&str]) -> Vec<Field> {
+    fields.retain(|field| !unknown.contains(&field.0));
+    fields
+}
+
 pub(crate) fn instances() -> Vec<Field> {
-    let parts = [instance_state(), instance_parts(), instance_parameters()];
+    let parts = [instance_state(), instance_parts(), instance_parameters(), instance_extras()];
     parts.into_iter().flatten().collect()
 }
 
@@ -306,6 +312,43 @@ fn instance_parameters() -> Vec<Field> {
     ]
 }
 
+/// What only a few commands ask for.
+fn instance_extras() -> Vec<Field> {
+    let none = || vec![Cell::Value(json!([])); 3];
+    vec![
+        (
+            "live_migration",
+            "LiveMigration",
+            FieldKind::Bool,
+            vec![Cell::Value(json!(false)), Cell::Unavailable, Cell::NoData],
+        ),
+        (
+            "disk_health",
+            "DiskHealth",
+            FieldKind::Text,
+            vec![Cell::Value(json!("ok")), Cell::Value(json!("ok")), Cell::NoData],
+        ),
+        (
+            "disk.spindles",
+            "Disk_spindles",
+            FieldKind::Other,
+            values([json!([null]), json!([]), json!([null, null])]),
+        ),
+        ("nic.networks", "NIC_networks", FieldKind::Other, one(json!(null))),
+        ("nic.networks.names", "NIC_networks_names", FieldKind::Other, one(json!(null))),
+        ("custom_nicparams", "CustomNicParameters", FieldKind::Other, one(json!({}))),
+        ("snapshots", "Snapshots", FieldKind::Other, none()),
+        ("snapshot.details", "Snapshot_details", FieldKind::Other, none()),
+        ("be/maxmem", "ConfigMaxMem", FieldKind::Unit, values([1536, 128, 128].map(Value::from))),
+        (
+            "hv/migration_bandwidth",
+            "hv/migration_bandwidth",
+            FieldKind::Number,
+            vec![Cell::Value(json!(0)), Cell::Value(json!(0)), Cell::Unavailable],
+        ),
+    ]
+}
+
 pub(crate) fn nodes() -> Vec<Field> {
     let live = |value: u64| vec![Cell::Value(json!(value)), Cell::NoData];
     vec![
@@ -348,6 +391,19 @@ pub(crate) fn nodes() -> Vec<Field> {
             FieldKind::Other,
             values([json!(["web1", "web2"]), json!(["db1"])]),
         ),
+        ("sinst_list", "SecInstances", FieldKind::Other, values([json!([]), json!([])])),
+        ("group", "Group", FieldKind::Text, values([json!("default"), json!("default")])),
+        ("master", "IsMaster", FieldKind::Bool, values([json!(true), json!(false)])),
+        ("witness", "Witness", FieldKind::Bool, values([json!(false), json!(false)])),
+        ("powered", "Powered", FieldKind::Bool, vec![Cell::Unavailable; 2]),
+        (
+            "bootid",
+            "BootID",
+            FieldKind::Text,
+            vec![Cell::Value(json!(Uuid::from_u128(0xb1))), Cell::NoData],
+        ),
+        ("serial_no", "SerialNo", FieldKind::Number, values([json!(1), json!(1)])),
+        ("tags", "Tags", FieldKind::Other, values([json!([]), json!([])])),
     ]
 }
 

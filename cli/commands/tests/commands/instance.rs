@@ -104,7 +104,9 @@ async fn info() {
         "gnt-instance show -s --roman web2",
         "gnt-instance info --json web2",
     ];
-    Session::new().check("instance-info", &lines).await;
+    let session = Session::new();
+    session.cluster.lacks_fields(&["nic.networks.names"]);
+    session.check("instance-info", &lines).await;
 }
 
 fn created(session: &Session) -> InstanceCreate {

@@ -17,7 +17,9 @@ async fn list_and_info() {
         "gnt-node list -o name,ndparams,custom_ndparams,ndp/cpu_speed",
         "gnt-node list --json -o name,mfree",
     ];
-    Session::new().check("node-list", &lines).await;
+    let session = Session::new();
+    session.cluster.lacks_fields(&["sinst_list"]);
+    session.check("node-list", &lines).await;
 }
 
 // covers: C106 C116

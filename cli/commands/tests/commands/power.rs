@@ -1,6 +1,6 @@
 //! `gantry node power` and `gantry node health`
 
-use gantry_model::oob::{OobAction, OobAnswer};
+use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{OobCommand, OpCode};
 use gantry_model::units::Millis;
 use serde_json::{Value, json};
@@ -15,8 +15,7 @@ pub(crate) fn machines(op: &OobCommand) -> Value {
         OobAction::Health => "[[\"temp\", \"OK\"], [\"disk0\", \"CRITICAL\"]]",
         OobAction::PowerCycle | OobAction::PowerOff | OobAction::PowerOn => "",
     };
-    let answer = OobAnswer::read(op.command, written).expect("it has a meaning");
-    let data = answer.map_or(Value::Null, |answer| answer.document());
+    let data: Value = serde_json::from_str(written).unwrap_or_default();
     let mut names: Vec<&str> = op.node_names.iter().map(|name| name.as_str()).collect();
     if names.is_empty() {
         names = vec!["node1.example", "node2.example"];

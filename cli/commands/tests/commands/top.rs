@@ -78,7 +78,9 @@ async fn completion_knows_the_names_of_the_moment() {
         "gantry complete -- gnt-instance list --output=na",
         "gantry complete --state-dir /nowhere -- gnt-instance startup w",
     ];
-    Session::new().check("complete", &lines).await;
+    let session = Session::new();
+    session.cluster.lacks_fields(&["nic.networks", "nic.networks.names"]);
+    session.check("complete", &lines).await;
 }
 
 /// A reader that has gone away.

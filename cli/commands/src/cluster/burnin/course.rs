@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use gantry_model::names::InstanceName;
+use gantry_client::View;
+use gantry_client::views::NodeView;
+use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::objects::{DiskTemplate, NicMode, Node};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
 use gantry_model::params::{GivenParams, HvOverrides};
-use gantry_model::query::Resource;
+use gantry_model::query::{InstanceStatus, Resource};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -20,7 +23,6 @@ use crate::jobs::{run_named, run_quietly};
 use crate::options::{OpOptions, SubmitArgs};
 use crate::parse::params::hypervisor_overrides;
 use crate::placement::http_get;
-use crate::records::{Record, items, leaf, records};
 
 /// How long the master may take to hear that a guest runs, after the job that started it.
 const REPORTED: Duration = Duration::from_secs(30);
@@ -85,14 +87,12 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     let hypervisor = hypervisor.ok_or_else(|| CommandError::failure("no hypervisor is enabled"))?;
     let named: Vec<String> = args.nodes.iter().map(ToString::to_string).collect();
     ctx.typed(Resource::Node, &named);
-    let fields = ["name", "offline", "drained", "vm_capable", "tags"];
-    let table = client.query(Resource::Node, &fields, &named).await?;
-    let takes = |row: &Record<'_>| {
-        let is = |flag| row.flag(flag) == Some(true);
-        let is_out = row.items("tags").iter().any(|tag| tag == Node::IN_MAINTENANCE);
-        !is("offline") && !is("drained") && !is_out && row.flag("vm_capable") != Some(false)
-    };
-    let nodes: Vec<String> = records(&table).filter(takes).map(|row| row.text("name")).collect();
+    let selected: Vec<NodeView> = client.list(&named).await?;
+    let nodes: Vec<String> = selected
+        .iter()
+        .filter(|node| takes_instances(node))
+        .map(|node| node.name.to_string())
+        .collect();
     let n_needed = if args.disk_template.is_mirrored() { 2 } else { 1 };
     if nodes.len() < n_needed {
         let template = args.disk_template;
@@ -109,6 +109,11 @@ async fn set_up(ctx: &mut Context<'_>, args: Args) -> Result<Setup, CommandError
     Ok(Setup { args, nodes, hypervisor, hvparams, osparams, ext_params, is_routed })
 }
 
+fn takes_instances(node: &NodeView) -> bool {
+    let is_in_maintenance = node.tags.iter().any(|tag| tag == Node::IN_MAINTENANCE);
+    node.vm_capable && !node.offline && !node.drained && !is_in_maintenance
+}
+
 /// The instances and the exports that have one of our names. A short name counts too, because an
 /// opcode would complete it.
 async fn existing(
@@ -119,8 +124,8 @@ async fn existing(
         let rest = |ours| name.strip_prefix(ours);
         all_names(args).filter_map(rest).any(|rest| rest.is_empty() || rest.starts_with('.'))
     };
-    let table = ctx.client().await?.query(Resource::Instance, &["name"], &[]).await?;
-    let instances = records(&table).map(|row| row.text("name")).filter(is_ours).collect();
+    let names: Vec<String> = ctx.client().await?.column(Resource::Instance, "name", &[]).await?;
+    let instances = names.into_iter().filter(is_ours).collect();
     let ends = run_quietly(ctx, vec![vec![BackupQuery { nodes: Vec::new() }.into()]]).await?;
     let mut exports = Vec::new();
     for end in &ends {
@@ -130,27 +135,45 @@ async fn existing(
     Ok((instances, exports))
 }
 
+#[derive(Deserialize)]
+struct PlacedInstance {
+    name: InstanceName,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    /// `None` unless the guest is known to run.
+    live_migration: Option<bool>,
+    status: Option<InstanceStatus>,
+}
+
+impl View for PlacedInstance {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 /// The instances, and the first one that is not running, with its status.
 async fn subjects(
     ctx: &mut Context<'_>,
     args: &Args,
 ) -> Result<(Vec<Subject>, Option<String>), CommandError> {
-    let fields = ["name", "pnode", "snodes", "live_migration", "status"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
+    let instances: Vec<PlacedInstance> = ctx.client().await?.list(&[]).await?;
     let (mut all, mut down) = (Vec::new(), None);
-    for (number, name) in args.names.iter().map(ToString::to_string).enumerate() {
-        let row = records(&table).find(|row| row.text("name") == name);
-        let text = |field| row.map(|row| row.text(field));
-        if text("status").is_none_or(|status| status != "running") {
-            let status = text("status").unwrap_or_else(|| "missing".to_owned());
-            down = down.or(Some(format!("{name} is {status}")));
-        }
+    for (number, name) in args.names.iter().enumerate() {
+        let found = instances.iter().find(|instance| instance.name == *name);
+        let problem = match found.map(|instance| instance.status) {
+            Some(Some(InstanceStatus::Running)) => None,
+            Some(status) => Some(status.map_or("", InstanceStatus::as_str)),
+            None => Some("missing"),
+        };
+        down = down.or(problem.map(|problem| format!("{name} is {problem}")));
         all.push(Subject {
+            name: name.to_string(),
             number,
-            primary: text("pnode").unwrap_or_default(),
-            secondary: row.and_then(|row| row.items("snodes").first().map(leaf)),
-            migrates: row.is_some_and(|row| row.flag("live_migration") != Some(false)),
-            name,
+            primary: found.map(|instance| instance.primary.to_string()).unwrap_or_default(),
+            secondary: found
+                .and_then(|instance| instance.secondaries.first())
+                .map(ToString::to_string),
+            migrates: found.is_some_and(|instance| instance.live_migration != Some(false)),
         });
     }
     Ok((all, down))

@@ -2,39 +2,58 @@
 
 use std::time::Duration;
 
+use gantry_client::View;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{MergeTags, TokenIssue};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::NodeTerms;
+use gantry_model::objects::{AdminState, NodeTerms};
 use gantry_model::opcodes::{InstanceStartup, OpRequest, TagsDel};
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
 use gantry_model::units::Millis;
+use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Args, Restart};
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_quietly;
-use crate::records::{Record, leaf, records};
 
 /// A node waits two minutes for the cluster's lock before it gives up joining.
 const JOINING: Duration = Duration::from_secs(140);
 const TOKEN_VALID: Millis = Millis(600_000);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A node of the old cluster that still has its tags.
-struct Newcomer {
+#[derive(Deserialize)]
+struct TaggedNode {
     name: NodeName,
     uuid: NodeUuid,
     tags: Vec<String>,
-    has_joined: bool,
+    offline: bool,
+    /// `None` until it has reported to this cluster.
+    #[serde(rename = "bootid")]
+    boot_id: Option<String>,
 }
 
-/// Those of the merge's tags that an object has.
-fn tags_of(row: &Record<'_>, tags: &MergeTags) -> Vec<String> {
-    let all = row.items("tags").iter().map(leaf);
-    all.filter(|tag| tag.starts_with(&tags.pending)).collect()
+impl View for TaggedNode {
+    const RESOURCE: Resource = Resource::Node;
+}
+
+#[derive(Deserialize)]
+struct TaggedInstance {
+    name: InstanceName,
+    tags: Vec<String>,
+    admin_state: AdminState,
+}
+
+impl View for TaggedInstance {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+impl TaggedNode {
+    fn has_joined(&self) -> bool {
+        !self.offline && self.boot_id.is_some()
+    }
 }
 
 /// The names of the nodes and instances that still have their tags.
@@ -42,27 +61,37 @@ pub(super) async fn left(
     ctx: &mut Context<'_>,
     tags: &MergeTags,
 ) -> Result<Vec<String>, CommandError> {
-    let mut names = Vec::new();
-    for resource in [Resource::Node, Resource::Instance] {
-        let table = ctx.client().await?.query(resource, &["name", "tags"], &[]).await?;
-        let tagged = records(&table).filter(|row| !tags_of(row, tags).is_empty());
-        names.extend(tagged.map(|row| row.text("name")));
-    }
+    let nodes = newcomers(ctx, tags).await?;
+    let instances = new_instances(ctx, tags).await?;
+    let mut names: Vec<String> = nodes.iter().map(|node| node.name.to_string()).collect();
+    names.extend(instances.iter().map(|instance| instance.name.to_string()));
     Ok(names)
 }
 
-async fn newcomers(ctx: &mut Context<'_>, tags: &MergeTags) -> Result<Vec<Newcomer>, CommandError> {
-    let fields = ["name", "uuid", "tags", "offline", "bootid"];
-    let table = ctx.client().await?.query(Resource::Node, &fields, &[]).await?;
-    let newcomer = |row: Record<'_>| {
-        Some(Newcomer {
-            name: NodeName::new(&row.text("name")).ok()?,
-            uuid: row.text("uuid").parse().ok()?,
-            tags: Some(tags_of(&row, tags)).filter(|own| !own.is_empty())?,
-            has_joined: row.flag("offline") == Some(false) && row.value("bootid").is_some(),
-        })
-    };
-    Ok(records(&table).filter_map(newcomer).collect())
+/// The nodes of the old cluster that still have tags of the merge, with only these tags.
+async fn newcomers(
+    ctx: &mut Context<'_>,
+    tags: &MergeTags,
+) -> Result<Vec<TaggedNode>, CommandError> {
+    let mut nodes: Vec<TaggedNode> = ctx.client().await?.list(&[]).await?;
+    for node in &mut nodes {
+        node.tags.retain(|tag| tag.starts_with(&tags.pending));
+    }
+    nodes.retain(|node| !node.tags.is_empty());
+    Ok(nodes)
+}
+
+/// The same for its instances.
+async fn new_instances(
+    ctx: &mut Context<'_>,
+    tags: &MergeTags,
+) -> Result<Vec<TaggedInstance>, CommandError> {
+    let mut instances: Vec<TaggedInstance> = ctx.client().await?.list(&[]).await?;
+    for instance in &mut instances {
+        instance.tags.retain(|tag| tag.starts_with(&tags.pending));
+    }
+    instances.retain(|instance| !instance.tags.is_empty());
+    Ok(instances)
 }
 
 /// Returns their names. The old master candidates come last, because the others are reached through
@@ -76,7 +105,7 @@ pub(super) async fn move_nodes(
     all.sort_by_key(|node| node.tags.contains(&tags.candidate));
     for node in &all {
         let name = &node.name;
-        if !node.has_joined {
+        if !node.has_joined() {
             ctx.say(&format!("Moving node {name}"))?;
             move_node(ctx, args, node, tags).await.map_err(|error| {
                 let hints = vec![
@@ -98,7 +127,7 @@ pub(super) async fn move_nodes(
 async fn move_node(
     ctx: &mut Context<'_>,
     args: &Args,
-    node: &Newcomer,
+    node: &TaggedNode,
     tags: &MergeTags,
 ) -> Result<(), CommandError> {
     let wanted = TokenIssue {
@@ -116,7 +145,7 @@ async fn move_node(
     other.close().await;
     told?;
     let until = Instant::now() + JOINING;
-    while newcomers(ctx, tags).await?.iter().any(|it| it.uuid == node.uuid && !it.has_joined) {
+    while newcomers(ctx, tags).await?.iter().any(|it| it.uuid == node.uuid && !it.has_joined()) {
         if Instant::now() >= until {
             let text = format!("node {} has not joined; its daemon's log says why", node.name);
             return Err(CommandError::failure(text));
@@ -133,17 +162,10 @@ pub(super) async fn start(
     restart: Restart,
     tags: &MergeTags,
 ) -> Result<Vec<InstanceName>, CommandError> {
-    let fields = ["name", "tags", "admin_state"];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
     let (mut jobs, mut started) = (Vec::new(), Vec::new());
-    for row in records(&table) {
-        let own = tags_of(&row, tags);
-        let Some(name) = InstanceName::new(&row.text("name")).ok().filter(|_| !own.is_empty())
-        else {
-            continue;
-        };
+    for TaggedInstance { name, tags: own, admin_state } in new_instances(ctx, tags).await? {
         let starts = match restart {
-            Restart::All => row.text("admin_state") != "offline",
+            Restart::All => admin_state != AdminState::Offline,
             Restart::Up => own.contains(&tags.was_up),
             Restart::None => false,
         };

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_client::Client;
+use gantry_client::views::InstanceStatusView;
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
+use gantry_model::names::InstanceName;
 use gantry_model::objects::{AdminState, Instance, Successor};
 use gantry_model::opcodes::{InstanceDeactivateDisks, InstanceShutdown, TagsDel, TagsSet};
-use gantry_model::query::Resource;
+use gantry_model::query::InstanceStatus;
 use gantry_model::tags::TagObject;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -19,7 +21,6 @@ use crate::context::{Context, Destination};
 use crate::error::CommandError;
 use crate::jobs::run_quietly;
 use crate::output::listed;
-use crate::records::records;
 
 /// How long other people's jobs may delay the end of the old cluster, whose guests are down.
 const OTHER_JOBS: Duration = Duration::from_secs(120);
@@ -147,15 +148,18 @@ async fn end(
 
 /// Runs against the other cluster. The instances that were running stay marked as up.
 async fn stop(ctx: &mut Context<'_>, holdings: &Holdings, args: &Args) -> Result<(), CommandError> {
-    let table = ctx.client().await?.query(Resource::Instance, &["name", "status"], &[]).await?;
-    let by_user = records(&table).filter(|row| row.text("status") == "USER_down");
-    let by_user: BTreeSet<String> = by_user.map(|row| row.text("name")).collect();
+    let instances: Vec<InstanceStatusView> = ctx.client().await?.list(&[]).await?;
+    let by_user: BTreeSet<InstanceName> = instances
+        .into_iter()
+        .filter(|instance| instance.status == Some(InstanceStatus::UserDown))
+        .map(|instance| instance.name)
+        .collect();
     // Also those that are marked as stopped: they may run nevertheless, or have active disks.
     let stop = |instance: &Instance| {
         let shutdown = InstanceShutdown {
             instance_name: instance.name.clone(),
             timeout: args.shutdown_timeout.into(),
-            no_remember: !by_user.contains(instance.name.as_str()),
+            no_remember: !by_user.contains(&instance.name),
             force: true,
             ignore_offline_nodes: false,
         };

@@ -49,8 +49,7 @@ pub(super) async fn await_health(
     let until = Instant::now() + patience;
     // The nodes still count as out of service, so N+1 would ask for one more spare node.
     let ignored = [ignored, &[Code::NodeN1]].concat();
-    let groups: BTreeSet<_> =
-        nodes.iter().filter_map(|it| GroupName::new(&it.group).ok()).collect();
+    let groups: BTreeSet<_> = nodes.iter().map(|node| node.group.clone()).collect();
     let job = |group_name: &GroupName| {
         let op = ClusterVerifyGroup {
             group_name: group_name.clone(),

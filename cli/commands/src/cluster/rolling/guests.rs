@@ -1,66 +1,66 @@
 //! Takes the guests off the nodes of a round, and brings them back.
 
+use gantry_client::View;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::DiskTemplate;
+use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::opcodes::{
     Expected, InstanceActivateDisks, InstanceMigrate, InstanceShutdown, InstanceStartup, OpRequest,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,
 };
-use gantry_model::query::Resource;
+use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::tags::TagObject;
+use serde::Deserialize;
 
 use super::members::Member;
 use crate::context::Context;
 use crate::error::CommandError;
 use crate::jobs::run_quietly;
-use crate::records::{Record, leaf, records};
 
 /// Followed by the id of the node that an instance has left for the maintenance.
 const MOVED: &str = "gantry:maintain:moved:";
 /// The same for one that was stopped there.
 const STOPPED: &str = "gantry:maintain:stopped:";
 
+#[derive(Deserialize)]
 pub(super) struct Guest {
     name: InstanceName,
-    primary: String,
-    secondary: Option<String>,
-    is_up: bool,
-    can_migrate: bool,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    admin_state: AdminState,
+    status: Option<InstanceStatus>,
+    disk_template: DiskTemplate,
+    /// `None` unless it is known to run.
+    live_migration: Option<bool>,
     tags: Vec<String>,
 }
 
+impl View for Guest {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
 pub(super) async fn guests(ctx: &mut Context<'_>) -> Result<Vec<Guest>, CommandError> {
-    let fields = [
-        "name",
-        "pnode",
-        "snodes",
-        "admin_state",
-        "status",
-        "disk_template",
-        "live_migration",
-        "tags",
-    ];
-    let table = ctx.client().await?.query(Resource::Instance, &fields, &[]).await?;
-    let guest = |row: Record<'_>| {
-        let template = DiskTemplate::from_word(&row.text("disk_template"));
-        let is_shared = template.is_some_and(|it| it.is_mirrored() || it.is_everywhere());
-        let status = row.text("status");
-        Some(Guest {
-            name: InstanceName::new(&row.text("name")).ok()?,
-            primary: row.text("pnode"),
-            secondary: row.items("snodes").first().map(leaf),
-            is_up: (row.text("admin_state") == "up" && status != "USER_down")
-                || status == "ERROR_up",
-            can_migrate: is_shared && row.flag("live_migration") != Some(false),
-            tags: row.items("tags").iter().map(leaf).collect(),
-        })
-    };
-    Ok(records(&table).filter_map(guest).collect())
+    Ok(ctx.client().await?.list::<Guest>(&[]).await?)
 }
 
 impl Guest {
+    /// Whether it runs or should run.
+    fn is_up(&self) -> bool {
+        match self.status {
+            Some(InstanceStatus::ErrorUp) => true,
+            Some(InstanceStatus::UserDown) => false,
+            _ => self.admin_state == AdminState::Up,
+        }
+    }
+
+    fn can_migrate(&self) -> bool {
+        let is_shared = self.disk_template.is_mirrored() || self.disk_template.is_everywhere();
+        is_shared && self.live_migration != Some(false)
+    }
+
     fn runs_on<'a>(&self, nodes: &'a [Member]) -> Option<&'a Member> {
-        nodes.iter().find(|node| self.is_up && node.name.as_str() == self.primary)
+        nodes.iter().find(|node| self.is_up() && node.name == self.primary)
     }
 
     fn object(&self) -> TagObject {
@@ -70,7 +70,7 @@ impl Guest {
     /// The tag comes first, so that the instance is not forgotten.
     fn way_out(&self, node: &Member) -> Vec<OpRequest> {
         let instance_name = self.name.clone();
-        let (prefix, mut op) = match self.can_migrate {
+        let (prefix, mut op) = match self.can_migrate() {
             true => (MOVED, OpRequest::from(InstanceMigrate::new(instance_name))),
             false => {
                 let (timeout, no_remember, force) = (SHUTDOWN_TIMEOUT, false, false);
@@ -103,7 +103,7 @@ impl Guest {
         } else {
             let target_node: Option<NodeName> = Some(node.name.clone());
             let op = InstanceMigrate { target_node, ..InstanceMigrate::new(self.name.clone()) };
-            (self.is_up && self.primary != node.name.as_str()).then(|| op.into())
+            (self.is_up() && self.primary != node.name).then(|| op.into())
         };
         let forget = TagsDel { object: self.object(), tags: vec![tag.clone()] };
         op.into_iter().chain([forget.into()]).collect()
@@ -117,7 +117,7 @@ fn listed<'a>(guests: impl Iterator<Item = &'a Guest>) -> Option<String> {
 
 /// The names of those that run on these nodes and cannot migrate.
 pub(super) fn bound(guests: &[Guest], nodes: &[Member]) -> Option<String> {
-    listed(guests.iter().filter(|guest| !guest.can_migrate && guest.runs_on(nodes).is_some()))
+    listed(guests.iter().filter(|guest| !guest.can_migrate() && guest.runs_on(nodes).is_some()))
 }
 
 /// Refuses to continue if a guest would have to be stopped.
@@ -138,7 +138,7 @@ pub(super) async fn evacuate(
         check_all_migrate(&before, nodes)?;
     }
     let here = || before.iter().filter(|guest| guest.runs_on(nodes).is_some());
-    if let Some(names) = listed(here().filter(|guest| guest.can_migrate)) {
+    if let Some(names) = listed(here().filter(|guest| guest.can_migrate())) {
         ctx.say(&format!("  Migrating {names}"))?;
     }
     if let Some(names) = bound(&before, nodes) {
@@ -161,8 +161,8 @@ pub(super) async fn resynchronise(
     nodes: &[Member],
 ) -> Result<(), CommandError> {
     let mut mirrored = guests(ctx).await?;
-    let is_here = |name: &String| nodes.iter().any(|node| node.name.as_str() == name);
-    mirrored.retain(|guest| guest.is_up && guest.secondary.as_ref().is_some_and(is_here));
+    let is_here = |name: &NodeName| nodes.iter().any(|node| node.name == *name);
+    mirrored.retain(|guest| guest.is_up() && guest.secondaries.iter().any(is_here));
     let Some(names) = listed(mirrored.iter()) else { return Ok(()) };
     ctx.say(&format!("  Synchronizing the disks of {names}"))?;
     let job = |guest: Guest| {

@@ -1,17 +1,18 @@
 //! The nodes, and the tags that say how far the work on each has come.
 
+use gantry_client::View;
 use gantry_model::ids::NodeUuid;
-use gantry_model::names::NodeName;
+use gantry_model::names::{GroupName, NodeName};
 use gantry_model::objects::Node;
 use gantry_model::opcodes::{OpRequest, TagsDel, TagsSet};
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;
+use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::records::{Record, leaf, records};
 
 /// All tags of nodes begin with it.
 const PREFIX: &str = "gantry:maintain:";
@@ -24,7 +25,7 @@ const AT: &str = "gantry:maintain:at:";
 pub(super) struct Member {
     pub(super) uuid: NodeUuid,
     pub(super) name: NodeName,
-    pub(super) group: String,
+    pub(super) group: GroupName,
     pub(super) is_offline: bool,
     pub(super) is_candidate: bool,
     /// Rises with each change, also of its tags.
@@ -132,24 +133,38 @@ impl Member {
     }
 }
 
+/// What a [`Member`] is made of.
+#[derive(Deserialize)]
+struct MemberRow {
+    name: NodeName,
+    uuid: NodeUuid,
+    group: GroupName,
+    offline: bool,
+    master_candidate: bool,
+    serial_no: u64,
+    tags: Vec<String>,
+}
+
+impl View for MemberRow {
+    const RESOURCE: Resource = Resource::Node;
+}
+
 pub(super) async fn members(ctx: &mut Context<'_>) -> Result<Vec<Member>, CommandError> {
-    let fields = ["name", "uuid", "group", "offline", "master_candidate", "serial_no", "tags"];
-    let table = ctx.client().await?.query(Resource::Node, &fields, &[]).await?;
-    let member = |row: Record<'_>| {
-        let tags = row.items("tags").iter().map(leaf).filter(|tag| tag.starts_with(PREFIX));
-        let tags: Vec<String> = tags.collect();
-        Some(Member {
-            uuid: row.text("uuid").parse().ok()?,
-            name: NodeName::new(&row.text("name")).ok()?,
-            group: row.text("group"),
-            is_offline: row.flag("offline") == Some(true),
-            is_candidate: row.flag("master_candidate") == Some(true),
-            serial: row.number("serial_no").unwrap_or_default(),
-            marks: Marks::read(&tags),
-            tags,
-        })
+    let nodes: Vec<MemberRow> = ctx.client().await?.list(&[]).await?;
+    let member = |mut node: MemberRow| {
+        node.tags.retain(|tag| tag.starts_with(PREFIX));
+        Member {
+            uuid: node.uuid,
+            name: node.name,
+            group: node.group,
+            is_offline: node.offline,
+            is_candidate: node.master_candidate,
+            serial: node.serial_no,
+            marks: Marks::read(&node.tags),
+            tags: node.tags,
+        }
     };
-    Ok(records(&table).filter_map(member).collect())
+    Ok(nodes.into_iter().map(member).collect())
 }
 
 pub(super) fn names<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {

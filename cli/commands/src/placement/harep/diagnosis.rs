@@ -2,6 +2,7 @@
 //! only the mark `offline` says so.
 
 use gantry_model::objects::DiskTemplate;
+use gantry_model::query::DiskHealth;
 use serde_json::{Value, json};
 
 use super::tags::Kind;
@@ -21,8 +22,8 @@ pub(super) struct Patient<'a> {
     pub(super) template: DiskTemplate,
     pub(super) primary: Mark,
     pub(super) secondary: Option<Mark>,
-    /// The column `disk_health`.
-    pub(super) disk_health: &'a str,
+    /// `None` if the primary node does not report.
+    pub(super) disk_health: Option<DiskHealth>,
     pub(super) should_run: bool,
     /// It needs an OS for that, and disks with snapshots are not created again.
     pub(super) can_reinstall: bool,
@@ -41,6 +42,8 @@ pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
         Some(secondary) => secondary == Mark::Offline,
         None => it.template.is_on_lvm(),
     };
+    let has_failed =
+        matches!(it.disk_health, Some(DiskHealth::Failed | DiskHealth::SecondaryFailed));
     Some(match it.primary {
         Mark::Offline if can_leave => {
             (Kind::Failover, vec![op("FAILOVER", json!({ "unattended": true }))])
@@ -56,10 +59,8 @@ pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
         Mark::Offline => return None,
         _ if it.secondary == Some(Mark::Offline) => replace("replace_new_secondary"),
         // A split brain is left to the operator: its repair discards what one side has written.
-        _ if it.secondary.is_some() && ["failed", "secondary-failed"].contains(&it.disk_health) => {
-            replace("replace_auto")
-        }
-        Mark::Drained if can_leave && it.disk_health == "ok" => {
+        _ if it.secondary.is_some() && has_failed => replace("replace_auto"),
+        Mark::Drained if can_leave && it.disk_health == Some(DiskHealth::Healthy) => {
             // A stopped instance loses nothing by a failover.
             let verb = if it.should_run { "MIGRATE" } else { "FAILOVER" };
             (Kind::Migrate, vec![op(verb, json!({}))])
@@ -70,6 +71,7 @@ pub(super) fn diagnose(it: &Patient<'_>) -> Option<(Kind, Vec<Value>)> {
 
 #[cfg(test)]
 mod tests {
+    use DiskHealth::{Disconnected, Failed, Healthy, StandAlone, Syncing};
     use DiskTemplate::{Drbd, File, Plain, Rbd};
     use Mark::{Drained, Offline, Online};
     use gantry_model::opcodes::OpRequest;
@@ -81,19 +83,19 @@ mod tests {
     fn the_least_that_helps_is_done() {
         let reinstall = "reinstall SHUTDOWN RECREATE_DISKS REINSTALL STARTUP";
         let cases = [
-            (Drbd, Online, Some(Online), "ok", ""),
-            (Drbd, Online, Some(Online), "failed", "fix-storage REPLACE_DISKS"),
-            (Drbd, Online, Some(Online), "standalone", ""),
-            (Drbd, Drained, Some(Offline), "disconnected", "fix-storage REPLACE_DISKS"),
-            (Drbd, Drained, Some(Online), "ok", "migrate MIGRATE"),
-            (Drbd, Drained, Some(Online), "syncing", ""),
-            (Drbd, Offline, Some(Online), "", "failover FAILOVER"),
-            (Drbd, Offline, Some(Drained), "", ""),
-            (Drbd, Offline, Some(Offline), "", reinstall),
-            (Plain, Offline, None, "", reinstall),
-            (Plain, Drained, None, "failed", ""),
-            (File, Offline, None, "", ""),
-            (Rbd, Offline, None, "", "failover FAILOVER"),
+            (Drbd, Online, Some(Online), Some(Healthy), ""),
+            (Drbd, Online, Some(Online), Some(Failed), "fix-storage REPLACE_DISKS"),
+            (Drbd, Online, Some(Online), Some(StandAlone), ""),
+            (Drbd, Drained, Some(Offline), Some(Disconnected), "fix-storage REPLACE_DISKS"),
+            (Drbd, Drained, Some(Online), Some(Healthy), "migrate MIGRATE"),
+            (Drbd, Drained, Some(Online), Some(Syncing), ""),
+            (Drbd, Offline, Some(Online), None, "failover FAILOVER"),
+            (Drbd, Offline, Some(Drained), None, ""),
+            (Drbd, Offline, Some(Offline), None, reinstall),
+            (Plain, Offline, None, None, reinstall),
+            (Plain, Drained, None, Some(Failed), ""),
+            (File, Offline, None, None, ""),
+            (Rbd, Offline, None, None, "failover FAILOVER"),
         ];
         for (template, primary, secondary, disk_health, expected) in cases {
             let (name, should_run, can_reinstall) = ("web1", true, true);

@@ -7,13 +7,17 @@ mod tags;
 
 use std::collections::BTreeMap;
 
+use gantry_client::views::NodeView;
+use gantry_client::{Client, View};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::names::{GroupName, InstanceName, NodeName};
+use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::opcodes::{Expected, OpRequest, Reason};
-use gantry_model::query::{Resource, Table};
+use gantry_model::query::{DiskHealth, Resource};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::diagnosis::{Mark, Patient, diagnose};
@@ -23,7 +27,6 @@ use crate::error::{CommandError, CommandErrorKind, Failure};
 use crate::error_text::error_lines;
 use crate::jobs::{Place, failure_of, follow, is_success};
 use crate::options::OpOptions;
-use crate::records::{Record, leaf, records};
 
 /// Repair instances as far as their tags allow
 ///
@@ -63,30 +66,42 @@ const NEEDS_REPAIR: &str = "Needs repair";
 const PENDING: &str = "Pending repair";
 const FAILED: &str = "Failure";
 
-const OF_INSTANCES: &[&str] = &[
-    "name",
-    "tags",
-    "pnode",
-    "pnode.group",
-    "snodes",
-    "disk_template",
-    "disk_health",
-    "admin_state",
-    "os",
-    "snapshots",
-];
+#[derive(Deserialize)]
+struct InstanceCondition {
+    name: InstanceName,
+    tags: Vec<String>,
+    #[serde(rename = "pnode")]
+    primary: NodeName,
+    #[serde(rename = "pnode.group")]
+    group: GroupName,
+    #[serde(rename = "snodes")]
+    secondaries: Vec<NodeName>,
+    disk_template: DiskTemplate,
+    disk_health: Option<DiskHealth>,
+    admin_state: AdminState,
+    os: Option<String>,
+    snapshots: Vec<String>,
+}
 
-const OF_NODES: &[&str] = &["name", "offline", "drained"];
+impl View for InstanceCondition {
+    const RESOURCE: Resource = Resource::Instance;
+}
+
+#[derive(Deserialize)]
+struct TaggedGroup {
+    name: GroupName,
+    tags: Vec<String>,
+}
+
+impl View for TaggedGroup {
+    const RESOURCE: Resource = Resource::Group;
+}
 
 struct Run<'a, 'b> {
     ctx: &'a mut Context<'b>,
     args: Args,
     now_s: u64,
-    marks: BTreeMap<String, Mark>,
-}
-
-fn tags_of(record: Record<'_>) -> Vec<String> {
-    record.items("tags").iter().map(leaf).collect()
+    marks: BTreeMap<NodeName, Mark>,
 }
 
 fn refusal(text: impl ToString) -> CommandError {
@@ -96,20 +111,20 @@ fn refusal(text: impl ToString) -> CommandError {
 pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), CommandError> {
     let client = ctx.client().await?;
     let of_cluster = client.cluster().await?.cluster.tags;
-    let groups = client.query(Resource::Group, &["name", "tags"], &[]).await?;
-    let nodes = client.query(Resource::Node, OF_NODES, &[]).await?;
-    let instances = client.query(Resource::Instance, OF_INSTANCES, &[]).await?;
-    let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks: marks(&nodes) };
+    let groups: Vec<TaggedGroup> = client.list(&[]).await?;
+    let marks = marks(&client).await?;
+    let instances: Vec<InstanceCondition> = client.list(&[]).await?;
+    let mut run = Run { now_s: (ctx.io.now)().seconds(), ctx, args, marks };
     let (mut of_groups, mut counts, mut states) = (BTreeMap::new(), BTreeMap::new(), json!({}));
     run.end_suspensions(("cluster", None), &of_cluster).await?;
-    for group in records(&groups) {
-        run.end_suspensions(("nodegroup", Some(&group.text("name"))), &tags_of(group)).await?;
-        of_groups.insert(group.text("name"), tags_of(group));
+    for group in groups {
+        run.end_suspensions(("nodegroup", Some(group.name.as_str())), &group.tags).await?;
+        of_groups.insert(group.name, group.tags);
     }
     let mut is_good = true;
-    for instance in records(&instances) {
-        let name = instance.text("name");
-        let of_group = of_groups.get(&instance.text("pnode.group")).map_or(&[][..], Vec::as_slice);
+    for instance in &instances {
+        let name = instance.name.as_str();
+        let of_group = of_groups.get(&instance.group).map_or(&[][..], Vec::as_slice);
         // One instance must not keep the others from being repaired.
         let state = match run.look_at(instance, [of_group, &of_cluster]).await {
             Ok(state) => state,
@@ -133,17 +148,19 @@ pub(crate) async fn run(ctx: &mut Context<'_>, args: Args) -> Result<(), Command
     }
 }
 
-fn marks(nodes: &Table) -> BTreeMap<String, Mark> {
+async fn marks(client: &Client) -> Result<BTreeMap<NodeName, Mark>, CommandError> {
     let mut all = BTreeMap::new();
-    for node in records(nodes) {
-        let mark = match (node.flag("offline"), node.flag("drained")) {
-            (Some(true), _) => Mark::Offline,
-            (_, Some(true)) => Mark::Drained,
-            _ => Mark::Online,
+    for node in client.list::<NodeView>(&[]).await? {
+        let mark = if node.offline {
+            Mark::Offline
+        } else if node.drained {
+            Mark::Drained
+        } else {
+            Mark::Online
         };
-        all.insert(node.text("name"), mark);
+        all.insert(node.name, mark);
     }
-    all
+    Ok(all)
 }
 
 /// The kind and the name of something with tags.
@@ -153,25 +170,26 @@ impl Run<'_, '_> {
     /// Reads a broken instance again first: the repairs before it may have taken long.
     async fn look_at(
         &mut self,
-        instance: Record<'_>,
+        instance: &InstanceCondition,
         inherited: [&[String]; 2],
     ) -> Result<&'static str, CommandError> {
-        let mut fresh = None;
-        if self.needs(instance).is_some() {
-            let (client, name) = (self.ctx.client().await?, [instance.text("name")]);
-            self.marks = marks(&client.query(Resource::Node, OF_NODES, &[]).await?);
-            fresh = Some(client.query(Resource::Instance, OF_INSTANCES, &name).await?);
+        if self.needs(instance).is_none() {
+            return self.step(instance, inherited).await;
         }
-        self.step(fresh.iter().flat_map(records).next().unwrap_or(instance), inherited).await
+        let client = self.ctx.client().await?;
+        self.marks = marks(&client).await?;
+        let fresh: InstanceCondition = client.get(instance.name.as_str()).await?;
+        self.step(&fresh, inherited).await
     }
 
     /// Takes one instance one step further, and says how it stands then.
     async fn step(
         &mut self,
-        instance: Record<'_>,
+        instance: &InstanceCondition,
         [of_group, of_cluster]: [&[String]; 2],
     ) -> Result<&'static str, CommandError> {
-        let (name, tags) = (&instance.text("name"), &tags_of(instance));
+        let name = instance.name.as_str();
+        let tags = instance.tags.as_slice();
         let policy = tags::policy([tags, of_group, of_cluster], self.now_s);
         self.end_suspensions(("instance", Some(name)), tags).await?;
         let last = match tags::current(tags).map_err(refusal)? {
@@ -211,17 +229,16 @@ impl Run<'_, '_> {
         Ok(NEEDS_REPAIR)
     }
 
-    fn needs(&self, instance: Record<'_>) -> Option<(Kind, Vec<Value>)> {
-        let mark = |node: String| self.marks.get(&node).copied().unwrap_or(Mark::Online);
+    fn needs(&self, instance: &InstanceCondition) -> Option<(Kind, Vec<Value>)> {
+        let mark = |node: &NodeName| self.marks.get(node).copied().unwrap_or(Mark::Online);
         diagnose(&Patient {
-            name: &instance.text("name"),
-            template: DiskTemplate::from_word(&instance.text("disk_template"))?,
-            primary: mark(instance.text("pnode")),
-            secondary: instance.items("snodes").first().map(leaf).map(mark),
-            disk_health: &instance.text("disk_health"),
-            should_run: instance.text("admin_state") == "up",
-            can_reinstall: !instance.text("os").is_empty()
-                && instance.items("snapshots").is_empty(),
+            name: instance.name.as_str(),
+            template: instance.disk_template,
+            primary: mark(&instance.primary),
+            secondary: instance.secondaries.first().map(mark),
+            disk_health: instance.disk_health,
+            should_run: instance.admin_state == AdminState::Up,
+            can_reinstall: instance.os.is_some() && instance.snapshots.is_empty(),
         })
     }
 

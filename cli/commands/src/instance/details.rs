@@ -1,0 +1,130 @@
+//! The fields that `gantry instance info` shows.
+
+use std::net::IpAddr;
+
+use gantry_client::View;
+use gantry_model::ids::{GroupUuid, InstanceUuid, RunEpoch, Serial};
+use gantry_model::messages::{LocalActEnd, LocalActKind};
+use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
+use gantry_model::objects::{AdminState, DiskMode, DiskTemplate, NicMode};
+use gantry_model::params::HypervisorKind;
+use gantry_model::query::{InstanceStatus, Resource};
+use gantry_model::units::{MiB, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::records::Parameters;
+
+/// The configuration of an instance. Lists have one item for each secondary node, NIC or disk.
+#[derive(Deserialize)]
+pub(super) struct Configuration {
+    pub(super) name: InstanceName,
+    pub(super) uuid: InstanceUuid,
+    pub(super) serial_no: Serial,
+    pub(super) ctime: Timestamp,
+    pub(super) mtime: Timestamp,
+    pub(super) admin_state: AdminState,
+    #[serde(rename = "pnode")]
+    pub(super) primary: NodeName,
+    #[serde(rename = "pnode.group")]
+    pub(super) primary_group: GroupName,
+    #[serde(rename = "pnode.group.uuid")]
+    pub(super) primary_group_uuid: GroupUuid,
+    #[serde(rename = "snodes")]
+    pub(super) secondaries: Vec<NodeName>,
+    #[serde(rename = "snodes.group")]
+    pub(super) secondary_groups: Vec<GroupName>,
+    #[serde(rename = "snodes.group.uuid")]
+    pub(super) secondary_group_uuids: Vec<GroupUuid>,
+    pub(super) os: Option<String>,
+    pub(super) osparams: Parameters,
+    pub(super) custom_osparams: Parameters,
+    pub(super) network_port: Option<u16>,
+    pub(super) hypervisor: HypervisorKind,
+    pub(super) hvparams: Parameters,
+    pub(super) custom_hvparams: Parameters,
+    pub(super) beparams: Parameters,
+    pub(super) custom_beparams: Parameters,
+    #[serde(rename = "nic.macs")]
+    pub(super) nic_macs: Vec<String>,
+    #[serde(rename = "nic.uuids")]
+    pub(super) nic_uuids: Vec<String>,
+    #[serde(rename = "nic.ips")]
+    pub(super) nic_ips: Vec<Option<IpAddr>>,
+    #[serde(rename = "nic.modes")]
+    pub(super) nic_modes: Vec<NicMode>,
+    #[serde(rename = "nic.links")]
+    pub(super) nic_links: Vec<String>,
+    #[serde(rename = "nic.vlans")]
+    pub(super) nic_vlans: Vec<String>,
+    #[serde(rename = "nic.networks.names")]
+    pub(super) nic_networks: Option<Vec<Option<NetworkName>>>,
+    #[serde(rename = "nic.names")]
+    pub(super) nic_names: Vec<Option<String>>,
+    pub(super) disk_template: DiskTemplate,
+    #[serde(rename = "disk.sizes")]
+    pub(super) disk_sizes: Vec<MiB>,
+    #[serde(rename = "disk.modes")]
+    pub(super) disk_modes: Vec<DiskMode>,
+    #[serde(rename = "disk.logical_ids")]
+    pub(super) disk_logical_ids: Vec<Option<Vec<String>>>,
+    #[serde(rename = "disk.uuids")]
+    pub(super) disk_uuids: Vec<String>,
+    #[serde(rename = "disk.names")]
+    pub(super) disk_names: Vec<Option<String>>,
+}
+
+impl View for Configuration {
+    const RESOURCE: Resource = Resource::Instance;
+    const OPTIONAL_FIELDS: &'static [&'static str] = &["nic.networks.names"];
+}
+
+/// What the guest does now.
+#[derive(Default, Deserialize)]
+pub(super) struct LiveState {
+    pub(super) status: Option<InstanceStatus>,
+    /// What is wrong with the guest beyond its status.
+    #[serde(rename = "status.fault")]
+    pub(super) fault: Option<String>,
+    /// `None` if its node does not say.
+    #[serde(rename = "oper_state")]
+    pub(super) runs: Option<bool>,
+    pub(super) local_act: Option<ListedAct>,
+    /// Newest first.
+    pub(super) events: Option<Vec<GuestEvent>>,
+    /// One item for each disk; `None` if its node does not say.
+    #[serde(rename = "disk.problems")]
+    pub(super) disk_problems: Option<Vec<Option<String>>>,
+}
+
+impl View for LiveState {
+    const RESOURCE: Resource = Resource::Instance;
+    const OPTIONAL_FIELDS: &'static [&'static str] = &["local_act", "events", "disk.problems"];
+}
+
+/// What was last done to the guest with `gantry local`.
+#[derive(Deserialize)]
+pub(super) struct ListedAct {
+    /// The node's name, or its id if it has been removed.
+    pub(super) node: String,
+    #[serde(rename = "act")]
+    pub(super) kind: LocalActKind,
+    pub(super) at: Timestamp,
+    /// The epoch of the guest that it was done to.
+    pub(super) epoch: RunEpoch,
+    /// The instance's current epoch.
+    pub(super) run_epoch: RunEpoch,
+    pub(super) end: LocalActEnd,
+}
+
+/// A change of the guest's state.
+#[derive(Deserialize)]
+pub(super) struct GuestEvent {
+    pub(super) at: Timestamp,
+    /// A `TransitionCause`, unless a newer master has more of them.
+    #[serde(rename = "event")]
+    pub(super) cause: Value,
+    /// `None` if the node has been removed.
+    pub(super) node: Option<NodeName>,
+    pub(super) signal: Option<i32>,
+}
