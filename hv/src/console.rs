@@ -199,8 +199,9 @@ impl AsyncWrite for Console {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
 
     #[tokio::test]
     async fn late_readers_see_the_past_and_the_end() {

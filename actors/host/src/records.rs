@@ -16,8 +16,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::durable::{self, FileLock};
 use log::{Change, LogFile};
+
+use crate::durable::{self, FileLock};
 
 /// Named records of bytes.
 #[derive(Debug)]

@@ -3,9 +3,8 @@
 //! Made once, where an actor answers; leaf errors stay beside the code that fails. Codes are
 //! Ganeti's ECODE set (row Q11) plus causes that only a distributed system has.
 
-use serde::{Deserialize, Serialize};
-
 use gantry_wire::{AskError, NotDelivered};
+use serde::{Deserialize, Serialize};
 
 use crate::hooks::HookFailure;
 

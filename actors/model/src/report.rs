@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::disks::DiskTemplate;
-use crate::disks::DiskTrouble;
-use crate::ids::DiskUuid;
-use crate::ids::{InstanceUuid, RunEpoch};
+use crate::disks::{DiskTemplate, DiskTrouble};
+use crate::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use crate::names::InstanceName;
 use crate::objects::Cluster;
 use crate::params::HypervisorKind;

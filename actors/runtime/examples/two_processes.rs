@@ -1,8 +1,10 @@
 //! Two processes whose actors talk; one is killed and comes back.
 
+use std::time::Duration;
+use std::{env, process};
+
 use gantry_runtime::{Actor, Context, Handler, Protocol, QuickNode, Reply, SpawnOptions};
 use gantry_wire::{Access, ActorPath, Message};
-use std::{env, process, time::Duration};
 
 /// Asks for a greeting. To greet nobody is a mistake that the greeter does not survive.
 #[derive(serde::Serialize, serde::Deserialize)]

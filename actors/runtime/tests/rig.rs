@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gantry_link::{
-    Answer, Certainty, Features, Inbound, Link, Peer, PeerEvent, PeerTraffic, ShownCertificate,
+    Answer, BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream, Certainty, Features, Inbound,
+    Link, Peer, PeerEvent, PeerTraffic, ShownCertificate,
 };
-use gantry_link::{BulkAcceptor, BulkError, BulkOpen, BulkRate, BulkStream};
 use gantry_runtime::{
     Actor, Context, Handler, Platform, Protocol, Reply, SpawnOptions, System, SystemConfig,
 };

@@ -1,12 +1,13 @@
 //! Death-watch, here and across nodes.
 
+use std::sync::Arc;
+
 use gantry_link::{Certainty, Peer, PeerEvent};
 use gantry_runtime::{
     ActorEvent, Location, NodeCertainty, Platform, Router, SpawnOptions, Supervision, System,
     simulate,
 };
 use gantry_wire::{ActorPath, BootId, NodeId, Role};
-use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::rig::*;

@@ -10,14 +10,13 @@ use gantry_model::ids::Revision;
 use gantry_model::messages::USER_SOURCE;
 use gantry_model::opcodes::{OpCommon, OpRequest, Reason};
 use gantry_model::query::Resource;
+pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 use serde_json::Value;
 
 use crate::error::CommandError;
 use crate::io::Io;
 use crate::machine::Machine;
 use crate::options::{GlobalArgs, OpOptions};
-
-pub use gantry_model::search_paths::DEFAULT_STATE_DIR;
 
 /// Most characters of a status. More would wrap on a terminal of 80 columns, and what has wrapped
 /// cannot be taken back.

@@ -311,9 +311,10 @@ fn ask_text(error: &ClientError, outcome: &AskError, submitted: bool) -> String 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use gantry_model::hooks::HookFailure;
     use gantry_model::ids::JobId;
+
+    use super::*;
 
     fn text(error: impl Into<CommandError>) -> String {
         error_lines(&error.into(), false).join("\n")

@@ -23,7 +23,6 @@ use gantry_wire::ErrorChain;
 
 use crate::backends::hypervisors;
 use crate::bridges::default_interfaces;
-use crate::cluster_address;
 use crate::demo::{DemoOptions, demo};
 use crate::doctor::{Subject, examine};
 use crate::error::DaemonError;
@@ -34,8 +33,8 @@ use crate::local_access::LocalGroups;
 use crate::own_address::{given_address, own_address};
 use crate::recovery::{ImportOptions, has_cluster_key, import, known_revision, read_log, recover};
 use crate::running::{Ending, NodeOptions, RunningNode};
-use crate::service;
 use crate::state_dir::{NodeFile, StateDir, StateDirError};
+use crate::{cluster_address, service};
 
 /// Environment variable that makes a daemon kill itself at a point of a node call or of a commit,
 /// for tests ([`crate::crash`]).

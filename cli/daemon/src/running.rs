@@ -22,19 +22,17 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use crate::assembly::{Assembly, CandidateParts, NodeParts, becomes_true};
-use crate::backends;
 use crate::certificates::{Certificates, NodeRenewer};
 use crate::crash::CrashPoint;
 use crate::error::DaemonError;
 use crate::local_access::{self, LocalGroups};
-use crate::log_end;
 use crate::log_parts::LogParts;
-use crate::logging;
 use crate::membership::NodeMembership;
 use crate::metrics::{MetricsServer, Sources};
 use crate::renewal::keep_fresh;
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
+use crate::{backends, log_end, logging};
 
 /// How long a destroyed cluster, or a node that was told to leave, goes on answering, so that the
 /// client which waits for the job hears its end.

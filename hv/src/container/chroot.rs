@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::Meter;
-use gantry_host::{Command, ProcessIdentity};
+use gantry_host::{Command, Meter, ProcessIdentity};
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;

@@ -2,8 +2,6 @@
 //!
 //! covers: H146 H153 H155 H156 H170 H171
 
-use super::*;
-use crate::kvm::display::{Wanted, wanted};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::names::InstanceName;
 use gantry_model::objects::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
@@ -13,6 +11,9 @@ use gantry_model::params::{
 };
 use gantry_model::units::MiB;
 use uuid::Uuid;
+
+use super::*;
+use crate::kvm::display::{Wanted, wanted};
 
 fn disk(index: u32) -> Volume {
     Volume {

@@ -9,7 +9,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, CommandRunner, ImagePaths, PathList, Pool, RealRunner, run_blocking};
 use gantry_model::ids::InstanceUuid;
-
 use gantry_model::node_calls::Recovery;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HypervisorKind, KvmParams};

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use super::*;
-use crate::kvm::{Accelerator, GuestRecord};
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::InstanceName;
 use gantry_model::units::MiB;
 use uuid::Uuid;
+
+use super::*;
+use crate::kvm::{Accelerator, GuestRecord};
 
 fn record(n: u128) -> GuestRecord {
     let spec = GuestSpec {

@@ -10,7 +10,6 @@ use super::display::Display;
 use super::network::Cable;
 use super::probe::Accelerator;
 use super::run_dir::{GuestRecord, RunDir};
-
 use super::watch::Attached;
 use crate::error::HvError;
 

@@ -75,8 +75,9 @@ fn cpu_threads(mut cpus: Vec<CpuInfoFast>) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn threads_are_in_the_order_of_the_cpus() {

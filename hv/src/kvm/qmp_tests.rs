@@ -1,8 +1,9 @@
 //! The client against servers that speak the protocol well, badly, or not at all.
 
-use super::*;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixListener;
+
+use super::*;
 
 /// Only a failure takes as long.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -183,8 +184,9 @@ async fn the_end_of_qemu_reaches_requests_and_events() {
 }
 
 mod any_bytes {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]

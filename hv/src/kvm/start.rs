@@ -7,7 +7,6 @@ use gantry_host::{CommandError, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
-
 use tokio::net::UnixStream;
 use uuid::Uuid;
 

@@ -19,9 +19,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{Command, CommandRunner, Output, Pool, RealRunner, run_blocking};
-
 pub(crate) use driver::{Abilities, Driver, Mover, Pump, Seen, Sent, pump_terminal};
+use gantry_host::{Command, CommandRunner, Output, Pool, RealRunner, run_blocking};
 pub use hypervisor::Managed;
 pub(crate) use record::Guest;
 

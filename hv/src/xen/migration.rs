@@ -16,8 +16,7 @@ use gantry_model::objects::GuestSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-use super::config::is_pv;
-use super::config::text;
+use super::config::{is_pv, text};
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::Image;
 use crate::error::{HvError, invalid};

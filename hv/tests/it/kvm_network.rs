@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, RealRunner, may_make_taps};
-use gantry_hv::Hypervisor;
-use gantry_hv::Pause;
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
+use gantry_hv::{Hypervisor, Pause};
 use gantry_model::ids::NicUuid;
 use gantry_model::objects::{GuestSpec, Nic, NicMode, NicOverrides};
 use gantry_model::params::KvmParams;

@@ -12,13 +12,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub use bulk::{Taken, take_transfers};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use gantry_wire::{ActorPath, AskError, BootId, Envelope, FRAME_BYTES_MAX, NodeId, NotDelivered};
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, timeout};
-
-pub use bulk::{Taken, take_transfers};
 
 use crate::answer::Answer;
 use crate::contract::{Certainty, Inbound, Link, Peer, PeerEvent};

@@ -136,8 +136,9 @@ pub(crate) fn derived_node_id(certificate_der: Option<&[u8]>, boot: BootId) -> N
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use uuid::Uuid;
+
+    use super::*;
 
     #[test]
     fn the_newest_common_version_wins() {

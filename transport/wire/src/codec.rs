@@ -11,10 +11,9 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 
 use bytes::Bytes;
+pub use read::ReadError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-pub use read::ReadError;
 
 /// Largest encoded message. Bulk data has its own connection, so a message is a description of
 /// something: the largest real one is a list of 20,000 instances (about 10 MiB when every column is
@@ -288,9 +287,11 @@ impl Walk<'_> {
 mod fuzz;
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use proptest::prelude::*;
     use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn what_is_encoded_in_pieces_has_the_same_bytes() {

@@ -14,8 +14,7 @@ use gantry_model::ids::{InstanceUuid, JobId, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::transitions::Transition;
 use gantry_model::units::Timestamp;
-use gantry_wire::CodecError;
-use gantry_wire::hex;
+use gantry_wire::{CodecError, hex};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

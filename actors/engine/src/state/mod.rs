@@ -38,35 +38,15 @@ mod transitions;
 mod trust;
 mod watcher;
 
-pub use self::networks::NO_NETWORK;
-pub use find::not_known;
-pub(crate) use find::{not_found, unknown};
-use gantry_model::params::PrivateParams;
-use gantry_model::replicas::ReplicaSet;
-pub use repositories::Rounds;
-
-pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
-pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
-pub use history::{Emitted, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord};
-pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};
-#[cfg(feature = "next-version")]
-pub use level::{NEXT_LEVEL, NEXT_LEVELS};
-pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
-pub use past::{Change, author_of};
-pub use pool::PoolStanding;
-pub use reconnecting::Reconnecting;
-pub use recovery::{NUMBERS_SKIPPED, next_generation};
-pub use submitter::Submitter;
-pub use transitions::TRANSITIONS_MAX;
-pub use trust::SECRETS_MAX;
-pub(crate) use watcher::is_busy;
-pub use watcher::{ATTEMPTS_MAX, WATCHER, Watcher, WatcherEffect};
-
 #[cfg(feature = "schema")]
 use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
+pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
+pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
+pub use find::not_known;
+pub(crate) use find::{not_found, unknown};
 use gantry_model::backups::Repository;
 use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
@@ -74,17 +54,35 @@ use gantry_model::ids::{
 use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::names::RepositoryName;
-use gantry_model::names::{InstanceName, NodeName};
+use gantry_model::names::{InstanceName, NodeName, RepositoryName};
 use gantry_model::objects::{
     Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
 };
+use gantry_model::params::PrivateParams;
+use gantry_model::replicas::ReplicaSet;
 use gantry_model::transitions::{GuestPast, Transition};
 use gantry_model::trust::{ClusterTrust, SealedSecret, SecretName};
 use gantry_wire::{CodecError, RequestId};
+pub use history::{Emitted, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord};
+pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};
 use imbl::{OrdMap, OrdSet};
+#[cfg(feature = "next-version")]
+pub use level::{NEXT_LEVEL, NEXT_LEVELS};
+pub use level::{NotPermitted, STATE_LEVEL, STATE_LEVEL_LOWEST, STATE_LEVELS};
+pub use past::{Change, author_of};
+pub use pool::PoolStanding;
+pub use reconnecting::Reconnecting;
+pub use recovery::{NUMBERS_SKIPPED, next_generation};
+pub use repositories::Rounds;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+pub use submitter::Submitter;
+pub use transitions::TRANSITIONS_MAX;
+pub use trust::SECRETS_MAX;
+pub(crate) use watcher::is_busy;
+pub use watcher::{ATTEMPTS_MAX, WATCHER, Watcher, WatcherEffect};
+
+pub use self::networks::NO_NETWORK;
 
 /// Most unfinished jobs (row Q27). Each holds an actor and a record of a few KiB; lower would
 /// refuse what scripts submit at once for a large cluster, higher lets a runaway script fill

@@ -19,8 +19,7 @@ use gantry_model::objects::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::opcodes::{NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED};
 use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};
-use gantry_wire::hex;
-use gantry_wire::{RequestId, Role};
+use gantry_wire::{RequestId, Role, hex};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 

@@ -49,14 +49,14 @@ use gantry_model::opcodes::OpCode;
 use gantry_model::sabotage;
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
 use gantry_wire::TraceId;
+use questions::Questions;
 use tokio::time::Instant;
+use waiting::Waiters;
 
 use crate::context::MasterContext;
 use crate::hosting::host_for;
 use crate::job_actor::JobActor;
 use crate::lock_actor::{self, LockActor};
-use questions::Questions;
-use waiting::Waiters;
 
 /// What is to be done when a job has ended.
 type OnEnd = Box<dyn FnOnce(&mut ClusterActor, &JobRecord, &mut Context<ClusterActor>)>;

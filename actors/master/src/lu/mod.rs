@@ -44,6 +44,7 @@ pub(crate) mod verify;
 
 use std::panic::AssertUnwindSafe;
 
+pub(crate) use cluster::renew_crypto::may_replace_authority;
 use gantry_engine::jobs::{LockStage, Next};
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
@@ -53,11 +54,10 @@ use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::InstanceName;
 use gantry_model::node_calls::CallOutcome;
 use gantry_model::objects::Node;
-use gantry_model::on_opcode;
 use gantry_model::opcodes::{OpCode, Operation};
-use gantry_model::sabotage;
 use gantry_model::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
+use gantry_model::{on_opcode, sabotage};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -65,7 +65,6 @@ use serde_json::Value;
 pub(crate) use self::backup::untrusted::harmless_private;
 pub use self::hooks::{Hook, HookEnv, HookObject, HookStates};
 pub(crate) use self::node::{check_addresses, check_readd, check_terms};
-pub(crate) use cluster::renew_crypto::may_replace_authority;
 
 /// What an opcode means.
 pub trait LogicalUnit: Operation {

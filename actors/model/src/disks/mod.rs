@@ -41,7 +41,6 @@ pub use self::plain::{
 pub use self::rbd::{RbdOverrides, RbdParams};
 pub use self::request::DiskOptionError;
 pub use self::thin::THIN_POOL;
-
 use crate::ids::DiskUuid;
 use crate::names::InstanceName;
 use crate::objects::{Cluster, Defaults};

@@ -28,6 +28,7 @@ pub use events::{
     Author, EVENTS_MAX, Event, EventCursor, Happening, News, QueryHistory, QueryNews,
     TENANT_SOURCE, USER_SOURCE,
 };
+use gantry_wire::ActorPath;
 pub use inspect::{
     FLIGHT_ROWS_MAX, FlightRow, LinkCounts, LinkRow, LinkTable, QueryFlight, QueryLinks,
 };
@@ -59,8 +60,6 @@ pub use trust::{
     QueryDistrust, QueryTrust, TrustView,
 };
 pub use wait_reason::WaitReason;
-
-use gantry_wire::ActorPath;
 
 use crate::ids::{JobId, NodeUuid};
 

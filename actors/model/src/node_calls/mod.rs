@@ -18,6 +18,8 @@ mod os;
 mod redaction;
 mod storage;
 
+use std::time::Duration;
+
 pub use backups::{BackupAction, BackupSource, LiveRestore, LiveStage, NewBackup, NodeBackup};
 pub use copies::{CopyStage, InstanceCopyDisks, InstanceSnapshot, Receiver, SnapshotAction};
 pub use disk::{
@@ -26,6 +28,7 @@ pub use disk::{
     ReplicaChange,
 };
 pub use exports::{DumpDirection, InstanceCapture, InstanceDump, NodeExport};
+use gantry_wire::ActorPath;
 pub use hooks::NodeRunHooks;
 pub use images::{ImageAction, ImageAnswer, NodeImage};
 pub use instance::{
@@ -38,12 +41,8 @@ pub use node::{
 };
 pub use oob::NodeOob;
 pub use os::{InstanceRunHelper, InstanceRunOsScript};
-pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
-
-use std::time::Duration;
-
-use gantry_wire::ActorPath;
 use serde::{Deserialize, Serialize};
+pub use storage::{NodeReportReplicas, StorageModify, StorageRepair};
 
 use crate::errors::Fault;
 use crate::hooks::HookFailure;

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeOverrides;
-use super::{DiskTemplate, NicParams, PolicyChange, Ratio, SpecBounds, States};
+use super::{DiskTemplate, NicParams, NodeOverrides, PolicyChange, Ratio, SpecBounds, States};
 use crate::disks::DiskOverrides;
 use crate::ids::{GroupUuid, NetworkUuid, Serial};
 use crate::names::GroupName;

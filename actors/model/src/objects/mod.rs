@@ -16,7 +16,6 @@ mod policy;
 mod settings;
 mod snapshot;
 
-pub use crate::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};
 pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
 pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
 pub use defaults::Defaults;
@@ -48,3 +47,5 @@ pub use settings::{
 pub use snapshot::{
     Capture, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
+
+pub use crate::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};

@@ -248,4 +248,6 @@ macro_rules! absent {
     };
 }
 
-pub(super) use {absent, opcode, role};
+pub(super) use absent;
+pub(super) use opcode;
+pub(super) use role;

@@ -1,11 +1,10 @@
 //! Disks and network interfaces in opcodes: new ones, and changes of existing ones (rows C202,
 //! C220, C221, O117).
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
-
-use std::collections::BTreeMap;
 
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

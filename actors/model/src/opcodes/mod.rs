@@ -25,13 +25,13 @@ mod tags;
 mod test;
 mod verify;
 
-pub use crate::params::PARAMETER_DEFAULT;
 pub use backup::{BackupExport, BackupPrepare, BackupQuery, BackupRemove, CreateMode};
 pub use cluster::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRedistConf,
     ClusterRename, ClusterRenewCrypto, ClusterSetParams, OsDiagnose,
 };
 pub use declare::FieldDescription;
+use declare::{Lacking, Parameters};
 pub use devices::{
     DeviceAction, DeviceChange, DeviceRef, DiskRequest, DiskValues, IpChoice, NicRequest,
 };
@@ -41,6 +41,8 @@ pub use disks::{
     InstanceResolveSplitBrain, InstanceRevertSnapshot, InstanceTakeSnapshot, RecreatedDisk,
     RecreatedValues, ReplaceMode,
 };
+use field::Found;
+use ganeti_json::GanetiFields;
 pub use ganeti_json::OpJsonError;
 pub use group::{
     GroupAdd, GroupAssignNodes, GroupEvacuate, GroupRemove, GroupRename, GroupSetParams,
@@ -77,6 +79,9 @@ pub use results::{
     GanetiDocument, MissingVolume, MoveOffer, OobOutcome, OobReport, Operation, ParameterChange,
     ResizedDisk, Rows, SubmittedJob, SubmittedJobs, TagMatch,
 };
+use serde::{Deserialize, Serialize};
+#[cfg(test)]
+use serde_json::{Map, Value, json};
 pub use tags::{TagsDel, TagsSet};
 #[cfg(feature = "next-version")]
 pub use test::TestNext;
@@ -89,18 +94,12 @@ pub use verify::{
     ClusterVerifyGroup, GroupVerifyDisks,
 };
 
-use serde::{Deserialize, Serialize};
-#[cfg(test)]
-use serde_json::{Map, Value, json};
-
 use crate::backups::{BackupInfo, Repository};
 use crate::levels::LEVEL_FIRST;
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
+pub use crate::params::PARAMETER_DEFAULT;
 use crate::params::SecretParams;
 use crate::trust::SecretName;
-use declare::{Lacking, Parameters};
-use field::Found;
-use ganeti_json::GanetiFields;
 
 /// The names in an opcode that must be those of objects which exist.
 #[derive(Debug, Default)]

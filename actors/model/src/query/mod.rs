@@ -4,8 +4,6 @@ mod filter;
 mod pattern;
 mod words;
 
-use serde::{Deserialize, Serialize};
-
 pub use filter::{
     Comparison, FILTER_DEPTH_MAX, FILTER_NODES_MAX, FILTER_PATTERNS_MAX, FILTER_TEXT_BYTES_MAX,
     Filter, FilterLimit, FilterValue,
@@ -13,6 +11,7 @@ pub use filter::{
 pub use pattern::{
     PATTERN_BYTES_MAX, PATTERN_DEPTH_MAX, PATTERN_MEMORY_BYTES_MAX, Pattern, PatternError,
 };
+use serde::{Deserialize, Serialize};
 pub use words::{DiskHealth, InstanceStatus, ListedRole};
 
 /// What is listed.

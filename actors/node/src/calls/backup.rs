@@ -19,12 +19,11 @@ use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::CallHandler;
 use super::backup_sources::{self, check_scratch, open_disk, release, uses_scratch};
 use super::disk::{again, refuse_in_use};
 use super::dump::{Canceled, DUMP_TIME, failed};
-use super::live_restore;
 use super::transfer::Failure;
+use super::{CallHandler, live_restore};
 use crate::env::NodeEnv;
 
 /// By [`place`], with the id of the work.

@@ -343,7 +343,6 @@ pub(super) fn is_worth_reporting(offset: MiB, elapsed: Duration) -> bool {
 mod tests {
     use gantry_model::ids::{DiskUuid, InstanceUuid};
     use gantry_model::objects::{DiskLocation, DiskMode};
-
     use uuid::Uuid;
 
     use super::*;

@@ -15,7 +15,6 @@ use gantry_model::node_calls::{
 };
 use gantry_model::progress::{self, Activity};
 use gantry_wire::ErrorChain;
-
 use tokio::net::UnixStream;
 
 use super::instance::{attach, fault, hypervisor};
@@ -205,10 +204,9 @@ impl CallHandler for InstanceCopyDisks {
 
 #[cfg(test)]
 mod tests {
-    use gantry_link::BulkOpen;
-    use gantry_link::Link;
     use gantry_link::conformance::{Recorder, take_transfers};
     use gantry_link::sim::{SimConfig, SimNetwork};
+    use gantry_link::{BulkOpen, Link};
     use gantry_wire::{Access, BootId, NodeId, Role};
 
     use super::*;

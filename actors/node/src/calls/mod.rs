@@ -40,10 +40,12 @@ mod transfer;
 pub(crate) use abroad::{OffersAbroad, Wanted, look as look_abroad, serve as serve_abroad};
 pub(crate) use backup::{BackupWorks, look as look_at_repository};
 pub(crate) use disk::fault as disk_fault;
-pub(crate) use download::Downloads;
-pub(crate) use download::open_allowed;
+pub(crate) use download::{Downloads, open_allowed};
 pub(crate) use dump::serve as serve_dump;
 pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
+use futures_util::future::BoxFuture;
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery};
 pub(crate) use grow::room as disk_room;
 pub(crate) use hooks::{hooks_there, run_as_master};
 pub(crate) use images::{ImageCopy, serve as serve_image};
@@ -61,10 +63,6 @@ pub(crate) use queue::{
 };
 pub(crate) use storage::{providers, units as storage_units, volumes};
 pub(crate) use transfer::{DiskPart, Offers, connect, send_part};
-
-use futures_util::future::BoxFuture;
-use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery};
 
 use crate::env::NodeEnv;
 

@@ -17,8 +17,9 @@ use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
 use gantry_model::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
 use gantry_model::params::{PrivateParams, SecretParams};
 
+use super::CallHandler;
 use super::disk::{await_closed, fault, refuse_in_use, storage_of};
-use super::{CallHandler, instance::detach_all};
+use super::instance::detach_all;
 use crate::env::{NodeEnv, pool_fault};
 
 /// The call is given up much earlier if nothing happens; this ends a script that only talks.

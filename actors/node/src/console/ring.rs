@@ -62,8 +62,9 @@ impl ConsoleRing {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn text(ring: &ConsoleRing, offset: u64) -> Option<(u64, String)> {
         let chunk = ring.read(offset)?;

@@ -21,20 +21,18 @@ mod open;
 mod rules;
 mod tables;
 
-pub use error::JournalError;
-pub use local::LastStart;
-pub use open::Medium;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+pub use error::JournalError;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision};
 use gantry_model::messages::CallNode;
 use gantry_model::steps::{StepId, StepResult};
 use gantry_model::units::Timestamp;
-
 use group::GroupCommit;
+pub use local::LastStart;
+pub use open::Medium;
 use tables::{StepKey, key_of};
 
 /// What the journal knows of a step when it is asked to begin it.

@@ -10,11 +10,10 @@ use gantry_model::steps::{Direction, StepId, StepResult};
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
 
-use super::local;
 use super::tables::{
     META_REIGN, META_REVISION, META_SETTLED_BELOW, StepKey, Tables, decode, key_of,
 };
-use super::{Begin, JournalError};
+use super::{Begin, JournalError, local};
 
 /// Why a rule ended without a value.
 pub(super) enum Stop {

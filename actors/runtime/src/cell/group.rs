@@ -80,8 +80,9 @@ impl Drop for Seat {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures_util::FutureExt;
+
+    use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn seats_are_served_in_order_once_opened() {

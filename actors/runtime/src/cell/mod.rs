@@ -6,7 +6,8 @@ mod letter;
 mod shell;
 mod turn_clock;
 
-pub(crate) use self::core::{Core, Lifetime};
 pub(crate) use group::Seat;
 pub(crate) use letter::{ClosureLetter, Letter, MessageLetter, Opened};
 pub(crate) use shell::run;
+
+pub(crate) use self::core::{Core, Lifetime};

@@ -144,8 +144,9 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     /// After it, groups are as large as they get.
     async fn warm_up(clock: &mut TurnClock) {

@@ -16,22 +16,20 @@ use std::future::Future;
 use std::panic::Location;
 use std::sync::{Arc, Weak};
 
-use futures_util::future::{AbortHandle, abortable};
-use tokio::time::Instant;
-
+use blocking::Pools;
 pub use blocking::{BlockingClass, BlockingError};
 pub use clock::Clock;
+use futures_util::future::{AbortHandle, abortable};
 pub(crate) use pace::{Pace, Tick, tick_length};
-pub use real::{PlatformError, RealConfig};
-pub use sim::{SimNode, simulate};
-pub use watch::STUCK_AFTER;
-pub(crate) use watch::{Pulse, Stuck, StuckListener, Word};
-
-use blocking::Pools;
 use random::Random;
 use real::RealThreads;
+pub use real::{PlatformError, RealConfig};
 pub(crate) use sim::NodeGate;
+pub use sim::{SimNode, simulate};
+use tokio::time::Instant;
+pub use watch::STUCK_AFTER;
 use watch::{Listeners, Pulsing};
+pub(crate) use watch::{Pulse, Stuck, StuckListener, Word};
 
 use crate::names::intern;
 

@@ -13,26 +13,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
+pub(crate) use directory::{Directory, Live};
+pub use events::{ActorEvent, ActorInfo, EVENTS_KEPT, FlightLog, NodeCertainty, SystemEvent};
 use gantry_link::{Link, PeerEvent};
 use gantry_wire::{ActorPath, BootId, IncarnationId, Message, NodeId};
+pub use lifecycle::{ACTORS_MAX, Ending, SpawnError};
+use routing::Activator;
+pub(crate) use routing::Place;
+pub use routing::{Location, Router};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
+use watch::Watches;
+pub use watch::{ActorWatch, WATCH_EVENTS_KEPT, WATCHES_MAX, WATCHES_PER_NODE_MAX};
 
 use crate::mailbox::MailboxLimits;
 use crate::platform::{Platform, StuckListener};
 use crate::reference::ActorRef;
 use crate::supervision::Supervision;
-
-pub use events::{ActorEvent, ActorInfo, EVENTS_KEPT, FlightLog, NodeCertainty, SystemEvent};
-pub use lifecycle::{ACTORS_MAX, Ending, SpawnError};
-pub use routing::{Location, Router};
-pub use watch::{ActorWatch, WATCH_EVENTS_KEPT, WATCHES_MAX, WATCHES_PER_NODE_MAX};
-
-pub(crate) use directory::{Directory, Live};
-pub(crate) use routing::Place;
-
-use routing::Activator;
-use watch::Watches;
 
 /// Which run of which node a system is.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -413,8 +413,9 @@ impl Handler<ActorChanged> for RuntimeActor {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use uuid::Uuid;
+
+    use super::*;
 
     fn path(n: usize) -> ActorPath {
         ActorPath::new(&format!("/probe/{n}")).expect("a valid path")

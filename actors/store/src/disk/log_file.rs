@@ -405,10 +405,10 @@ impl StorageBackend for Boxed {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use gantry_engine::state::STATE_LEVELS;
     use gantry_wire::ErrorChain;
 
+    use super::*;
     use crate::disk::FaultyDisk;
 
     const NODE: NodeUuid = NodeUuid(uuid::Uuid::nil());

@@ -18,15 +18,14 @@ pub(crate) mod snapshot_codec;
 pub(crate) mod snapshot_file;
 mod unfinished;
 
-pub use error::DiskError;
-pub use faulty::{FaultyBackend, FaultyDisk, Medium};
-pub use history_files::HistoryFiles;
-pub use real::RealDisk;
-
 use std::fmt::Debug;
 use std::io;
 use std::time::Duration;
 
+pub use error::DiskError;
+pub use faulty::{FaultyBackend, FaultyDisk, Medium};
+pub use history_files::HistoryFiles;
+pub use real::RealDisk;
 use redb::StorageBackend;
 
 /// Name of the file that is there when the state was found to differ from the other holders'.

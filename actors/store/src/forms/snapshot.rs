@@ -4,6 +4,8 @@
 //! cluster's state does. Small parts travel inside the head's state, so that a field that is added
 //! to it is carried without anybody thinking of this file; the hash in the head proves it.
 
+use std::sync::Arc;
+
 use gantry_engine::state::ClusterState;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::{JobRecord, OpRecord};
@@ -14,7 +16,6 @@ use gantry_model::transitions::GuestPast;
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 use super::{LogIdForm, MembershipForm};
 

@@ -9,16 +9,15 @@ mod moments;
 mod propose;
 mod reading;
 
-pub use moments::{CommitMoment, CommitWatcher};
-pub use propose::{BOOTSTRAP_WAIT, Committed};
-pub use reading::Snapshot;
-
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_wire::ErrorChain;
+pub use moments::{CommitMoment, CommitWatcher};
+pub use propose::{BOOTSTRAP_WAIT, Committed};
+pub use reading::Snapshot;
 use tokio::sync::watch;
 
 use crate::config::{Clock, RaftTransport, StoreConfig};

@@ -21,15 +21,14 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use fetch::Fetcher;
-pub use reading::{Archived, ArchivedJobs, Earlier};
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use damage::Damage;
+pub(crate) use fetch::Fetcher;
 use gantry_engine::state::{Emitted, HistoryHead};
 use gantry_model::units::Timestamp;
+pub use reading::{Archived, ArchivedJobs, Earlier};
 use segment::{Summary, file_name, head_bytes, push_record};
 use tokio::sync::Notify;
 

@@ -19,9 +19,8 @@ use super::refusal::{Refusal, SnapshotTooLarge};
 use super::stopper::{Halt, Stopper};
 use super::types::{Config, Raft, Snapshot};
 use crate::config::{APPEND_ENTRIES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
-use crate::disk::DiskError;
 use crate::disk::checksum::file_sum;
-use crate::disk::snapshot_codec;
+use crate::disk::{DiskError, snapshot_codec};
 use crate::forms::{
     AppendAnswer, AppendCall, LevelsAnswer, LevelsCall, RaftAnswer, RaftCall, SnapshotAnswer,
     SnapshotCall, SnapshotId, StateHashAnswer, TransferAnswer, TransferCall, VoteAnswer, VoteCall,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::jobs::run_query;
 use gantry_client::{Client, View};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
 use gantry_model::objects::AdminState;
@@ -18,7 +17,7 @@ use tokio::time::Instant;
 use crate::confirm::ask;
 use crate::context::Context;
 use crate::error::CommandError;
-use crate::jobs::{run_many, run_one};
+use crate::jobs::{run_many, run_one, run_query};
 use crate::node::{power_delay, show_power};
 use crate::options::{HeaderArgs, OpOptions, SubmitArgs};
 use crate::parse::duration::parse_duration;

@@ -4,7 +4,6 @@ use gantry_model::names::{GroupName, InstanceName};
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{DiskRequest, NicRequest, TestAllocator};
 use gantry_model::units::MiB;
-
 use serde_json::{Value, json};
 
 use crate::context::Context;

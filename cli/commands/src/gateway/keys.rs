@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_client::View;
-use gantry_client::{Client, ClientError};
+use gantry_client::{Client, ClientError, View};
 use gantry_model::messages::RunShell;
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::Ran;

@@ -1,8 +1,7 @@
 //! The two directions of a console: output as it comes, keys as they are typed.
 
-use std::time::Duration;
-
 use std::io::Write as _;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

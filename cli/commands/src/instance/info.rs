@@ -23,8 +23,7 @@ use crate::output::json::table_document;
 use crate::output::python::python;
 use crate::output::time::format_time;
 use crate::parse::size::{Unit, format_size};
-use crate::past::AtArgs;
-use crate::past::guest_event;
+use crate::past::{AtArgs, guest_event};
 use crate::records::{filled, or_none};
 
 /// Show all details of instances

@@ -5,9 +5,8 @@ mod info;
 mod list;
 mod modify;
 
-pub(crate) use list::names;
-
 use gantry_model::opcodes::OsDiagnose;
+pub(crate) use list::names;
 use serde_json::Value;
 
 use crate::context::Context;

@@ -169,8 +169,9 @@ pub fn parameters(filled: &[(String, String)], is_set: impl Fn(&str) -> bool) ->
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     // covers: C218
     #[test]

@@ -71,8 +71,9 @@ pub fn log_document(lines: &[LogLine]) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use gantry_model::query::{FieldDef, FieldKind};
+
+    use super::*;
 
     #[test]
     fn values_keep_their_types_and_missing_ones_their_reason() {

@@ -79,8 +79,9 @@ pub fn parse_seconds(text: &str) -> Result<Millis, ParseError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     // covers: C204
     #[test]

@@ -93,8 +93,9 @@ fn split_escaped(text: &str, separator: char) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn text(value: &str) -> KeyValue {
         KeyValue::Text(value.to_owned())

@@ -97,8 +97,9 @@ fn tenths(mib: u64, per_unit: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     // covers: C203
     #[test]

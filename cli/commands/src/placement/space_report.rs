@@ -1,10 +1,11 @@
 //! What `hspace` says, for people and as keys for scripts.
 
+use gantry_placement::FailMode;
 use gantry_placement::cluster::{Cluster, Layout, Totals};
 use gantry_placement::description::DiskTemplate;
 use gantry_placement::fill::Filled;
+use gantry_placement::index::NodeIdx;
 use gantry_placement::numbers::{fixed, shown};
-use gantry_placement::{FailMode, index::NodeIdx};
 use serde_json::{Value, json};
 
 use super::hspace::Size;

@@ -1,8 +1,7 @@
 //! `gantry demo`
 
-use std::path::PathBuf;
-
 use std::io::Write as _;
+use std::path::PathBuf;
 
 use crate::context::Context;
 use crate::error::CommandError;

@@ -12,11 +12,11 @@ mod web;
 use std::path::{Path, PathBuf};
 
 use gantry_model::params::HypervisorKind;
-
-use crate::error::DaemonError;
 use guests::Guests;
 use stage::Stage;
 pub(crate) use virtual_cluster::virtual_cluster;
+
+use crate::error::DaemonError;
 
 /// Where QEMU is on Debian.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";

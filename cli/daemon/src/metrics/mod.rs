@@ -12,7 +12,6 @@ use std::sync::Arc;
 use gantry_master::LockWaits;
 use gantry_runtime::System;
 use gantry_store::Store;
-
 pub(crate) use server::MetricsServer;
 
 /// What is looked at.

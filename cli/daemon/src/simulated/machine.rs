@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 use futures_util::future::BoxFuture;
 use gantry_engine::state::STATE_LEVELS;
 use gantry_host::{ImagePaths, Inline, NodeResources, Verdict};
@@ -38,6 +37,7 @@ use super::disk::{DiskUse, SimDisk};
 use super::management::Management;
 use super::power::Power;
 use super::seeds::{derived_seed, derived_uuid};
+use crate::{Assembly, CandidateParts, DaemonError, LogParts, NodeParts};
 
 /// A machine by its place, from 1 as in the names of nodes. The first holds the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,7 +13,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use gantry_wire::{Access, ErrorChain, WireName};
-
 pub(crate) use rate::RateLimiter;
 pub use rate::{BULK_RATE_DEFAULT, BulkRate, BulkRateError};
 pub use stream::{BulkReader, BulkStream, BulkWriter};

@@ -312,8 +312,9 @@ pub(super) fn take_number(frame: &mut Bytes, what: &'static str) -> Result<u64, 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn envelope(path: &str, name: &'static str) -> Envelope {
         let to = ActorPath::new(path).expect("valid");

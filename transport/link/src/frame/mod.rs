@@ -9,11 +9,10 @@
 mod compact;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use gantry_wire::{Access, AskError, CodecError, Envelope};
-use serde::{Deserialize, Serialize};
-
 pub(crate) use compact::CompactError;
 use compact::{EnvelopeReader, EnvelopeWriter, put_number, take_number, take_u8};
+use gantry_wire::{Access, AskError, CodecError, Envelope};
+use serde::{Deserialize, Serialize};
 
 use crate::hello::{BulkHello, BulkReply, Hello, HelloRefused, HelloReply};
 use crate::limits::FRAME_OVERHEAD_BYTES_MAX;
@@ -474,9 +473,10 @@ fn nothing_left(frame: &Bytes) -> Result<(), Either> {
 mod fuzz;
 #[cfg(test)]
 mod tests {
-    use super::*;
     use gantry_wire::{ActorPath, NotDelivered};
     use proptest::prelude::*;
+
+    use super::*;
 
     fn envelope(body: Vec<u8>) -> Envelope {
         let to = ActorPath::new("/cluster").expect("valid");

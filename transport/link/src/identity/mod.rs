@@ -15,6 +15,8 @@ mod pem_text;
 mod sealing;
 mod token;
 
+use std::path::PathBuf;
+
 pub(crate) use authority::valid_from;
 pub use authority::{
     AUTHORITY_LIFETIME_DAYS, CertificateAuthority, CertificateLifetime, LEAF_LIFETIME_DAYS,
@@ -25,8 +27,6 @@ pub use dir::{EndpointKeys, IdentityDir};
 pub use name::{ClusterUuid, PeerName, peer_name_of};
 pub use sealing::{CLUSTER_KEY_BYTES, ClusterKey, NONCE_BYTES, SealError};
 pub use token::{Door, JoinToken, JoinTokenError};
-
-use std::path::PathBuf;
 
 /// The SHA-256 of a certificate in DER form.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -190,8 +190,9 @@ pub(super) fn from_hex(digits: &str) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn token() -> JoinToken {
         let doors = [(3, "192.0.2.7:1811"), (4, "[2001:db8::1]:1811")].map(|(node, addr)| Door {

@@ -120,8 +120,9 @@ pub(super) async fn accept_all(hub: Arc<Hub>, endpoint: Endpoint) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use uuid::Uuid;
+
+    use super::*;
 
     fn at(text: &str) -> SocketAddr {
         text.parse().expect("an address")

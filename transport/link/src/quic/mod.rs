@@ -24,7 +24,8 @@ mod tasks;
 mod tls;
 mod transfers;
 
-pub use crate::limits::{PEER_SILENCE, PeerLimits};
 pub use handshake::DialError;
 pub use link::{LinkIdentity, QuicConfig, QuicLink, RefuseInbound, StartError};
 pub use tls::TlsError;
+
+pub use crate::limits::{PEER_SILENCE, PeerLimits};

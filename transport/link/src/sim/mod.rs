@@ -14,18 +14,17 @@ mod link;
 mod trace;
 mod world;
 
-pub use dice::Dice;
-pub use link::SimLink;
-pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
-
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use dice::Dice;
 use gantry_wire::{AskError, BootId, NodeId, Role};
+pub use link::SimLink;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
+pub use trace::{TRACE_EVENTS_MAX, TraceEvent, TraceKind};
 
 use self::end::End;
 use self::world::{Back, Call, World};

@@ -12,8 +12,7 @@ use gantry_wire::{NodeId, Role};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::rig::raw;
-use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot};
+use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, raw};
 
 /// Node 0 with these limits.
 fn limited(rig: &QuicRig, limits: PeerLimits) -> QuicLink {

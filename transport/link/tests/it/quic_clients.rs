@@ -1,16 +1,17 @@
 //! Commands, joiners and renewal over the QUIC link.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::rig::{ASK_DEADLINE_MS, QuicRig, new_boot, now_unix_s};
 use bytes::Bytes;
 use gantry_link::conformance::{Recorder, await_event, envelope};
 use gantry_link::identity::{CertificateAuthority, Door, Fingerprint, JoinToken, NodeKey, Trust};
 use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{Link, PeerEvent};
 use gantry_wire::{AskError, NodeId, NotDelivered, Role};
-use std::sync::Arc;
 use uuid::Uuid;
+
+use crate::rig::{ASK_DEADLINE_MS, QuicRig, new_boot, now_unix_s};
 
 fn client(identity: LinkIdentity, inbound: Arc<Recorder>) -> QuicLink {
     QuicLink::client(identity, new_boot(), inbound).expect("starts")

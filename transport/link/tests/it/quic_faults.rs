@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::rig::raw::{self, Greeting, RawFrame, RawLane};
-use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, now_unix_s};
 use bytes::Bytes;
 use gantry_link::conformance::{Recorder, Rig, await_event, envelope};
 use gantry_link::identity::{CertificateAuthority, ClusterUuid};
@@ -12,6 +10,9 @@ use gantry_link::{Answer, Certainty, Inbound, Link, Peer, PeerEvent};
 use gantry_wire::{AskError, BootId, Envelope, NodeId, NotDelivered, Role};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
+
+use crate::rig::raw::{self, Greeting, RawFrame, RawLane};
+use crate::rig::{ASK_DEADLINE_MS, PATIENCE, QuicRig, new_boot, now_unix_s};
 
 const HELLO_TIMEOUT_CODE: u64 = 5;
 const HELLO_REFUSED_CODE: u64 = 6;

@@ -32,10 +32,9 @@ use gantry_model::node_calls::CallOutcome;
 use gantry_model::opcodes::{OpRequest, TestDelay};
 use gantry_model::steps::{Direction, Step, StepId, StepResult};
 use gantry_model::units::Timestamp;
-use stateright::{Checker, Model, Property};
-
 use guards::{Guard, release_of};
 use late::Late;
+use stateright::{Checker, Model, Property};
 
 use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, Next};
 use super::script::create;

@@ -1,8 +1,9 @@
 //! Attempts, withdrawals, takeovers, the end of a job: L11, L16, L17, L22, L65, L75.
 
+use gantry_model::errors::FaultCode;
+
 use super::*;
 use crate::locking::LockRefusal;
-use gantry_model::errors::FaultCode;
 
 // covers: L17
 #[test]

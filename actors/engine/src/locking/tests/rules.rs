@@ -1,8 +1,9 @@
 //! What may be asked for and what is in the way of what: L1–L16, L20, L21, L7.
 
+use gantry_model::errors::FaultCode;
+
 use super::*;
 use crate::locking::{CHANGES_PER_REQUEST_MAX, LockRefusal, config_lock};
-use gantry_model::errors::FaultCode;
 
 // covers: L10
 #[test]

@@ -8,7 +8,6 @@ use gantry_model::ids::{HolderUuid, KeyGeneration, Revision};
 use gantry_model::objects::{NodeChange, NodeRole};
 use gantry_model::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange, is_revoked};
 use gantry_model::units::Timestamp;
-
 use uuid::Uuid;
 
 use super::sample::{Log, node_id, token};

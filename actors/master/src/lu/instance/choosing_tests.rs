@@ -1,13 +1,12 @@
 //! Instances that leave their node for one that nobody has named.
 
+use gantry_model::facts::Fact;
+use gantry_model::locks::LockName;
 use gantry_model::names::InstanceName;
 use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, InstanceMigrate, OpCode};
 use gantry_model::report::NodeInfo;
 use gantry_model::units::MiB;
-
-use gantry_model::facts::Fact;
-use gantry_model::locks::LockName;
 
 use super::*;
 use crate::lu::rig::{Rig, all_steps, node_id};

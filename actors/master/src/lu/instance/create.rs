@@ -51,9 +51,9 @@ use crate::lu::disk_sizes::reads_as_zeros;
 use crate::lu::mirror::Replicas;
 use crate::lu::os::{self, Scripts};
 use crate::lu::{
-    Hook, HookEnv, HookObject, HookStates, LogicalUnit, disk_sizes, given, need, one_stage,
+    Hook, HookEnv, HookObject, HookStates, LogicalUnit, disk_sizes, given, guest, image, links,
+    need, one_stage,
 };
-use crate::lu::{guest, image, links};
 
 /// Most disks of one instance.
 const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;

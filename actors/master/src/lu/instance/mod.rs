@@ -41,13 +41,12 @@ mod snapshots;
 mod startup;
 mod take_snapshot;
 
+pub(super) use growth::check_finished;
+pub(super) use osparams::OS_IMAGE;
 pub(in crate::lu) use policy::{check_networks, newly_violating};
 pub(in crate::lu) use snapshots::check_not_reverting;
 
 pub(super) use self::create::check_disk;
-
-pub(super) use growth::check_finished;
-pub(super) use osparams::OS_IMAGE;
 
 /// Nobody has started or changed it since it had this serial.
 pub(super) fn check_serial(

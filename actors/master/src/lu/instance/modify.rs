@@ -20,8 +20,7 @@ use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::CopyStage;
 use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
-use gantry_model::opcodes::InstanceSetParams;
-use gantry_model::opcodes::{PARAMETER_DEFAULT, ParameterChange};
+use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT, ParameterChange};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
@@ -29,16 +28,14 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::balloon::step as balloon_step;
 use super::create::{create_disk, create_replica, wipe_disks, wipe_padding};
 use super::live_copy::Copies;
-use super::nics::network_locks;
-use super::nics::{address_locks, keeping};
+use super::nics::{address_locks, keeping, network_locks};
 use super::osparams::check_new_image;
 use super::policy::check_change;
 use crate::lu::disk_sizes::{allocated, allocated_disk, reads_as_zeros};
 use crate::lu::mirror::{Replicas, discard};
-use crate::lu::os;
 use crate::lu::{
     Hook, HookEnv, HookStates, LogicalUnit, first_stage, given, guest, last_stage, links,
-    log_entry, node, wrong_input,
+    log_entry, node, os, wrong_input,
 };
 
 /// What was decided.

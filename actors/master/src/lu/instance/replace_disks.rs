@@ -18,13 +18,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::create::create_replica;
-use crate::lu::replica_checks::{check_expendable, check_no_old_copy, is_split, old_copy_queries};
-
 use super::moving::Script;
 use super::policy::check_new_group;
 use crate::lu::allocator::{self, Choice, Wanted, check_iallocator, takers};
 use crate::lu::links::{self, Space};
 use crate::lu::mirror::{Replicas, check_usable, discard};
+use crate::lu::replica_checks::{check_expendable, check_no_old_copy, is_split, old_copy_queries};
 use crate::lu::{
     Hook, HookEnv, HookObject, HookStates, LogicalUnit, first_stage, guest, last_stage, need, node,
     wrong_input, wrong_state,

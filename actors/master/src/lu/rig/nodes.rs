@@ -8,9 +8,9 @@ use gantry_model::facts::Fact;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
 use gantry_model::node_calls::{
-    BackupAction, DiskActivate, DiskChangeReplica, ImageAction, NodeExport,
+    BackupAction, DiskActivate, DiskChangeReplica, ImageAction, InstanceMigrate, InstanceResume,
+    InstanceStop, NodeCall, NodeExport,
 };
-use gantry_model::node_calls::{InstanceMigrate, InstanceResume, InstanceStop, NodeCall};
 use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
 use gantry_model::oob::OobAction;
 use gantry_model::report::{GuestReport, GuestState};

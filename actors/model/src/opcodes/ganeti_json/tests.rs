@@ -1,7 +1,8 @@
 //! Every opcode in Ganeti's form: read, shown and read again; and every way in which it is refused.
 
-use super::*;
 use serde_json::json;
+
+use super::*;
 
 const ID: &str = "00000000-0000-4000-8000-000000000001";
 

@@ -6,14 +6,14 @@ mod place;
 mod program;
 mod waiting;
 
+use std::io::Write as _;
+use std::path::Path;
+
 pub(crate) use cluster::{Cluster, Launch, path};
 pub(crate) use machines::Machines;
 pub(crate) use place::Place;
 pub(crate) use program::{Finished, GANTRY, Program};
 pub(crate) use waiting::{PATIENCE, eventually, now_us};
-
-use std::io::Write as _;
-use std::path::Path;
 
 /// Where Debian has it.
 const QEMU: &str = "/usr/bin/qemu-system-x86_64";
