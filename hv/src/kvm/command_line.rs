@@ -227,5 +227,4 @@ pub(super) fn device_id(kind: &str, uuid: &str) -> String {
 }
 
 #[cfg(test)]
-#[path = "command_line_tests.rs"]
 mod tests;

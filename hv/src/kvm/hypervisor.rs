@@ -592,5 +592,4 @@ impl Pause for KvmHypervisor {
 }
 
 #[cfg(test)]
-#[path = "hypervisor_tests.rs"]
 mod tests;

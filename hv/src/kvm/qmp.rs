@@ -403,8 +403,6 @@ fn refusal(error: &Value) -> QmpError {
 }
 
 #[cfg(test)]
-#[path = "qmp_fuzz.rs"]
 mod fuzz;
 #[cfg(test)]
-#[path = "qmp_tests.rs"]
 mod tests;

@@ -257,5 +257,4 @@ fn zstd(header: &[u8]) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[path = "size_tests.rs"]
 mod tests;

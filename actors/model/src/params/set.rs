@@ -342,5 +342,4 @@ macro_rules! parameter_set {
 pub(super) use parameter_set;
 
 #[cfg(test)]
-#[path = "set_tests.rs"]
 mod tests;

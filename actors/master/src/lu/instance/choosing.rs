@@ -111,5 +111,4 @@ pub(super) fn chosen<M: Moves>(
 }
 
 #[cfg(test)]
-#[path = "choosing_tests.rs"]
 mod tests;

@@ -315,5 +315,4 @@ pub(super) fn adopt_disk(
 }
 
 #[cfg(test)]
-#[path = "disks_tests.rs"]
 mod tests;

@@ -83,5 +83,4 @@ pub(super) fn network_port(
 }
 
 #[cfg(test)]
-#[path = "nics_tests.rs"]
 mod tests;

@@ -103,5 +103,4 @@ fn fit_nodes(
 }
 
 #[cfg(test)]
-#[path = "placing_tests.rs"]
 mod tests;
