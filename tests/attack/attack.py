@@ -25,7 +25,7 @@ nothing outside of its directory. Debian packages: iproute2, nftables and libfak
 the tool fails unless --faults leaves out those that need them.
 
 It deliberately does not test real guests, migrations, lost majorities, corrupted files or power failures: the tests in
-cli/gantry/tests/processes and the simulation do that. It cancels jobs whose numbers no client was told. The cluster
+tests/e2e and the simulation do that. It cancels jobs whose numbers no client was told. The cluster
 would do so itself after two to four minutes.
 """
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 use crate::process::{command, command_line, read, repository, run, run_line, target_dir};
 
-const WEB: &str = "transport/gateway/web";
+const WEB: &str = "cli/web";
 
 /// Builds `gantry` as `cargo test --workspace` does, so that neither compiles a crate again.
 ///

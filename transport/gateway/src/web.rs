@@ -25,7 +25,7 @@ macro_rules! files {
     ($($name:literal)*) => {
         [$(File {
             name: $name,
-            content: include_bytes!(concat!("../web/dist/", $name)),
+            content: include_bytes!(concat!("../../../cli/web/dist/", $name)),
             prepared: OnceLock::new(),
         }),*]
     };

@@ -1,4 +1,4 @@
-//! What exports and imports decide. `cli/gantry/tests/processes/backup.rs` moves real data.
+//! What exports and imports decide. `tests/e2e/backup.rs` moves real data.
 
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::node_calls::{NodeCall, NodeExport};

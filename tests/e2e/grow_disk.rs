@@ -6,7 +6,7 @@ use crate::rig::{Cluster, require_qemu};
 const NAME: &str = "web1.t";
 
 /// A guest that says how large its disk is (`hv/guest/sizes.S`).
-const SIZES_IMAGE: &[u8] = include_bytes!("../../../../hv/guest/sizes.img");
+const SIZES_IMAGE: &[u8] = include_bytes!("../../hv/guest/sizes.img");
 
 /// A cluster with that guest, whose disk has 4 MiB.
 fn cluster_with_guest() -> Cluster {

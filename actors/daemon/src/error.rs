@@ -64,12 +64,12 @@ pub enum DaemonError {
 impl DaemonError {
     /// Whether a node that has run may run again without anybody doing something about this: a part
     /// did not start, or its disk took nothing.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub fn may_pass(&self) -> bool {
         matches!(self, Self::Part { .. } | Self::StateDir(StateDirError::File { .. }))
     }
 
     /// Says what was attempted when a part failed.
-    pub(crate) fn part<E>(attempted: &'static str) -> impl FnOnce(E) -> Self
+    pub fn part<E>(attempted: &'static str) -> impl FnOnce(E) -> Self
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {

@@ -52,7 +52,7 @@ fn in_shell(shell: &str, script: &str, before: &[&str], after: &[&str]) -> Strin
     assert!(Path::new(&program).exists(), "install the Debian package {shell}");
     let (cluster, search) = cluster();
     let file = cluster.place.join(script);
-    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/shells");
+    let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/e2e/shells");
     std::fs::copy(Path::new(scripts).join(script), &file).expect("our script");
     let mut words: Vec<OsString> = vec![program.into()];
     words.extend(before.iter().map(OsString::from));

@@ -18,7 +18,7 @@ use crate::error::DaemonError;
 use crate::state_dir::{NodeFile, StateDir};
 
 /// All hypervisors there are; which of them are used is a matter of the configuration.
-pub(crate) fn hypervisors(
+pub fn hypervisors(
     state_dir: &StateDir,
     file: &NodeFile,
 ) -> Result<HypervisorRegistry, DaemonError> {
@@ -60,10 +60,7 @@ fn with_external(registry: StorageRegistry, state_dir: &StateDir) -> StorageRegi
 }
 
 /// All storages there are.
-pub(crate) fn storage(
-    state_dir: &StateDir,
-    file: &NodeFile,
-) -> Result<StorageRegistry, DaemonError> {
+pub fn storage(state_dir: &StateDir, file: &NodeFile) -> Result<StorageRegistry, DaemonError> {
     let allowed = AllowedPaths::new(state_dir.storage_paths());
     let files = FileStorage::new(&file.file_storage_dir, Arc::new(Pool))
         .map_err(DaemonError::part("use the file storage directory"))?

@@ -8,7 +8,6 @@ use std::os::fd::AsFd;
 use std::sync::{PoisonError, RwLock};
 use std::{fmt, io};
 
-use gantry_gateway::{TRACE_TARGET, TraceExport};
 use gantry_model::ids::with_names;
 use gantry_store::Snapshot;
 use tracing::{Event, Level, Subscriber};
@@ -18,21 +17,28 @@ use tracing_subscriber::fmt::{FmtContext, Layer, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{Layer as _, registry};
+use tracing_subscriber::{Layer as _, Registry, registry};
 
 /// Set by systemd for what writes to the journal: device and inode of the stream.
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
+/// A layer that sends spans to a collector of traces.
+pub struct TraceSink {
+    pub layer: Box<dyn tracing_subscriber::Layer<Registry> + Send + Sync>,
+    /// The target of the spans that it needs at level DEBUG.
+    pub target: &'static str,
+}
+
 /// Writes the log to standard error, where the service manager keeps it: INFO and above unless
 /// `level`, `debug` or `GANTRY_LOG` says otherwise (syntax of tracing's `Targets`). Called again,
-/// it does nothing. Traces go to the collector that the environment names, as those of `service`.
-pub(crate) fn init(service: &str, json: bool, level: Option<&str>, debug: u8) {
+/// it does nothing.
+pub fn init(json: bool, level: Option<&str>, debug: u8, traces: Option<TraceSink>) {
     let chosen = std::env::var("GANTRY_LOG").ok().and_then(|text| text.parse().ok());
     let mut filter = chosen.unwrap_or_else(|| usual(level, debug));
-    let export = TraceExport::from_environment(service);
-    if export.is_some() {
-        filter = filter.with_target(TRACE_TARGET, Level::DEBUG);
+    if let Some(traces) = &traces {
+        filter = filter.with_target(traces.target, Level::DEBUG);
     }
+    let export = traces.map(|traces| traces.layer);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(|| Named(std::io::stderr()))
         // Said with eprintln!, which panics when standard error takes nothing: a full disk under
@@ -51,7 +57,7 @@ pub(crate) fn init(service: &str, json: bool, level: Option<&str>, debug: u8) {
         (false, false) => lines.with_ansi(false).boxed(),
     };
     // An embedder may have set up its own; that one stays.
-    let _already_set = registry().with(lines).with(export).with(filter).try_init();
+    let _already_set = registry().with(export).with(lines).with(filter).try_init();
 }
 
 /// Raft's own details are not for operators. Its API also logs the errors that it returns, such as

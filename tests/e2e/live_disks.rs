@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::console;
 use crate::rig::{Cluster, Finished, Launch, eventually, require_qemu};
 
-const WRITER: &[u8] = include_bytes!("../../../../hv/guest/writer.img");
+const WRITER: &[u8] = include_bytes!("../../hv/guest/writer.img");
 
 /// The guest has checked all its blocks after this many writes.
 const BLOCKS: u64 = 256;

@@ -9,17 +9,17 @@ use gantry_runtime::System;
 use sd_notify::NotifyState;
 
 /// The daemon answers.
-pub(crate) fn ready(status: &str) {
+pub fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// The daemon ends.
-pub(crate) fn stopping() {
+pub fn stopping() {
     tell(&[NotifyState::Stopping, NotifyState::Status("stopping; guests keep running")]);
 }
 
 /// The daemon ends after the guests, which may take so long.
-pub(crate) fn stopping_for(time: Duration, n_guests: usize) {
+pub fn stopping_for(time: Duration, n_guests: usize) {
     let status = format!("shutting down {n_guests} guests with the machine");
     let micros = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
     tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(&status)]);
@@ -27,7 +27,7 @@ pub(crate) fn stopping_for(time: Duration, n_guests: usize) {
 
 /// Says that the daemon lives, as often as the manager wants to hear it, from the thread of the
 /// control actors: while that does nothing, nothing is said.
-pub(crate) fn keep_alive(system: &System) {
+pub fn keep_alive(system: &System) {
     let Some(patience) = sd_notify::watchdog_enabled() else { return };
     let clock = system.platform().clock().clone();
     drop(system.spawn_task(async move {
@@ -45,7 +45,7 @@ fn tell(states: &[NotifyState<'_>]) {
 }
 
 /// The text of the daemon's unit, if systemd runs this machine and the unit is installed.
-pub(crate) fn installed_unit() -> Option<String> {
+pub fn installed_unit() -> Option<String> {
     if !sd_notify::booted().unwrap_or(false) {
         return None;
     }
