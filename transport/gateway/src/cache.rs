@@ -22,7 +22,7 @@ pub(crate) struct Caches {
     pub(crate) counts: Cached<Value>,
     pub(crate) usage: Recent<Arc<Vec<crate::v3::usage::OfNode>>>,
     pub(crate) systems: Recent<Value>,
-    pub(crate) configuration: Cached<Arc<crate::ganeti::Configuration>>,
+    pub(crate) configuration: Cached<Arc<crate::compat::Configuration>>,
     /// Balancing uses all processors, so one search runs at a time.
     pub(crate) balancing: Arc<Semaphore>,
 }

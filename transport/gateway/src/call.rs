@@ -11,9 +11,9 @@ use hyper::header::AsHeaderName;
 use hyper::upgrade::OnUpgrade;
 use serde_json::{Value, json};
 
-use crate::access::Caller;
-use crate::access::rights::{Level, Subject};
 use crate::answer::{Outcome, Refusal};
+use crate::auth::Caller;
+use crate::auth::rights::{Level, Subject};
 use crate::routes::{Kind, Route};
 use crate::{Gateway, tables};
 

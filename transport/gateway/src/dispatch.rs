@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 use uuid::Uuid;
 
-use crate::access::Caller;
-use crate::access::oidc::is_secure;
-use crate::access::rights::Level;
-use crate::access::users::REALM;
 use crate::answer::{Answer, JSON, Outcome, Refusal, With as _};
+use crate::auth::Caller;
+use crate::auth::oidc::is_secure;
+use crate::auth::rights::Level;
+use crate::auth::users::REALM;
 use crate::call::{self, Call};
 use crate::routes::{Action, Need, ROUTES, Route, is_version_3};
 use crate::server::Peer;

@@ -8,15 +8,15 @@
 
 #![warn(missing_docs)]
 
-mod access;
 mod answer;
 mod audit;
+mod auth;
 mod cache;
 mod call;
+mod compat;
 mod dispatch;
 mod error;
 mod files;
-mod ganeti;
 mod metrics;
 mod outage;
 mod outbound;
@@ -40,11 +40,11 @@ use gantry_model::errors::Fault;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-pub use self::access::oidc::OidcOptions;
-pub use self::access::users::{ListedUser, UserChange, change_user, check_user, list_users};
+pub use self::auth::oidc::OidcOptions;
+pub use self::auth::users::{ListedUser, UserChange, change_user, check_user, list_users};
+pub use self::compat::confd_client::ask_confd;
+pub use self::compat::mond::collect_once;
 pub use self::error::GatewayError;
-pub use self::ganeti::confd_client::ask_confd;
-pub use self::ganeti::mond::collect_once;
 pub use self::tls::{check_certificate, new_certificate};
 pub use self::traces::{TARGET as TRACE_TARGET, TraceExport};
 
@@ -80,7 +80,7 @@ pub struct Options {
 struct Gateway {
     client: Client,
     options: Options,
-    access: access::Access,
+    access: auth::Access,
     audit: audit::Audit,
     caches: cache::Caches,
     events: v3::events::Hub,
@@ -99,7 +99,7 @@ pub async fn run(
 ) -> Result<(), GatewayError> {
     files::prepare(&options.directory)?;
     let gateway = Arc::new(Gateway {
-        access: access::Access::new(&options)?,
+        access: auth::Access::new(&options)?,
         audit: audit::Audit::open(&options.directory)?,
         caches: cache::Caches::default(),
         events: v3::events::Hub::default(),
@@ -116,16 +116,16 @@ pub async fn run(
         services.spawn(outage::watch(Arc::clone(&gateway)));
     }
     if let Some(address) = options.mond {
-        services.spawn(ganeti::mond::start(&gateway, address).await?);
+        services.spawn(compat::mond::start(&gateway, address).await?);
     }
     if let Some(address) = options.confd {
-        services.spawn(ganeti::confd::start(&gateway, address).await?);
+        services.spawn(compat::confd::start(&gateway, address).await?);
     }
     if let Some(path) = &options.luxi {
-        services.spawn(ganeti::luxi::start(&gateway, path)?);
+        services.spawn(compat::luxi::start(&gateway, path)?);
     }
     if let Some(directory) = &options.ssconf {
-        services.spawn(ganeti::ssconf::start(&gateway, directory).await?);
+        services.spawn(compat::ssconf::start(&gateway, directory).await?);
     }
     tokio::select! {
         biased;

@@ -11,8 +11,8 @@ use hyper::StatusCode;
 use hyper::header::{IF_MATCH, LOCATION};
 use serde_json::{Value, json};
 
-use crate::access::rights::{Level, Scope};
 use crate::answer::{self, Outcome, Refusal, With as _};
+use crate::auth::rights::{Level, Scope};
 use crate::call::Call;
 use crate::routes::{Fields, JobForm};
 

@@ -16,8 +16,8 @@ use gantry_model::units::{Millis, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::access::rights::Subject;
 use crate::answer::{Outcome, Refusal};
+use crate::auth::rights::Subject;
 
 /// RFC 3339, in UTC.
 pub(crate) fn time(at: Timestamp) -> Value {

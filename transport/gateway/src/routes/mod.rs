@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
-use crate::access::rights::Level;
 use crate::answer::Outcome;
+use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::v3::shapes::Shape;
 

@@ -3,7 +3,7 @@
 use gantry_model::query::Resource;
 
 use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
-use crate::access::rights::Level;
+use crate::auth::rights::Level;
 use crate::v2::{adjust, cluster, jobs, objects};
 
 pub(super) const ALL: &[fn() -> Vec<Route>] =

@@ -3,7 +3,7 @@
 use gantry_model::query::Resource::{Group, Instance, Network, Node};
 
 use super::{Argument, Kind, Need, REASON, Route, argument, job, row};
-use crate::access::rights::Level;
+use crate::auth::rights::Level;
 use crate::v3::shapes::Shape;
 use crate::v3::{cluster, console, events, jobs, lists, openapi, session, usage};
 

@@ -7,8 +7,8 @@ use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
 use super::objects::{keys, write_object};
-use crate::access::rights::Level;
 use crate::answer::{self, JSON, Outcome, Refusal, python};
+use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::submit::fields_of;
 use crate::tables;

@@ -9,8 +9,8 @@ use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 
-use crate::access::rights::Level;
 use crate::answer::{self, JSON, Outcome, Refusal, python, write_python};
+use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::tables::{self, question, text};
 

@@ -19,9 +19,9 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::access::RECHECK;
-use crate::access::rights::Level;
 use crate::answer::{self, Outcome, Refusal, With as _};
+use crate::auth::RECHECK;
+use crate::auth::rights::Level;
 use crate::call::{Call, authorize};
 
 /// From RFC 6455.

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::access::rights::{Level, Subject};
-use crate::access::{Caller, RECHECK};
 use crate::answer::{self, Outcome, Refusal};
+use crate::auth::rights::{Level, Subject};
+use crate::auth::{Caller, RECHECK};
 use crate::call::Call;
 use crate::tables::{self, equals, lenient, text, time};
 use crate::{Gateway, lock};

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::events::{KEEP_ALIVE, frame};
-use crate::access::RECHECK;
-use crate::access::rights::Level;
 use crate::answer::{self, Outcome, Refusal};
+use crate::auth::RECHECK;
+use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::tables::{self, items, question, text, time};
 use crate::{Gateway, lock, submit};

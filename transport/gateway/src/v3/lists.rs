@@ -8,8 +8,8 @@ use gantry_model::query::{
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 
-use crate::access::rights::Level;
 use crate::answer::{Outcome, Refusal};
+use crate::auth::rights::Level;
 use crate::call::Call;
 use crate::tables::{self, equals, lenient, question, text};
 

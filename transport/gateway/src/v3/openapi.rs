@@ -183,7 +183,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
     let logins = json!({
         "password": { "type": "http", "scheme": "basic" },
         "token": { "type": "http", "scheme": "bearer", "description": "From the OIDC provider." },
-        "session": { "type": "apiKey", "in": "cookie", "name": crate::access::SESSION_COOKIE },
+        "session": { "type": "apiKey", "in": "cookie", "name": crate::auth::SESSION_COOKIE },
     });
     let document = json!({
         "openapi": "3.1.0",

@@ -4,10 +4,10 @@ use hyper::StatusCode;
 use hyper::header::{LOCATION, SET_COOKIE};
 use serde_json::json;
 
-use crate::access::oidc::Oidc;
-use crate::access::rights::Level;
-use crate::access::{Caller, cookie};
 use crate::answer::{self, Answer, Outcome, Refusal, With as _};
+use crate::auth::oidc::Oidc;
+use crate::auth::rights::Level;
+use crate::auth::{Caller, cookie};
 use crate::call::Call;
 
 /// Holds the secret of a login at the provider. It must come back with the provider's redirect.
