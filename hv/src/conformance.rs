@@ -1,7 +1,7 @@
 //! The tests that every hypervisor passes.
 //!
 //! A backend implements [`Bench`] and calls [`conformance_tests!`](crate::conformance_tests), which
-//! makes one test per case. The guests are [tiny guests](crate::guest) or behave like them.
+//! makes one test per case. The guests are [tiny guests](crate::test_guest) or behave like them.
 
 mod changes;
 pub mod migration;
@@ -23,11 +23,11 @@ use tokio::sync::broadcast;
 use uuid::Uuid;
 
 pub use self::changes::*;
-use crate::capabilities::ConsoleStream;
+use crate::contract::capabilities::ConsoleStream;
 use crate::contract::{Device, GuestChange, GuestIntent, HvEvent, Hypervisor, StoppedBy};
 use crate::error::HvError;
-use crate::guest::TINY_GUEST_UP;
-use crate::patience::Urge;
+use crate::shutdown_timeout::Urge;
+use crate::test_guest::TINY_GUEST_UP;
 
 /// How long anything may take that must happen. Emulated guests on a busy machine need seconds;
 /// a suite that fails waits this long once.

@@ -9,6 +9,13 @@
 //! - Changes are pushed as [`HvEvent`]s, the end of a guest included, whoever ended it.
 //! - A future may be dropped at any point: the effect is then there or not, and asking tells which.
 
+pub(crate) mod capabilities;
+pub(crate) mod epoch;
+pub(crate) mod fleecing;
+pub(crate) mod live_copy;
+pub(crate) mod migration;
+pub(crate) mod overlays;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,10 +28,10 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::report::GuestReport;
 use tokio::sync::broadcast;
 
-use crate::capabilities::Capabilities;
+use crate::contract::capabilities::Capabilities;
 use crate::error::HvError;
-use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
+use crate::shutdown_timeout::Patience;
 
 /// Most events kept for a receiver that does not keep up. A start or a stop makes three to five, so
 /// this is a storm of several hundred guests at once. Lower makes receivers list again after such a

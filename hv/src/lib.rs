@@ -12,47 +12,41 @@
 
 #![warn(missing_docs)]
 
-mod capabilities;
 pub mod conformance;
 mod console;
 pub mod container;
 mod contract;
-mod epoch;
 mod error;
 pub mod fake;
-pub mod guest;
 pub mod kvm;
-mod live_copy;
 mod managed;
-mod migration;
-mod overlays;
+mod nic;
 mod password;
-mod patience;
-mod quiet;
 mod registry;
 mod resources;
-mod views;
-mod wiring;
+mod shutdown_timeout;
+mod socket_reader;
+pub mod test_guest;
 pub mod xen;
 
-pub use capabilities::{
+pub use console::{CONSOLE_KEPT_BYTES, Console, ConsoleHub};
+pub use contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DeviceId, DiskResize, Enlarge, GraphicalConsole,
     GuestAgent, Hotplug, NewDevice, Pause, Reset, SerialConsole,
 };
-pub use console::{CONSOLE_KEPT_BYTES, Console, ConsoleHub};
+pub use contract::fleecing::{OpenViews, ViewRequest, ViewedDisk, Views};
+pub use contract::live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
+pub use contract::migration::{
+    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
+};
+pub use contract::overlays::Overlays;
 pub use contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
 pub use error::HvError;
-pub use live_copy::{CopyTarget, DiskCopy, Freeze, HeldFor, Hold, LiveCopy};
 pub use managed::{Managed, ManagedConfig};
-pub use migration::{
-    Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
-};
-pub use overlays::Overlays;
-pub use patience::{Left, Patience, Urge};
-pub use quiet::read_quietly;
 pub use registry::HypervisorRegistry;
 pub use resources::{GuestMemory, KernelView, Resources};
-pub use views::{OpenViews, ViewRequest, ViewedDisk, Views};
+pub use shutdown_timeout::{Left, Patience, Urge};
+pub use socket_reader::read_quietly;

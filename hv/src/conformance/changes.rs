@@ -7,7 +7,7 @@ use gantry_model::units::MiB;
 use uuid::Uuid;
 
 use super::{Bench, running};
-use crate::capabilities::{DeviceId, NewDevice};
+use crate::contract::capabilities::{DeviceId, NewDevice};
 
 /// The report follows each change.
 pub async fn memory_shrinks_and_grows_up_to_its_initial_size(bench: &mut dyn Bench) {

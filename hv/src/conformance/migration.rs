@@ -17,10 +17,10 @@ use gantry_model::units::Millis;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::contract::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Progress};
 use crate::contract::{Device, Hypervisor};
 use crate::error::HvError;
-use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Progress};
-use crate::patience::{Patience, Urge};
+use crate::shutdown_timeout::{Patience, Urge};
 
 /// Two nodes that see the same disks.
 pub trait Pair: Send {

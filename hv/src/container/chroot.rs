@@ -9,10 +9,11 @@ use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 
-use super::enclosure::{self, cgroup, entrance, on_cgroup, start_failed};
+use super::sandbox;
+use super::sandbox::{cgroup, entrance, on_cgroup, start_failed};
 use crate::error::HvError;
 use crate::managed::{Abilities, Driver, Guest, ManagedConfig, Seen, on_path, until};
-use crate::wiring::refuse_vlans;
+use crate::nic::refuse_vlans;
 
 /// How long the guest's script may take.
 const SCRIPT_TIME_MAX: Duration = Duration::from_secs(120);
@@ -38,10 +39,10 @@ impl Chroot {
     async fn start(&self, guest: &Guest) -> Result<(), HvError> {
         let script = init_script(guest);
         let start = Command::new(CHROOT).arg(guest.dir.join("root")).args([script, "start"]);
-        enclosure::launch(&self.config, guest, start).await?;
+        sandbox::launch(&self.config, guest, start).await?;
         let look = || {
             let guest = guest.clone();
-            on_path("read", guest.dir.clone(), move |_| Ok(enclosure::status(&guest)))
+            on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&guest)))
         };
         let why = match until(SCRIPT_TIME_MAX, look).await? {
             Some(0) => return Ok(()),
@@ -89,7 +90,7 @@ impl Driver for Chroot {
     }
 
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
-        Box::pin(async { enclosure::check_node(&self.config).map(|()| "chroot".to_owned()) })
+        Box::pin(async { sandbox::check_node(&self.config).map(|()| "chroot".to_owned()) })
     }
 
     fn accelerator(&self) -> &'static str {
@@ -116,7 +117,7 @@ impl Driver for Chroot {
     }
 
     fn create<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(enclosure::create(guest, Vec::new()))
+        Box::pin(sandbox::create(guest, Vec::new()))
     }
 
     fn run<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
@@ -127,7 +128,7 @@ impl Driver for Chroot {
         &'a self,
         guests: &'a [Arc<Guest>],
     ) -> BoxFuture<'a, Result<Vec<Seen>, HvError>> {
-        Box::pin(enclosure::observe(guests, |_| Seen::Absent))
+        Box::pin(sandbox::observe(guests, |_| Seen::Absent))
     }
 
     fn ask_to_stop<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
@@ -135,10 +136,10 @@ impl Driver for Chroot {
     }
 
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(enclosure::destroy(guest))
+        Box::pin(sandbox::destroy(guest))
     }
 
     fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(enclosure::set_memory(guest, to))
+        Box::pin(sandbox::set_memory(guest, to))
     }
 }

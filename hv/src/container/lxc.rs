@@ -15,15 +15,16 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::OnceCell;
 
-use super::enclosure::{self, cgroup, cgroup_name, on_cgroup, start_failed};
+use super::sandbox;
+use super::sandbox::{cgroup, cgroup_name, on_cgroup, start_failed};
 use super::veth::{self, Veths};
 use crate::console::ConsoleHub;
 use crate::error::{HvError, invalid};
 use crate::managed::{
     Abilities, Driver, Guest, LOOK_PAUSE, ManagedConfig, Pump, SHELL, Seen, on_path, until,
 };
-use crate::quiet::read_quietly;
-use crate::wiring::{program, tag_uplinks, vlans_of};
+use crate::nic::{program, tag_uplinks, vlans_of};
+use crate::socket_reader::read_quietly;
 
 /// The first version that can be told the cgroups of a container and of its monitor.
 const VERSION_MIN: u32 = 4;
@@ -150,12 +151,12 @@ impl Lxc {
     }
 
     async fn start(&self, guest: &Guest) -> Result<(), HvError> {
-        enclosure::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
+        sandbox::launch(&self.config, guest, lxc("lxc-start", guest).arg("--foreground")).await?;
         let seconds = params(&guest.spec)?.startup_timeout;
         let time_max = Duration::from_secs(seconds.into());
         let look = || async {
             let ended = guest.clone();
-            let status = on_path("read", guest.dir.clone(), move |_| Ok(enclosure::status(&ended)));
+            let status = on_path("read", guest.dir.clone(), move |_| Ok(sandbox::status(&ended)));
             if status.await?.is_some() {
                 return Ok(Some(false));
             }
@@ -263,7 +264,7 @@ impl Driver for Lxc {
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>> {
         let probe = || async {
             let version = self.installed_version().await?;
-            enclosure::check_node(&self.config).map(|()| version)
+            sandbox::check_node(&self.config).map(|()| version)
         };
         Box::pin(async move { self.version.get_or_try_init(probe).await.cloned() })
     }
@@ -295,7 +296,7 @@ impl Driver for Lxc {
             let file = config_file(guest, params);
             on_path("write", guest.dir.join("config"), |path| std::fs::write(path, file)).await?;
             let controllers = LxcParams::items(&params.extra_cgroups).map(str::to_owned).collect();
-            enclosure::create(guest, controllers).await
+            sandbox::create(guest, controllers).await
         })
     }
 
@@ -318,7 +319,7 @@ impl Driver for Lxc {
                 0 | POWERED_OFF => Seen::PoweredOff,
                 _ => Seen::Crashed,
             };
-            enclosure::observe(guests, ended).await
+            sandbox::observe(guests, ended).await
         })
     }
 
@@ -329,13 +330,13 @@ impl Driver for Lxc {
 
     fn destroy<'a>(&'a self, guest: &'a Guest) -> BoxFuture<'a, Result<(), HvError>> {
         Box::pin(async {
-            enclosure::destroy(guest).await?;
+            sandbox::destroy(guest).await?;
             self.veths.remove(guest).await
         })
     }
 
     fn set_memory<'a>(&'a self, guest: &'a Guest, to: MiB) -> BoxFuture<'a, Result<(), HvError>> {
-        Box::pin(enclosure::set_memory(guest, to))
+        Box::pin(sandbox::set_memory(guest, to))
     }
 
     fn attach<'a>(

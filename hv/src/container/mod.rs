@@ -5,8 +5,8 @@
 //! process, whatever has become of the daemon.
 
 mod chroot;
-mod enclosure;
 mod lxc;
+mod sandbox;
 mod veth;
 
 use crate::managed::{Managed, ManagedConfig};

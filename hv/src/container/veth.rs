@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 
 use crate::error::HvError;
 use crate::managed::{Guest, on_path};
-use crate::wiring::{Wiring, refused};
+use crate::nic::{Wiring, refused};
 
 /// The node's end of an interface, unless that is bridged.
 pub(super) fn name(nic: &Nic) -> Option<String> {

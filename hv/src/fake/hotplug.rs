@@ -6,7 +6,7 @@ use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;
 use super::world::{FakeEffect, FakeGuest};
-use crate::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
+use crate::contract::capabilities::{Balloon, DeviceId, Hotplug, NewDevice};
 use crate::error::HvError;
 
 impl FakeHypervisor {

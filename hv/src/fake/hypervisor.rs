@@ -13,16 +13,16 @@ use gantry_model::report::{GuestReport, GuestState};
 use tokio::sync::broadcast;
 use uuid::Uuid;
 
-use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
+use crate::contract::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
+use crate::contract::epoch::{other_epoch, unknown};
 use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
-use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
 use crate::fake::world::{FakeEffect, FakeEnd, FakeGuest, FakeWorld, Shutdown, View, Watch};
-use crate::patience::{Left, Patience};
 use crate::resources::{KernelView, Resources};
+use crate::shutdown_timeout::{Left, Patience};
 
 /// How a fake guest "executes".
 const ACCELERATOR: &str = "fake";

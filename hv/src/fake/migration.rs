@@ -11,11 +11,11 @@ use gantry_model::objects::GuestSpec;
 
 use super::hypervisor::{FakeHypervisor, VERSION, check, check_disks, report};
 use super::world::{FakeEffect, FakeGuest, View};
+use crate::contract::epoch::{other_epoch, unknown};
+use crate::contract::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
 use crate::contract::{Device, GuestChange};
-use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
-use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
-use crate::patience::Left;
+use crate::shutdown_timeout::Left;
 
 impl FakeHypervisor {
     async fn accept_guest(&self, spec: &GuestSpec, disks: &[Device]) -> Result<Endpoint, HvError> {

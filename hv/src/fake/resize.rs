@@ -6,7 +6,7 @@ use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;
 use super::world::FakeEffect;
-use crate::capabilities::DiskResize;
+use crate::contract::capabilities::DiskResize;
 use crate::error::HvError;
 
 impl DiskResize for FakeHypervisor {

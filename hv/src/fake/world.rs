@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::console::ConsoleHub;
 use crate::contract::{GuestChange, HvEvent};
 use crate::error::HvError;
-use crate::guest::TINY_GUEST_UP;
+use crate::test_guest::TINY_GUEST_UP;
 
 /// The effects that a fake hypervisor has; each can be made to fail, to crash or to take time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -13,11 +13,11 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;
 use uuid::Uuid;
 
-use super::command_line::kvm_params;
+use super::cmdline::kvm_params;
 use super::hypervisor::KvmHypervisor;
+use super::lifecycle::watch::Attached;
 use super::qmp::{QmpCommand, commands};
-use super::watch::Attached;
-use crate::capabilities::GuestAgent;
+use crate::contract::capabilities::GuestAgent;
 use crate::error::HvError;
 
 /// How long a question may take that nothing depends on. It keeps others from the agent meanwhile,

@@ -17,22 +17,22 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 
 use super::qmp::machine::{RunState, SystemReset};
-use crate::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
+use crate::contract::capabilities::{Capabilities, ConsoleStream, Pause, Reset, SerialConsole};
+use crate::contract::epoch::ENDED_KEPT;
 use crate::contract::{
     Device, EVENTS_KEPT, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started,
     StoppedBy,
 };
-use crate::epoch::ENDED_KEPT;
 use crate::error::HvError;
-use crate::kvm::probe::{AcceleratorChoice, Probed, Program, probe, version};
-use crate::kvm::run_as::Reserved;
-use crate::kvm::run_dir::{ResetRecord, RunDir, io_error};
-use crate::kvm::scope::{GuestScopes, remove_around};
-use crate::kvm::taps;
-use crate::kvm::watch::{Attached, signal_in};
-use crate::patience::Patience;
+use crate::kvm::lifecycle::probe::{AcceleratorChoice, Probed, Program, probe, version};
+use crate::kvm::lifecycle::run_dir::{ResetRecord, RunDir, io_error};
+use crate::kvm::lifecycle::taps;
+use crate::kvm::lifecycle::watch::{Attached, signal_in};
+use crate::kvm::sandbox::run_as::Reserved;
+use crate::kvm::sandbox::scope::{GuestScopes, remove_around};
+use crate::nic::Wiring;
 use crate::resources::{KernelView, Resources};
-use crate::wiring::Wiring;
+use crate::shutdown_timeout::Patience;
 
 /// How long QEMU may take to answer a question on its monitor. Lower and a guest on a machine that
 /// swaps is reported without its state; higher and one hung QEMU delays every list that long.
@@ -263,11 +263,13 @@ impl KvmHypervisor {
         let mut report = attached.report(state);
         // The guest itself says how much it has given up, and may take back all that it was not
         // asked for.
-        let allowed = super::memory::allowed(&attached.record().spec);
+        let allowed = super::cmdline::memory::allowed(&attached.record().spec);
         report.memory = match state {
             GuestState::Arriving => allowed,
             _ if is_silent || allowed == report.memory => report.memory,
-            _ => super::memory::used(attached).await.map_or(report.memory, |it| it.max(allowed)),
+            _ => super::cmdline::memory::used(attached)
+                .await
+                .map_or(report.memory, |it| it.max(allowed)),
         };
         Ok(Some(report))
     }

@@ -5,6 +5,10 @@
 //! the new node it is started stopped, and continues only when [`LiveMigration::resume`] says so.
 //! QEMU's own `completed` means only that everything was written to the connection.
 
+pub(crate) mod blockers;
+pub(crate) mod post_copy;
+pub(crate) mod versions;
+
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,19 +25,19 @@ use super::qmp::migration::{
     MigrateSetParameters, MigrationInfo, MigrationStatus, QueryMigrate,
 };
 use crate::contract::Device;
-use crate::epoch::{other_epoch, unknown};
-use crate::error::HvError;
-use crate::kvm::hypervisor::KvmHypervisor;
-use crate::kvm::movable::{is_same_machine, refuse_lossy};
-use crate::kvm::post_copy::{self, PASSES_MAX};
-use crate::kvm::qmp::QmpError;
-use crate::kvm::run_dir::{GuestRecord, RunDir};
-use crate::kvm::versions::fitting;
-use crate::kvm::watch::Attached;
-use crate::migration::{
+use crate::contract::epoch::{other_epoch, unknown};
+use crate::contract::migration::{
     Departure, Endpoint, LiveMigration, MigrationIntent, Passage, PostCopy, Progress,
 };
-use crate::patience::Left;
+use crate::error::HvError;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::migration::blockers::{is_same_machine, refuse_lossy};
+use crate::kvm::migration::post_copy::PASSES_MAX;
+use crate::kvm::migration::versions::fitting;
+use crate::kvm::qmp::QmpError;
+use crate::shutdown_timeout::Left;
 
 /// How long a migration may take in which nothing is sent. Lower gives up where a network or a disk
 /// pauses for a while; higher keeps the locks of one that will never end.
@@ -189,8 +193,12 @@ impl KvmHypervisor {
             return Err(HvError::NotRunning { instance });
         };
         self.close_views(attached).await?;
-        super::tpm::refuse_dead(&*self.config.blocking, &self.dir(instance), &attached.record())
-            .await?;
+        super::lifecycle::tpm::refuse_dead(
+            &*self.config.blocking,
+            &self.dir(instance),
+            &attached.record(),
+        )
+        .await?;
         if departure.live {
             refuse_lossy(attached)?;
         }
@@ -463,7 +471,7 @@ async fn set_capabilities(
 
 /// The other node never gets the last part of the memory unless it has the disks.
 async fn switch_over(attached: &Attached) -> Result<(), HvError> {
-    super::copy::finish(attached).await?;
+    super::block::mirror::finish(attached).await?;
     attached.execute(MigrateContinue { state: MigrationStatus::PreSwitchover }).await?;
     let begun = Instant::now();
     while attached.execute_slow(QueryMigrate).await?.status == MigrationStatus::PreSwitchover {

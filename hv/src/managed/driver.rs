@@ -15,10 +15,10 @@ use tokio::net::UnixStream;
 use super::record::Guest;
 use crate::console::ConsoleHub;
 use crate::contract::HvFacts;
+use crate::contract::migration::Departure;
 use crate::error::HvError;
-use crate::migration::Departure;
-use crate::quiet::read_quietly;
 use crate::resources::{KernelView, Resources};
+use crate::socket_reader::read_quietly;
 
 /// The state of a guest as its hypervisor reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

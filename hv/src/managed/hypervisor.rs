@@ -18,19 +18,19 @@ use tokio::sync::broadcast;
 use uuid::Uuid;
 
 use super::driver::{Driver, Seen, facts_of};
-use super::life::{Core, Locked, ends_on_reboot};
+use super::lifecycle::{Core, Locked, ends_on_reboot};
 use super::record::{self, Guest, Phase};
 use super::{ManagedConfig, until};
-use crate::capabilities::{
+use crate::contract::capabilities::{
     Balloon, Capabilities, ConsoleStream, DiskResize, GraphicalConsole, Pause, Reset, SerialConsole,
 };
+use crate::contract::epoch::{other_epoch, unknown, without_guest};
 use crate::contract::{
     Device, GuestChange, GuestIntent, HvEvent, HvFacts, Hypervisor, Listing, Started, StoppedBy,
 };
-use crate::epoch::{other_epoch, unknown, without_guest};
 use crate::error::{HvError, invalid};
-use crate::patience::Patience;
 use crate::resources::{KernelView, Resources};
+use crate::shutdown_timeout::Patience;
 
 /// How long a guest may take to shut down for a soft reboot, which is clean in Ganeti's Xen and
 /// LXC (H134). With the new start it must fit into the five minutes of a call.

@@ -17,14 +17,14 @@ use tokio::task::JoinSet;
 
 use super::driver::{Driver, Mover, Seen};
 use super::hypervisor::{Managed, same_epoch};
-use super::life::Locked;
+use super::lifecycle::Locked;
 use super::on_path;
 use super::record::{self, ARRIVED, Guest, Phase};
+use crate::contract::epoch::{other_epoch, unknown};
+use crate::contract::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
 use crate::contract::{Device, GuestChange};
-use crate::epoch::{other_epoch, unknown};
 use crate::error::HvError;
-use crate::migration::{Departure, Endpoint, LiveMigration, MigrationIntent, Passage};
-use crate::patience::Left;
+use crate::shutdown_timeout::Left;
 
 /// Short, because the path of a socket has at most 107 bytes.
 const SOCKET: &str = "in";

@@ -9,7 +9,7 @@
 
 mod driver;
 mod hypervisor;
-mod life;
+mod lifecycle;
 mod migration;
 mod record;
 #[cfg(test)]

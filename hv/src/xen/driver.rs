@@ -25,8 +25,8 @@ use crate::error::{HvError, invalid};
 use crate::managed::{
     Abilities, Driver, Guest, ManagedConfig, Pump, Seen, on_path, pump_terminal, until,
 };
+use crate::nic::{Wiring, program, refuse_vlans};
 use crate::resources::{KernelView, Resources};
-use crate::wiring::{Wiring, program, refuse_vlans};
 
 const XL: [&str; 2] = ["/usr/sbin/xl", "/usr/local/sbin/xl"];
 const XENSTORE: [&str; 2] = ["/usr/bin/xenstore", "/usr/local/bin/xenstore"];

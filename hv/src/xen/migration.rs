@@ -19,10 +19,10 @@ use tokio::net::UnixStream;
 use super::config::{is_pv, text};
 use super::driver::{Xen, config_path, xl_program};
 use super::stream::Image;
+use crate::contract::migration::{Departure, Progress};
 use crate::error::{HvError, invalid};
 use crate::managed::{Guest, Mover, SHELL, Sent, on_path};
-use crate::migration::{Departure, Progress};
-use crate::patience::Left;
+use crate::shutdown_timeout::Left;
 
 /// What `xl migrate` expects before it sends.
 const GREETING: &[u8] = b"xl migration receiver ready, send binary domain data.\n";

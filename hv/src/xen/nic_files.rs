@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_model::objects::GuestSpec;
 
-use crate::wiring::script_environment;
+use crate::nic::script_environment;
 
 /// Such scripts have this path built in.
 const ROOT: &str = "/run/ganeti/xen-hypervisor/nic";

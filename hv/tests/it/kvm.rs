@@ -527,5 +527,5 @@ async fn the_last_output_of_a_guest_survives_the_daemon() {
     bench.restart();
     let hv = bench.hypervisor();
     let output = hv.capabilities().console.expect("has one").last_output(spec.instance).await;
-    assert!(output.starts_with(gantry_hv::guest::TINY_GUEST_UP.as_bytes()), "{output:?}");
+    assert!(output.starts_with(gantry_hv::test_guest::TINY_GUEST_UP.as_bytes()), "{output:?}");
 }

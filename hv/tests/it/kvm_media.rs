@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_hv::guest::TINY_GUEST_IMAGE;
+use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 /// Bytes of a floppy disk.

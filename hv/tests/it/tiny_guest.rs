@@ -1,7 +1,7 @@
 //! The checked-in images of guests are what their sources say.
 
 use gantry_host::{Command, CommandRunner, RealRunner};
-use gantry_hv::guest::TINY_GUEST_IMAGE;
+use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 
 #[test]
 fn it_is_a_boot_sector() {

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use gantry_host::{ImagePaths, ProcessIdentity, find_by_arguments};
-use gantry_hv::guest::TINY_GUEST_IMAGE;
+use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use serde_json::Value;
 
 use super::machines::Machines;

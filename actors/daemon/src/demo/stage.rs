@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{Command, CommandRunner, ImagePaths, ProcessIdentity, RealRunner};
-use gantry_hv::guest::TINY_GUEST_IMAGE;
+use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use gantry_model::params::HypervisorKind;
 use tempfile::TempDir;
 use tokio::time::Instant;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gantry_host::ProcessIdentity;
 use gantry_hv::HypervisorRegistry;
-use gantry_hv::guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
+use gantry_hv::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
 use gantry_model::messages::{ReadConsole, WriteConsole};
 use gantry_model::node_calls::{
     DiskActivate, DiskRemove, DiskWriteImage, InstanceReboot, InstanceStart, InstanceStop,

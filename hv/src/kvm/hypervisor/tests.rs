@@ -67,7 +67,7 @@ async fn the_ends_of_most_guests_are_kept_and_the_oldest_are_forgotten() {
 
 #[test]
 fn an_unknown_run_state_exists_and_may_execute() {
-    use crate::kvm::watch::guest_state;
+    use crate::kvm::lifecycle::watch::guest_state;
     let state_for =
         |word: &str| guest_state(&serde_json::from_value(word.into()).expect("any word"));
     assert_eq!(state_for("running"), GuestState::Running);

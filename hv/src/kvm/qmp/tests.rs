@@ -134,7 +134,7 @@ async fn garbage_ends_the_connection_with_its_reason_for_all() {
 async fn a_line_without_end_is_refused_at_its_limit() {
     let server = Server::new();
     let (client, _events, mut socket) = server.connected().await;
-    let endless = vec![b'x'; LINE_BYTES_MAX + crate::quiet::READ_BYTES + 1];
+    let endless = vec![b'x'; LINE_BYTES_MAX + crate::socket_reader::READ_BYTES + 1];
     let (answer, _cut) = tokio::join!(
         client.execute_raw("one", None, TIMEOUT),
         socket.get_mut().write_all(&endless)

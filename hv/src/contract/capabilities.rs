@@ -1,0 +1,264 @@
+//! What only some hypervisors can do. Each capability is a trait with its own conformance suite.
+//!
+//! A capability that a hypervisor lacks is refused with [`HvError::Unsupported`], never imitated.
+
+use std::net::IpAddr;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid};
+use gantry_model::messages::OpenedDisplay;
+use gantry_model::objects::{GuestSpec, Nic, Volume};
+use gantry_model::units::MiB;
+use tokio::io::{AsyncRead, AsyncWrite};
+use uuid::Uuid;
+
+use crate::contract::fleecing::Views;
+use crate::contract::live_copy::{Hold, LiveCopy};
+use crate::contract::migration::LiveMigration;
+use crate::contract::{Device, Hypervisor, Started};
+use crate::error::HvError;
+
+/// The optional traits that a hypervisor implements.
+#[derive(Clone, Copy, Default)]
+pub struct Capabilities<'a> {
+    /// Guests have a serial console.
+    pub console: Option<&'a dyn SerialConsole>,
+    /// A guest can be reset.
+    pub reset: Option<&'a dyn Reset>,
+    /// A guest can be started paused.
+    pub pause: Option<&'a dyn Pause>,
+    /// The memory of a running guest can be changed.
+    pub balloon: Option<&'a dyn Balloon>,
+    /// Disks and network interfaces can be added to a running guest, and removed from it.
+    pub hotplug: Option<&'a dyn Hotplug>,
+    /// A running guest sees when a disk has become larger.
+    pub disk_resize: Option<&'a dyn DiskResize>,
+    /// A running guest can move to another node.
+    pub live_migration: Option<&'a dyn LiveMigration>,
+    /// A running guest can be kept from writing for a moment.
+    pub hold: Option<&'a dyn Hold>,
+    /// The disks of a running guest can be copied.
+    pub live_copy: Option<&'a dyn LiveCopy>,
+    /// The disks of a running guest can be read as they were at one moment.
+    pub views: Option<&'a dyn Views>,
+    /// A guest can run before its disks have their content.
+    pub overlays: Option<&'a dyn crate::Overlays>,
+    /// A running guest can get more CPUs and memory than it was started with.
+    pub enlarge: Option<&'a dyn Enlarge>,
+    /// Displays can have one-time passwords.
+    pub display: Option<&'a dyn GraphicalConsole>,
+    /// An agent inside a guest can be asked.
+    pub agent: Option<&'a dyn GuestAgent>,
+}
+
+/// Shortcuts to the optional traits. They fail with [`HvError::Unsupported`] if it is missing.
+impl dyn Hypervisor {
+    /// See [`SerialConsole::console`].
+    pub async fn console(&self, instance: InstanceUuid) -> Result<Box<dyn ConsoleStream>, HvError> {
+        self.needs(self.capabilities().console, "open a serial console")?.console(instance).await
+    }
+
+    /// See [`Reset::reset`].
+    pub async fn reset(&self, instance: InstanceUuid, mark: Uuid) -> Result<(), HvError> {
+        self.needs(self.capabilities().reset, "reset guests")?.reset(instance, mark).await
+    }
+
+    /// See [`Pause::start_paused`].
+    pub async fn start_paused(
+        &self,
+        spec: &GuestSpec,
+        disks: &[Device],
+    ) -> Result<Started, HvError> {
+        self.needs(self.capabilities().pause, "pause guests")?.start_paused(spec, disks).await
+    }
+
+    /// See [`Hold`].
+    pub fn holds(&self) -> Result<&dyn Hold, HvError> {
+        self.needs(self.capabilities().hold, "pause a running guest; shut the instance down first")
+    }
+
+    /// See [`LiveCopy`].
+    pub fn copies(&self) -> Result<&dyn LiveCopy, HvError> {
+        let what = "copy the disks of a running guest; shut the instance down first";
+        self.needs(self.capabilities().live_copy, what)
+    }
+
+    /// See [`Views`].
+    pub fn views(&self) -> Result<&dyn Views, HvError> {
+        self.needs(
+            self.capabilities().views,
+            "back up a running guest; shut the instance down first",
+        )
+    }
+
+    /// See [`Overlays`](crate::Overlays).
+    pub fn overlays(&self) -> Result<&dyn crate::Overlays, HvError> {
+        self.needs(self.capabilities().overlays, "start a guest during its restore")
+    }
+
+    /// See [`Hotplug`].
+    pub fn hotplug(&self) -> Result<&dyn Hotplug, HvError> {
+        self.needs(self.capabilities().hotplug, "hotplug")
+    }
+
+    /// See [`Balloon`].
+    pub fn balloon(&self) -> Result<&dyn Balloon, HvError> {
+        self.needs(self.capabilities().balloon, "change the memory of a running guest")
+    }
+
+    /// See [`Enlarge`].
+    pub fn enlarge(&self) -> Result<&dyn Enlarge, HvError> {
+        self.needs(self.capabilities().enlarge, "add CPUs or memory to a running guest")
+    }
+
+    /// See [`GraphicalConsole`].
+    pub fn display(&self) -> Result<&dyn GraphicalConsole, HvError> {
+        self.needs(self.capabilities().display, "make passwords for displays")
+    }
+
+    /// See [`GuestAgent`].
+    pub fn agent(&self) -> Result<&dyn GuestAgent, HvError> {
+        self.needs(self.capabilities().agent, "talk to guest agents")
+    }
+
+    fn needs<T>(&self, capability: Option<T>, what: &'static str) -> Result<T, HvError> {
+        capability.ok_or(HvError::Unsupported { kind: self.kind(), what })
+    }
+}
+
+/// Both directions of a serial console. Reading begins with what is retained of the past and ends
+/// with the guest. Several may be open at once.
+pub trait ConsoleStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ConsoleStream for T {}
+
+/// Connects to serial consoles.
+pub trait SerialConsole: Send + Sync {
+    /// The serial console of a running guest.
+    ///
+    /// # Errors
+    /// When the guest does not run or was started without a console.
+    fn console(
+        &self,
+        instance: InstanceUuid,
+    ) -> BoxFuture<'_, Result<Box<dyn ConsoleStream>, HvError>>;
+
+    /// What the last guest of an instance printed before it ended, if the hypervisor has kept it.
+    fn last_output(&self, _instance: InstanceUuid) -> BoxFuture<'_, Vec<u8>> {
+        Box::pin(async { Vec::new() })
+    }
+}
+
+/// Presses the reset button of guests.
+pub trait Reset: Send + Sync {
+    /// Resets a guest without ending its process. `mark` is stored with the guest, so that
+    /// [`Hypervisor::recover`] can tell whether this reset has happened.
+    ///
+    /// # Errors
+    /// When the guest does not run, or a reset would end it.
+    fn reset(&self, instance: InstanceUuid, mark: Uuid) -> BoxFuture<'_, Result<(), HvError>>;
+}
+
+/// Starts guests paused.
+pub trait Pause: Send + Sync {
+    /// Creates a guest and leaves it before its first instruction. [`Hypervisor::start`] of the
+    /// same epoch resumes it.
+    ///
+    /// # Errors
+    /// As [`Hypervisor::start`].
+    fn start_paused<'a>(
+        &'a self,
+        spec: &'a GuestSpec,
+        disks: &'a [Device],
+    ) -> BoxFuture<'a, Result<Started, HvError>>;
+}
+
+/// Changes the memory of running guests.
+pub trait Balloon: Send + Sync {
+    /// Returns when the guest has `memory`; its report shows that from then on.
+    ///
+    /// # Errors
+    /// When the guest does not run or does not cooperate, or `memory` is zero or more than its
+    /// machine has.
+    fn set_memory(&self, instance: InstanceUuid, memory: MiB)
+    -> BoxFuture<'_, Result<(), HvError>>;
+}
+
+/// Adds CPUs and memory to running guests. Both methods take the new total, so a repetition is
+/// harmless. They fail if the guest does not run, has more already, or has no room for that many.
+pub trait Enlarge: Send + Sync {
+    /// Adds virtual CPUs. The guest has to bring them online.
+    fn add_vcpus(&self, instance: InstanceUuid, total: u32) -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Adds memory. The guest has to bring it online.
+    fn add_memory(&self, instance: InstanceUuid, total: MiB) -> BoxFuture<'_, Result<(), HvError>>;
+}
+
+/// Opens the displays of running guests.
+pub trait GraphicalConsole: Send + Sync {
+    /// Says where the display is. With `one_time_password` it makes a password for one connection;
+    /// an earlier one stops working, and viewers stay connected.
+    ///
+    /// # Errors
+    /// When the guest does not run.
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>>;
+}
+
+/// Asks the agents in running guests, which may be absent or lie.
+pub trait GuestAgent: Send + Sync {
+    /// The guest's IP addresses, without loopback and link-local ones.
+    ///
+    /// # Errors
+    /// When the guest does not run, or no agent answers.
+    fn addresses(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<IpAddr>, HvError>>;
+}
+
+/// A device that is added to a running guest.
+#[derive(Clone, Debug)]
+pub enum NewDevice {
+    /// A disk that is attached to the node.
+    Disk(Volume, Device),
+    /// A network interface with all parameters filled in, and the variables of its network.
+    Nic(Nic, std::collections::BTreeMap<String, String>),
+}
+
+/// A device of a running guest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceId {
+    /// A disk.
+    Disk(DiskUuid),
+    /// A network interface.
+    Nic(NicUuid),
+}
+
+/// Changes the devices of running guests. Repeating a change is harmless. All methods fail if the
+/// guest does not run.
+pub trait Hotplug: Send + Sync {
+    /// Adds a device.
+    fn plug(&self, instance: InstanceUuid, device: NewDevice)
+    -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// Removes a device, and returns when the guest has released it.
+    fn unplug(
+        &self,
+        instance: InstanceUuid,
+        device: DeviceId,
+    ) -> BoxFuture<'_, Result<(), HvError>>;
+
+    /// The devices that the guest has now. After a crash, this shows whether a change has happened.
+    fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>>;
+}
+
+/// Shows running guests the new size of a disk.
+pub trait DiskResize: Send + Sync {
+    /// The running guest sees a disk of this size from now on, without a restart. `size_bytes` is
+    /// the size that the storage reports, which may be rounded up. Done again, it changes nothing.
+    ///
+    /// # Errors
+    /// When the guest does not run, was started without the disk, or already sees a larger one.
+    fn resize_disk<'a>(
+        &'a self,
+        disk: &'a Volume,
+        size_bytes: u64,
+    ) -> BoxFuture<'a, Result<(), HvError>>;
+}

@@ -1,0 +1,390 @@
+//! Copies of disks that are in use: one of QEMU's mirror jobs for each disk.
+//!
+//! The jobs copy in the background. QEMU's other mode, in which the guest's writes wait for the
+//! copy, would always catch up, but with QEMU 7.2 guests did not survive it reliably. Jobs are
+//! never dismissed automatically: one that has failed must not look like one that has not begun.
+//! Another node is reached over NBD, through a socket that the daemon passes in.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+use gantry_model::objects::Volume;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::resize::virtual_size;
+use crate::contract::live_copy::{CopyTarget, DiskCopy, LiveCopy};
+use crate::contract::migration::{Endpoint, Progress};
+use crate::error::HvError;
+use crate::kvm::cmdline::devices::{blockdev, disk_node, placed_disks};
+use crate::kvm::cmdline::firmware::{STORE_BYTES, is_store_of};
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::hotplug::{close_image, with_fixed_places};
+use crate::kvm::lifecycle::run_dir::{GuestRecord, io_error};
+use crate::kvm::lifecycle::start::disk_path;
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::migration::until_loaded;
+use crate::kvm::qmp::QmpCommand;
+use crate::kvm::qmp::block::{
+    BlockExportAdd, BlockJobCancel, BlockdevMirror, JobComplete, JobDismiss, JobInfo, JobStatus,
+    MirrorSyncMode, NbdServerStart, NbdServerStop, QueryBlock, QueryBlockExports, QueryJobs,
+    SocketAddressLegacy,
+};
+use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, Discard, SocketAddress};
+use crate::kvm::qmp::machine::Stop;
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+
+/// How long a job may take to end, which includes a flush of its copy. The guest may be paused
+/// meanwhile, so higher keeps it down for a storage that hangs.
+const END_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// How often QEMU is asked whether it has. This adds to the pause of the guest.
+const LOOK_PAUSE: Duration = Duration::from_millis(3);
+
+/// The name of the socket that is passed to QEMU next.
+const SOCKET: &str = "nbd";
+
+/// What QEMU calls a copy, and its job. Such a name has at most 31 characters.
+fn copy_node(id: Uuid) -> String {
+    format!("copy-{:.26}", id.simple().to_string())
+}
+
+/// What QEMU calls the image of a disk of the guest.
+pub(crate) fn node_of(record: &GuestRecord, disk: DiskUuid) -> Result<String, HvError> {
+    if record.work.replaced.contains_key(&disk) {
+        return Ok(copy_node(disk.0));
+    }
+    let known = placed_disks(&record.spec).find(|(_, known)| known.uuid == disk);
+    let missing = HvError::NoSuchDisk { instance: record.spec.instance, disk };
+    Ok(disk_node(known.ok_or(missing)?.0))
+}
+
+pub(crate) fn failure(why: impl Into<String>) -> HvError {
+    HvError::NotCopied { why: why.into() }
+}
+
+/// What QEMU says of a job, if it has it.
+pub(crate) async fn job(guest: &Attached, name: &str) -> Result<Option<JobInfo>, HvError> {
+    let all = guest.execute_slow(QueryJobs).await?;
+    Ok(all.into_iter().find(|job| job.id == name))
+}
+
+/// Sends the command after which a job ends, waits, and dismisses the job. Returns its error.
+pub(crate) async fn end_job(
+    guest: &Attached,
+    id: &str,
+    command: impl QmpCommand<Answer = ()>,
+) -> Result<Option<String>, HvError> {
+    // A job that has ended refuses. Its state says what became of it.
+    let refusal = guest.execute_slow(command).await.err();
+    let begun = Instant::now();
+    while let Some(job) = job(guest, id).await? {
+        if job.status == JobStatus::Concluded {
+            guest.execute(JobDismiss { id }).await?;
+            return Ok(job.error);
+        }
+        if begun.elapsed() > END_TIME_MAX {
+            let late = format!("QEMU did not end a copy within {} s", END_TIME_MAX.as_secs());
+            return Err(refusal.unwrap_or(failure(late)));
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+    Ok(Some("QEMU has no such copy".to_owned()))
+}
+
+/// Whether a device of the guest uses this image.
+pub(crate) async fn is_in_use(guest: &Attached, node: &str) -> Result<bool, HvError> {
+    let devices = guest.execute_slow(QueryBlock).await?;
+    Ok(devices.iter().any(|device| device.uses(node)))
+}
+
+async fn progress(guest: &Attached) -> Result<Option<Progress>, HvError> {
+    let gone = || failure("the guest's disks are not being copied any more");
+    let (record, mut sum, mut are_current) = (guest.record(), Progress::default(), true);
+    for id in record.work.copies.values() {
+        let job = job(guest, &copy_node(*id)).await?.ok_or_else(gone)?;
+        if job.status == JobStatus::Concluded {
+            let said = job.error.ok_or_else(gone)?;
+            return Err(failure(format!("QEMU could not read a disk or write its copy: {said}")));
+        }
+        sum.sent_bytes += job.current_progress;
+        sum.total_bytes += job.total_progress;
+        are_current &= job.status == JobStatus::Ready;
+    }
+    if record.work.copies.is_empty() { Err(gone()) } else { Ok((!are_current).then_some(sum)) }
+}
+
+/// Whether the jobs know of blocks that they have not begun to copy.
+async fn are_behind(guest: &Attached) -> Result<bool, HvError> {
+    let nodes = guest.block_nodes().await?;
+    let bitmaps = nodes.iter().flat_map(|node| &node.dirty_bitmaps);
+    let counts: Vec<_> = bitmaps.filter(|map| map.name.is_none()).map(|map| map.count).collect();
+    if counts.len() < guest.record().work.copies.len() {
+        return Err(failure("QEMU does not say how much it still has to copy"));
+    }
+    Ok(counts.iter().any(|count| *count > 0))
+}
+
+/// Waits until the copies of a paused guest have all its writes, and are flushed.
+pub(crate) async fn catch_up(guest: &Attached) -> Result<(), HvError> {
+    let (begun, mut is_flushed) = (Instant::now(), false);
+    while begun.elapsed() < END_TIME_MAX {
+        if progress(guest).await?.is_some() || are_behind(guest).await? {
+            is_flushed = false;
+            tokio::time::sleep(LOOK_PAUSE).await;
+        } else if is_flushed {
+            return Ok(());
+        } else {
+            // It waits for the writes under way. One that fails marks its blocks again.
+            guest.execute_slow(Stop).await?;
+            is_flushed = true;
+        }
+    }
+    Err(failure("the copies did not catch up with the paused guest"))
+}
+
+/// Ends the copies of a guest that does not execute. They stay in its record, so that nothing takes
+/// them for current once it has continued.
+pub(crate) async fn finish(guest: &Attached) -> Result<(), HvError> {
+    progress(guest).await?;
+    for id in guest.record().work.copies.values() {
+        // QEMU would cancel a job that is not ready without an error.
+        if job(guest, &copy_node(*id)).await?.is_none_or(|job| job.status != JobStatus::Ready) {
+            return Err(failure("a copy is not current"));
+        }
+        let end = BlockJobCancel { device: &copy_node(*id), force: false };
+        if let Some(said) = end_job(guest, &copy_node(*id), end).await? {
+            return Err(failure(format!("QEMU could not finish a copy: {said}")));
+        }
+        close_image(guest, &copy_node(*id)).await?;
+    }
+    Ok(())
+}
+
+/// The image of a copy, as `blockdev-add` takes it.
+async fn image(guest: &Attached, copy: &DiskCopy<'_>) -> Result<Blockdev, HvError> {
+    let record = guest.record();
+    let params = kvm_params(&record.spec)?;
+    Ok(match &copy.target {
+        CopyTarget::Remote(passage) => {
+            let socket = passage.open().await?.into_std();
+            let socket = socket.map_err(io_error("pass on", SOCKET.as_ref()))?;
+            guest.give_file(SOCKET, socket.into()).await?;
+            let nbd = BlockDriver::Nbd {
+                server: SocketAddress::Fd { str: SOCKET.to_owned() },
+                export: Some(copy.id.to_string()),
+                reconnect_delay: 0,
+            };
+            Blockdev { discard: Some(Discard::Unmap), ..Blockdev::new(nbd) }
+        }
+        CopyTarget::Disk(disk, device) => blockdev(params, disk, &disk_path(device)?, 0),
+        CopyTarget::File(path) if is_store_of(&record.spec, params, copy.from) => {
+            let file = Box::new(Blockdev::file(path));
+            Blockdev::new(BlockDriver::Raw { file, size: Some(STORE_BYTES) })
+        }
+        CopyTarget::File(path) => Blockdev {
+            discard: Some(Discard::Unmap),
+            detect_zeroes: Some(Discard::Unmap),
+            ..Blockdev::file(path)
+        },
+    })
+}
+
+async fn begin_one(
+    kvm: &KvmHypervisor,
+    guest: &Attached,
+    copy: &DiskCopy<'_>,
+) -> Result<(), HvError> {
+    let (from, to) = (node_of(&guest.record(), copy.from)?, copy_node(copy.id));
+    // An earlier attempt may have got this far.
+    close_image(guest, &to).await?;
+    let image = image(guest, copy).await?.named(&to);
+    kvm.open_image(guest, image).await?;
+    let nodes = guest.block_nodes().await?;
+    if let [Some(old), Some(new)] = [&from, &to].map(|node| virtual_size(&nodes, node))
+        && old != new
+    {
+        return Err(failure(format!(
+            "the guest sees a disk of {} MiB, but its copy has {} MiB; run `gnt-instance grow-disk \
+             --absolute` with the larger size, or shut the instance down first",
+            old >> 20,
+            new >> 20
+        )));
+    }
+    let mirror = BlockdevMirror {
+        job_id: &to,
+        device: &from,
+        target: &to,
+        sync: MirrorSyncMode::Full,
+        auto_dismiss: false,
+    };
+    guest.execute_slow(mirror).await
+}
+
+impl KvmHypervisor {
+    pub(crate) async fn abandon_copies(
+        &self,
+        guest: &Attached,
+        unwanted: &[Uuid],
+    ) -> Result<(), HvError> {
+        let record = guest.record();
+        if record.work.copies.is_empty() {
+            return Ok(());
+        }
+        if record.work.is_switching && record.work.copies.values().any(|id| !unwanted.contains(id))
+        {
+            return Err(HvError::Switching);
+        }
+        for id in record.work.copies.values() {
+            let end = BlockJobCancel { device: &copy_node(*id), force: true };
+            end_job(guest, &copy_node(*id), end).await?;
+            close_image(guest, &copy_node(*id)).await?;
+        }
+        self.remember(guest, |it| (it.work.copies, it.work.is_switching) = Default::default()).await
+    }
+
+    async fn begin_copies(&self, guest: &Attached, all: &[DiskCopy<'_>]) -> Result<(), HvError> {
+        crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |disk| {
+            all.iter().any(|it| it.from == disk)
+        })?;
+        let wanted = all.iter().map(|copy| (copy.from, copy.id)).collect();
+        if guest.record().work.copies != wanted {
+            self.abandon_copies(guest, &[]).await?;
+            self.remember(guest, |record| record.work.copies = wanted).await?;
+        }
+        for copy in all {
+            if job(guest, &copy_node(copy.id)).await?.is_none() {
+                begin_one(self, guest, copy).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn switch_one(
+        &self,
+        guest: &Attached,
+        from: DiskUuid,
+        to: &Volume,
+    ) -> Result<(), HvError> {
+        let (old, new) = (node_of(&guest.record(), from)?, copy_node(to.uuid.0));
+        let said = end_job(guest, &new, JobComplete { id: &new }).await?;
+        // An earlier attempt may have completed the job, so only the device tells.
+        if !is_in_use(guest, &new).await? {
+            let said = said.unwrap_or_default();
+            return Err(failure(format!("QEMU did not switch to disk {}: {said}", to.index)));
+        }
+        close_image(guest, &old).await?;
+        self.remember(guest, |record| {
+            let mut spec = with_fixed_places(&record.spec);
+            let place = spec.places.remove(&from.0);
+            spec.places.extend(place.map(|place| (to.uuid.0, place)));
+            spec.disks.iter_mut().filter(|it| it.uuid == from).for_each(|it| it.clone_from(to));
+            record.spec = spec;
+            record.work.copies.remove(&from);
+            record.work.is_switching = !record.work.copies.is_empty();
+            let first = record.work.replaced.remove(&from).unwrap_or(from);
+            record.work.replaced.insert(to.uuid, first);
+        })
+        .await
+    }
+
+    /// Starts QEMU's NBD server, and returns the path of its socket.
+    pub(crate) async fn serve_nbd(&self, guest: &Attached) -> Result<std::path::PathBuf, HvError> {
+        // There is none, unless an earlier attempt has started one.
+        let _not_running = guest.execute(NbdServerStop).await;
+        // QEMU may run as a user that cannot make a socket there.
+        let listen = |dir: &crate::kvm::RunDir| {
+            let path = dir.exports();
+            let bound = gantry_host::durable::remove(&path)
+                .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
+            bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
+        };
+        guest.give_file(SOCKET, self.on_disk(&self.dir(guest.instance()), listen).await?).await?;
+        guest.execute(NbdServerStart { addr: SocketAddressLegacy::Fd { str: SOCKET } }).await?;
+        Ok(self.dir(guest.instance()).exports())
+    }
+
+    async fn export_disks(&self, guest: &Attached) -> Result<Endpoint, HvError> {
+        crate::kvm::lifecycle::tpm::refuse_copy(&guest.record().spec, |_| true)?;
+        let path = self.serve_nbd(guest).await?;
+        for (place, disk) in placed_disks(&guest.record().spec) {
+            let export = BlockExportAdd {
+                id: &copy_node(disk.uuid.0),
+                node_name: &disk_node(place),
+                name: disk.uuid.to_string(),
+                writable: true,
+                bitmaps: Vec::new(),
+            };
+            guest.execute_slow(export).await?;
+        }
+        Ok(Endpoint::Socket(path))
+    }
+}
+
+/// Waits until the exports are gone: the guest's devices cannot take their disks before.
+async fn end_export(guest: &Attached) -> Result<(), HvError> {
+    until_loaded(guest).await?;
+    let stopped = guest.execute_slow(NbdServerStop).await;
+    let left = guest.execute(QueryBlockExports).await?;
+    if left.is_empty() { Ok(()) } else { stopped }
+}
+
+impl LiveCopy for KvmHypervisor {
+    fn begin<'a>(&'a self, instance: InstanceUuid, copies: &'a [DiskCopy<'a>]) -> Done<'a> {
+        Box::pin(self.on_guest(instance, async |guest| {
+            self.close_views(guest).await?;
+            self.begin_copies(guest, copies).await
+        }))
+    }
+
+    fn progress(&self, instance: InstanceUuid) -> Done<'_, Option<Progress>> {
+        Box::pin(self.on_guest(instance, progress))
+    }
+
+    fn length(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, u64> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            let node = node_of(&guest.record(), disk)?;
+            let length = virtual_size(&guest.block_nodes().await?, &node);
+            length.ok_or(HvError::NoSuchDisk { instance, disk })
+        }))
+    }
+
+    fn finish(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, finish))
+    }
+
+    fn switch<'a>(&'a self, instance: InstanceUuid, disks: &'a [(DiskUuid, Volume)]) -> Done<'a> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            for (from, to) in disks {
+                if !guest.record().work.replaced.contains_key(&to.uuid) {
+                    self.switch_one(guest, *from, to).await?;
+                }
+            }
+            Ok(())
+        }))
+    }
+
+    fn abandon<'a>(&'a self, instance: InstanceUuid, unwanted: &'a [Uuid]) -> Done<'a> {
+        Box::pin(async move {
+            match self
+                .on_guest(instance, async |guest| self.abandon_copies(guest, unwanted).await)
+                .await
+            {
+                Err(HvError::NotRunning { .. }) => Ok(()),
+                abandoned => abandoned,
+            }
+        })
+    }
+
+    fn export(&self, instance: InstanceUuid) -> Done<'_, Endpoint> {
+        Box::pin(self.on_guest(instance, async |guest| self.export_disks(guest).await))
+    }
+
+    fn end_export(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, end_export))
+    }
+}

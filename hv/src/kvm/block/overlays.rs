@@ -1,0 +1,158 @@
+//! A guest that runs before its disks are restored.
+//!
+//! ```text
+//! device ──▶ top (qcow2 in a scratch file) ──▶ lent (NBD)
+//!             ╰─ at the end, a mirror job ──▶ disk
+//! ```
+//!
+//! The mirror copies only what the guest has written, and then takes the overlay out.
+
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{DiskUuid, InstanceUuid};
+
+use super::fleecing::{node, redirect};
+use super::mirror::{end_job, failure, is_in_use, job, node_of};
+use super::resize::virtual_size;
+use crate::contract::migration::Progress;
+use crate::contract::overlays::Overlays;
+use crate::error::HvError;
+use crate::kvm::cmdline::devices::placed_disks;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::hotplug::close_image;
+use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::block::{
+    BlockdevAdd, BlockdevCreate, BlockdevMirror, CreateOptions, JobCancel, JobComplete, JobStatus,
+    MirrorSyncMode,
+};
+use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, SocketAddress};
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+
+/// How long reads wait for a daemon that has gone. The guest would get errors afterwards, so this
+/// is longer than any job waits for its node.
+const RECONNECT_SECONDS: u32 = 30 * 24 * 60 * 60;
+
+/// From the top down, in which order they can be closed.
+fn layers(disk: DiskUuid) -> [String; 3] {
+    ["top", "file", "lent"].map(|role| node(role, disk))
+}
+
+impl KvmHypervisor {
+    /// The socket as the daemon and as QEMU see it. QEMU connects again by this name, so it has to
+    /// be in its jail.
+    fn socket(&self, guest: &Attached, disk: DiskUuid) -> Result<[PathBuf; 2], HvError> {
+        let (record, instance) = (guest.record(), guest.instance());
+        let place = placed_disks(&record.spec).find(|(_, it)| it.uuid == disk);
+        let name = place.ok_or(HvError::NoSuchDisk { instance, disk })?.0.to_string();
+        let own = self.dir(instance).jail().join(&name);
+        let seen = if record.isolation.is_jailed { Path::new("/").join(name) } else { own.clone() };
+        Ok([own, seen])
+    }
+
+    async fn cover_disk(
+        &self,
+        guest: &Attached,
+        disk: DiskUuid,
+        scratch: &Path,
+    ) -> Result<(), HvError> {
+        let (own, [top, file, lent]) = (node_of(&guest.record(), disk)?, layers(disk));
+        if is_in_use(guest, &top).await? {
+            return Ok(());
+        }
+        // An earlier attempt may have left any of them.
+        end_job(guest, &file, JobCancel { id: &file }).await?;
+        close_layers(guest, disk).await?;
+        let missing = || HvError::NoSuchDisk { instance: guest.instance(), disk };
+        let bytes = virtual_size(&guest.block_nodes().await?, &own).ok_or_else(missing)?;
+        self.add_scratch(guest, (scratch, &file), 0).await?;
+        let options = CreateOptions::Qcow2 { file: &file, size: bytes };
+        let create = BlockdevCreate { job_id: &file, options };
+        if let Some(said) = end_job(guest, &file, create).await? {
+            return Err(failure(format!("QEMU could not create an overlay: {said}")));
+        }
+        let [_, socket] = self.socket(guest, disk)?;
+        let nbd = BlockDriver::Nbd {
+            server: SocketAddress::Unix { path: socket.display().to_string() },
+            export: None,
+            reconnect_delay: RECONNECT_SECONDS,
+        };
+        let backup = Blockdev { read_only: Some(true), ..Blockdev::new(nbd).named(&lent) };
+        guest.execute_slow(BlockdevAdd(backup)).await?;
+        let overlay = Blockdev::new(BlockDriver::Qcow2 { file, backing: lent }).named(&top);
+        guest.execute_slow(BlockdevAdd(overlay)).await?;
+        redirect(guest, &own, &top).await?.then_some(()).ok_or_else(missing)
+    }
+}
+
+async fn close_layers(guest: &Attached, disk: DiskUuid) -> Result<(), HvError> {
+    for layer in layers(disk) {
+        close_image(guest, &layer).await?;
+    }
+    Ok(())
+}
+
+async fn merge(guest: &Attached, disk: DiskUuid) -> Result<Option<Progress>, HvError> {
+    let (own, [top, ..]) = (node_of(&guest.record(), disk)?, layers(disk));
+    let name = node("merge", disk);
+    let said = match job(guest, &name).await? {
+        None if is_in_use(guest, &own).await? => None,
+        None => {
+            let mirror = BlockdevMirror {
+                job_id: &name,
+                device: &top,
+                target: &own,
+                sync: MirrorSyncMode::Top,
+                auto_dismiss: false,
+            };
+            guest.execute_slow(mirror).await?;
+            return Ok(Some(Progress::default()));
+        }
+        Some(job) if job.status == JobStatus::Ready || job.status == JobStatus::Concluded => {
+            end_job(guest, &name, JobComplete { id: &name }).await?
+        }
+        Some(job) => {
+            return Ok(Some(Progress {
+                sent_bytes: job.current_progress,
+                total_bytes: job.total_progress,
+                is_behind: false,
+            }));
+        }
+    };
+    if !is_in_use(guest, &own).await? {
+        let said = said.unwrap_or_default();
+        return Err(failure(format!("QEMU could not copy the guest's writes to its disk: {said}")));
+    }
+    close_layers(guest, disk).await.map(|()| None)
+}
+
+impl Overlays for KvmHypervisor {
+    fn listen(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, UnixListener> {
+        Box::pin(self.on_guest(instance, async move |guest| {
+            let ([path, _], user) = (self.socket(guest, disk)?, guest.record().isolation.user());
+            let listen = move |dir: &RunDir| {
+                let bind = || {
+                    std::fs::create_dir_all(dir.jail())?;
+                    gantry_host::durable::remove(&path)?;
+                    let listener = UnixListener::bind(&path)?;
+                    std::os::unix::fs::lchown(&path, Some(user), None).map(|()| listener)
+                };
+                bind().map_err(io_error("listen at", &path))
+            };
+            self.on_disk(&self.dir(instance), listen).await
+        }))
+    }
+
+    fn cover<'a>(&'a self, instance: InstanceUuid, disk: DiskUuid, scratch: &'a Path) -> Done<'a> {
+        Box::pin(
+            self.on_guest(instance, async move |guest| self.cover_disk(guest, disk, scratch).await),
+        )
+    }
+
+    fn merge(&self, instance: InstanceUuid, disk: DiskUuid) -> Done<'_, Option<Progress>> {
+        Box::pin(self.on_guest(instance, async move |guest| merge(guest, disk).await))
+    }
+}

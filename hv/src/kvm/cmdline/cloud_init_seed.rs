@@ -1,0 +1,105 @@
+//! The CD from which cloud-init configures a guest: its data source NoCloud.
+//!
+//! Each start makes it anew, and the same guest gets the same bytes on every node, so it needs no
+//! storage and does not hinder a migration. cloud-init reads YAML, which includes JSON.
+
+use std::io::{self, Cursor, Write};
+use std::net::IpAddr;
+
+use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
+use gantry_host::Command;
+use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
+use gantry_model::objects::{GuestSpec, Nic};
+use serde_json::{Value, json};
+
+use super::{LaunchPlan, escaped};
+
+/// The same for all content, because a migration cannot change it. JSON may need six bytes for one.
+const SEED_BYTES: usize = 8 * CLOUD_INIT_BYTES_MAX;
+
+/// That of a CD.
+const SECTOR_BYTES: u16 = 2048;
+
+/// The drive has its own controller: kernels for clouds lack the drivers of IDE, and a virtio disk
+/// would change the names of the others.
+pub(crate) fn with_seed(command: Command, plan: &LaunchPlan<'_>) -> Command {
+    if plan.spec.cloud_init.is_none() {
+        return command;
+    }
+    let file = escaped(&plan.dir.seed().to_string_lossy());
+    command
+        .arg("-drive")
+        .arg(format!("if=none,id=seed,media=cdrom,readonly=on,format=raw,file={file}"))
+        .args(["-device", "virtio-scsi-pci,id=seed-bus,num_queues=1"])
+        .args(["-device", "scsi-cd,bus=seed-bus.0,drive=seed"])
+}
+
+/// The address of an interface with its prefix, and its gateway. Only a network knows them.
+fn address(spec: &GuestSpec, nic: &Nic) -> Option<(String, Option<String>)> {
+    let (ip, network) = (nic.ip?, spec.networks.get(&nic.network?)?);
+    let family = if ip.is_ipv6() { "6" } else { "" };
+    let (_, prefix) = network.get(&format!("NETWORK_SUBNET{family}"))?.split_once('/')?;
+    Some((format!("{ip}/{prefix}"), network.get(&format!("NETWORK_GATEWAY{family}")).cloned()))
+}
+
+/// Version 1, which every renderer takes. Only the first interface falls back to DHCP, because the
+/// boot waits for its answer, and only the first gateway of each family is used.
+fn network_config(spec: &GuestSpec, dns: &[IpAddr]) -> Value {
+    let mut has_route = [false; 2];
+    let interface = |(index, nic): (usize, &Nic)| {
+        let subnet = match address(spec, nic) {
+            Some((address, gateway)) => {
+                let is_v6 = address.contains(':');
+                let kind = if is_v6 { "static6" } else { "static" };
+                let mut subnet = json!({ "type": kind, "address": address });
+                if gateway.is_some() && !std::mem::replace(&mut has_route[usize::from(is_v6)], true)
+                {
+                    subnet["gateway"] = json!(gateway);
+                }
+                if !dns.is_empty() {
+                    subnet["dns_nameservers"] = json!(dns);
+                }
+                subnet
+            }
+            None => json!({ "type": if index == 0 { "dhcp" } else { "manual" } }),
+        };
+        let name = format!("eth{index}");
+        json!({ "type": "physical", "name": name, "mac_address": nic.mac, "subnets": [subnet] })
+    };
+    let interfaces: Vec<_> = spec.nics.iter().enumerate().map(interface).collect();
+    match interfaces.is_empty() {
+        true => json!({ "config": "disabled" }),
+        false => json!({ "version": 1, "config": interfaces }),
+    }
+}
+
+/// Our own settings are vendor data, which the user's data can override.
+fn files(spec: &GuestSpec, given: &CloudInit) -> [(&'static str, String); 4] {
+    let meta = json!({
+        "instance-id": spec.instance, "local-hostname": spec.name, "public-keys": given.ssh_keys,
+    });
+    let mut vendor = json!({ "manage_etc_hosts": "localhost" });
+    if let Some(user) = &given.user {
+        vendor["user"] = json!({ "name": user });
+    }
+    [
+        ("meta-data", meta.to_string()),
+        ("network-config", network_config(spec, &given.dns).to_string()),
+        ("vendor-data", format!("#cloud-config\n{vendor}\n")),
+        ("user-data", given.user_data.clone()),
+    ]
+}
+
+/// The content of the CD.
+pub(crate) fn seed(spec: &GuestSpec, given: &CloudInit) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; SEED_BYTES];
+    let options = FormatVolumeOptions::new().bytes_per_sector(SECTOR_BYTES);
+    let options = options.bytes_per_cluster(SECTOR_BYTES.into()).volume_label(*b"CIDATA     ");
+    fatfs::format_volume(Cursor::new(&mut bytes[..]), options)?;
+    let volume = FileSystem::new(Cursor::new(&mut bytes[..]), FsOptions::new())?;
+    for (name, text) in files(spec, given) {
+        volume.root_dir().create_file(name)?.write_all(text.as_bytes())?;
+    }
+    volume.unmount()?;
+    Ok(bytes)
+}

@@ -1,0 +1,375 @@
+//! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
+
+use gantry_host::Command;
+use gantry_model::objects::{DiskMode, DiskTemplate, FirmwareDisk, GuestSpec, Volume};
+use gantry_model::params::{
+    BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, KvmParams,
+    ScsiController,
+};
+
+use super::firmware::{STORE_BYTES, is_store};
+use super::{DiskPath, LaunchPlan, device_id, escaped, invalid, is_q35};
+use crate::error::HvError;
+use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev, CacheOptions, Discard};
+use crate::kvm::qmp::to_json;
+
+/// Most disks of a guest (row H146).
+pub(crate) const DISKS_MAX: usize = 16;
+
+/// The first PCI slot after those of disks. They begin at `kvm_pci_reservations` (row H155), and
+/// are fixed by index, so that they do not move when a device is added.
+pub(crate) const DISK_SLOTS_END: usize = 28;
+
+/// The root bus of q35 has no hotplug, so disks and interfaces are behind this bridge.
+const Q35_BRIDGE: &str = "pcie-pci-bridge,id=pci.1,addr=0x1e";
+
+/// Where a disk or an interface with this slot is.
+pub(crate) fn pci_place(params: &KvmParams, slot: usize) -> String {
+    format!("{}addr={slot:#x}", if is_q35(params) { "bus=pci.1," } else { "" })
+}
+
+/// How many PCI slots there are for disks, and for interfaces that need more than their own.
+pub(crate) fn n_disk_slots(params: &KvmParams) -> usize {
+    DISK_SLOTS_END.saturating_sub(params.kvm_pci_reservations as usize)
+}
+
+/// Most queues of a disk whose guest can get more CPUs. Each costs an interrupt and a descriptor.
+const QUEUES_MAX: u32 = 16;
+
+/// Most drives on the two IDE channels of the default machine.
+const IDE_DRIVES_MAX: usize = 4;
+
+/// The last port of the disk controller of q35, which has one drive on each.
+const LAST_AHCI_PORT: usize = 5;
+
+/// Most disks on one of the older SCSI controllers: eight ids, of which it has one itself.
+const LSI_DISKS_MAX: usize = 7;
+
+/// USB devices that need nothing else (H60). Others want a drive, a character device or a directory
+/// of the node.
+const USB_DEVICES: [&str; 6] =
+    ["usb-ccid", "usb-hub", "usb-kbd", "usb-mouse", "usb-tablet", "usb-wacom-tablet"];
+
+/// Sound devices that QEMU has, by Ganeti's old names (H59).
+const SOUND_CARDS: [(&str, &[&str]); 6] = [
+    ("ac97", &["AC97"]),
+    ("adlib", &["adlib"]),
+    ("cs4231a", &["cs4231a"]),
+    ("es1370", &["ES1370"]),
+    ("hda", &["intel-hda", "hda-duplex"]),
+    ("sb16", &["sb16"]),
+];
+
+/// How the disks of a guest are attached to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bus {
+    /// Each is a PCI device.
+    Virtio,
+    /// On the machine's own controller.
+    Ide,
+    /// On a SCSI controller, as this device.
+    Scsi(&'static str),
+}
+
+fn bus(disk_type: DiskType) -> Bus {
+    match disk_type {
+        DiskType::Ide => Bus::Ide,
+        DiskType::Scsi => Bus::Scsi("scsi-hd"),
+        DiskType::ScsiHd | DiskType::ScsiCd | DiskType::ScsiBlock | DiskType::ScsiGeneric => {
+            Bus::Scsi(disk_type.as_str())
+        }
+        DiskType::Paravirtual => Bus::Virtio,
+    }
+}
+
+/// How CD drives are attached: one that is only virtual is not a CD to a guest, so it is IDE.
+fn cdrom_is_scsi(params: &KvmParams) -> bool {
+    matches!(bus(params.cdrom_disk_type.unwrap_or(params.disk_type)), Bus::Scsi(_))
+}
+
+fn cdroms(params: &KvmParams) -> impl Iterator<Item = (usize, &str)> {
+    let paths = [params.cdrom_image_path.as_str(), params.cdrom2_image_path.as_str()];
+    paths.into_iter().enumerate().filter(|(_, path)| !path.is_empty())
+}
+
+/// Whether a controller has only the eight ids of old SCSI buses.
+fn is_narrow(params: &KvmParams) -> bool {
+    matches!(params.scsi_controller_type, ScsiController::Dc390 | ScsiController::Lsi)
+}
+
+/// The id of a CD drive on the SCSI controller: beyond those of the disks.
+fn cdrom_scsi_id(params: &KvmParams, nth: usize) -> usize {
+    if is_narrow(params) { LSI_DISKS_MAX - 1 - nth } else { DISKS_MAX + nth }
+}
+
+/// Whether so many disks of this kind can be there.
+pub(crate) fn check(disks: &[Volume], params: &KvmParams) -> Result<(), HvError> {
+    let n_cdroms = cdroms(params).count();
+    let n_disks_max = match bus(params.disk_type) {
+        Bus::Ide if cdrom_is_scsi(params) => IDE_DRIVES_MAX,
+        Bus::Ide => IDE_DRIVES_MAX - n_cdroms,
+        Bus::Scsi(_) if is_narrow(params) && cdrom_is_scsi(params) => LSI_DISKS_MAX - n_cdroms,
+        Bus::Scsi(_) if is_narrow(params) => LSI_DISKS_MAX,
+        Bus::Scsi(_) => DISKS_MAX,
+        Bus::Virtio => n_disk_slots(params),
+    };
+    if disks.len() > n_disks_max {
+        let accepted = format!("at most {n_disks_max} with disk_type={}", params.disk_type);
+        return Err(invalid("number of disks", disks.len(), &accepted));
+    }
+    if let Some(disk) = disks.iter().find(|disk| disk.mode == DiskMode::Ro) {
+        let value = format!("ro (disk {})", disk.index);
+        return Err(invalid("disk mode", value, "rw, because kvm guests need to write"));
+    }
+    let is_file = |disk: &Volume| disk.template().is_files();
+    if params.disk_type.is_passthrough() && disks.iter().any(is_file) {
+        let accepted = "another type: this one needs SCSI devices of the node, not files";
+        return Err(invalid("disk_type", params.disk_type, accepted));
+    }
+    if params.disk_type == DiskType::ScsiGeneric && params.disk_error != DiskErrorPolicy::Enospc {
+        return Err(invalid("disk_error", params.disk_error, "enospc with disk_type=scsi-generic"));
+    }
+    usb_devices(params)?;
+    sound_cards(params).map(|_| ())
+}
+
+/// Adds all of them.
+pub(crate) fn with_devices(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
+    if is_q35(params) {
+        command = command.args(["-device", Q35_BRIDGE]);
+    }
+    // Also without disks, because some may be added.
+    if matches!(bus(params.disk_type), Bus::Scsi(_))
+        || (cdrom_is_scsi(params) && cdroms(params).next().is_some())
+    {
+        command = command.args(["-device", &format!("{},id=scsi", scsi_controller(params))]);
+    }
+    let mut disks: Vec<_> = placed_disks(plan.spec).zip(plan.disks).collect();
+    disks.sort_by_key(|((place, _), _)| *place);
+    for ((place, disk), path) in disks {
+        if params.tpm && disk.firmware == Some(FirmwareDisk::Tpm) {
+            continue;
+        }
+        command =
+            command.args(["-blockdev", &to_json(&blockdev(params, disk, path, place)).to_string()]);
+        if !is_store(params, disk) {
+            command = command.args(["-device", &disk_device(params, disk, place)]);
+        }
+    }
+    command = with_cdroms(command, params);
+    if !params.floppy_image_path.is_empty() {
+        command = with_floppy(command, params);
+    }
+    with_sound(with_usb(command, params), params)
+}
+
+/// The default machine has a controller already; a second one would hide the drive from the guest.
+/// Which drive the firmware boots from is a matter of the controller.
+fn with_floppy(mut command: Command, params: &KvmParams) -> Command {
+    if is_q35(params) {
+        command = command.args(["-device", "isa-fdc,id=fdc0"]);
+    }
+    if !boot_index(params, BootDevice::Floppy, true).is_empty() {
+        command = command.args(["-global", "isa-fdc.bootindexA=1"]);
+    }
+    // With auto-read-only, a migration opens the image again, which an isolated QEMU cannot.
+    let file = escaped(&params.floppy_image_path);
+    command
+        .args(["-drive", &format!("if=none,id=fd0,format=raw,file={file},auto-read-only=off")])
+        .args(["-device", "floppy,drive=fd0"])
+}
+
+fn scsi_controller(params: &KvmParams) -> String {
+    match params.scsi_controller_type {
+        ScsiController::Lsi => "lsi53c895a".to_owned(),
+        ScsiController::VirtioScsiPci => format!("virtio-scsi-pci{}", queues(params, "num_queues")),
+        other => other.to_string(),
+    }
+}
+
+/// QEMU gives a virtio disk one queue for each CPU that the guest starts with. After a hotplug of
+/// CPUs the target of a migration would choose another number, and refuse the guest.
+fn queues(params: &KvmParams, property: &str) -> String {
+    match params.max_vcpus {
+        0 => String::new(),
+        most => format!(",{property}={}", most.min(QUEUES_MAX)),
+    }
+}
+
+/// The part of a device that makes the firmware boot from it.
+pub(crate) fn boot_index(params: &KvmParams, order: BootDevice, first: bool) -> &'static str {
+    let boots = params.kernel_path.is_empty() && params.boot_order == order && first;
+    if boots { ",bootindex=1" } else { "" }
+}
+
+/// The disks of a guest, each with its place on its bus.
+pub(crate) fn placed_disks(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Volume)> {
+    let place = |disk: &Volume| spec.places.get(&disk.uuid.0).copied().unwrap_or(disk.index);
+    spec.disks.iter().map(move |disk| (place(disk) as usize, disk))
+}
+
+/// The PCI slot of the disk at a place; `None` if it is on a controller.
+pub(crate) fn disk_slot(params: &KvmParams, place: usize) -> Option<usize> {
+    (bus(params.disk_type) == Bus::Virtio).then_some(params.kvm_pci_reservations as usize + place)
+}
+
+/// What QEMU calls the image of the disk at a place.
+pub(crate) fn disk_node(place: usize) -> String {
+    format!("node-disk{place}")
+}
+
+/// A disk as `-device` takes it.
+pub(crate) fn disk_device(params: &KvmParams, disk: &Volume, disk_idx: usize) -> String {
+    let node = disk_node(disk_idx);
+    let id = device_id("disk", &disk.uuid.to_string());
+    let place = match bus(params.disk_type) {
+        Bus::Ide if is_q35(params) => {
+            format!("ide-hd,bus=ide.{disk_idx},unit=0")
+        }
+        Bus::Ide => format!("ide-hd,bus=ide.{},unit={}", disk_idx / 2, disk_idx % 2),
+        Bus::Scsi(device) => format!("{device},bus=scsi.0,scsi-id={disk_idx}"),
+        Bus::Virtio => {
+            // QEMU would ask Gluster to zero a range, which it confirms without doing it.
+            let is_gluster = disk.template() == DiskTemplate::Gluster;
+            let zeroes = if is_gluster { ",write-zeroes=off" } else { "" };
+            let slot = disk_slot(params, disk_idx).unwrap_or_default();
+            format!(
+                "virtio-blk-pci,{}{}{zeroes}",
+                pci_place(params, slot),
+                queues(params, "num-queues")
+            )
+        }
+    };
+    let boot = boot_index(params, BootDevice::Disk, disk_idx == 0);
+    let write_cache = match params.disk_cache {
+        DiskCache::Writethrough => ",write-cache=off",
+        DiskCache::None | DiskCache::Writeback => ",write-cache=on",
+        DiskCache::Default => "",
+    };
+    let errors = match params.disk_error {
+        DiskErrorPolicy::Enospc => String::new(),
+        action => format!(",rerror={action},werror={action}"),
+    };
+    format!("{place},drive={node},id={id}{write_cache}{errors}{boot}")
+}
+
+/// Its image, as `-blockdev` and `blockdev-add` take it.
+pub(crate) fn blockdev(params: &KvmParams, disk: &Volume, at: &DiskPath, place: usize) -> Blockdev {
+    let aio = (params.disk_aio != DiskAio::Threads).then(|| params.disk_aio.as_str());
+    let driver = match at {
+        DiskPath::File(path) => BlockDriver::File { filename: path.display().to_string(), aio },
+        DiskPath::BlockDevice(path) => {
+            BlockDriver::HostDevice { filename: path.display().to_string(), aio }
+        }
+        DiskPath::Rbd(image) => {
+            let gantry_host::RbdImage { pool, namespace, name, user, conf } = image.clone();
+            BlockDriver::Rbd { pool, image: name, namespace, user, conf }
+        }
+    };
+    // Two nodes must not each have their own idea of what is on a shared disk (row H43). And a
+    // write to a full thin pool must fail at once: QEMU then pauses the guest and repeats it later.
+    let template = disk.template();
+    let is_shared = template.is_everywhere() || template.is_mirrored();
+    let direct =
+        params.disk_cache == DiskCache::None || is_shared || template == DiskTemplate::Thin;
+    let cache = direct.then_some(CacheOptions { direct, no_flush: false });
+    let discard = (params.disk_discard == DiskDiscard::Unmap).then_some(Discard::Unmap);
+    let file = Box::new(Blockdev { cache, discard, ..Blockdev::new(driver) });
+    let size = is_store(params, disk).then_some(STORE_BYTES);
+    Blockdev {
+        read_only: Some(disk.mode == DiskMode::Ro),
+        cache,
+        discard,
+        ..Blockdev::new(BlockDriver::Raw { file, size }).named(&disk_node(place))
+    }
+}
+
+fn with_cdroms(mut command: Command, params: &KvmParams) -> Command {
+    let scsi = cdrom_is_scsi(params);
+    for (nth, (cd_idx, path)) in cdroms(params).enumerate() {
+        let file = escaped(path);
+        // From the far end of the buses, where disks come last.
+        let place = if scsi {
+            format!("scsi-cd,bus=scsi.0,scsi-id={}", cdrom_scsi_id(params, nth))
+        } else if is_q35(params) {
+            format!("ide-cd,bus=ide.{},unit=0", LAST_AHCI_PORT - nth)
+        } else {
+            format!("ide-cd,bus=ide.1,unit={}", 1 - nth)
+        };
+        let boot = boot_index(params, BootDevice::Cdrom, nth == 0);
+        command = command
+            .arg("-drive")
+            .arg(format!("if=none,id=cd{cd_idx},media=cdrom,readonly=on,format=raw,file={file}"))
+            .args(["-device", &format!("{place},drive=cd{cd_idx}{boot}")]);
+    }
+    command
+}
+
+/// QEMU's devices for what `usb_devices` names: old words, or devices as they are (H60).
+fn usb_devices(params: &KvmParams) -> Result<Vec<String>, HvError> {
+    let words = params.usb_devices.split([',', ' ']).filter(|word| !word.is_empty());
+    words
+        .map(|word| match word {
+            "mouse" => Ok("usb-mouse".to_owned()),
+            "tablet" => Ok("usb-tablet".to_owned()),
+            "keyboard" => Ok("usb-kbd".to_owned()),
+            device if USB_DEVICES.contains(&device) => Ok(device.to_owned()),
+            other => host_device(other).ok_or_else(|| {
+                let plain = USB_DEVICES.join(", ");
+                let accepted =
+                    format!("one of mouse, tablet, keyboard, host:VENDOR:PRODUCT, {plain}");
+                invalid("usb_devices", other, &accepted)
+            }),
+        })
+        .collect()
+}
+
+fn host_device(word: &str) -> Option<String> {
+    let (vendor, product) = word.strip_prefix("host:")?.split_once(':')?;
+    let is_id = |id: &str| id.len() == 4 && id.bytes().all(|b| b.is_ascii_hexdigit());
+    (is_id(vendor) && is_id(product))
+        .then(|| format!("usb-host,vendorid=0x{vendor},productid=0x{product}"))
+}
+
+fn with_usb(mut command: Command, params: &KvmParams) -> Command {
+    let mut devices = usb_devices(params).unwrap_or_default();
+    match params.usb_mouse {
+        // A pointer that is where the viewer's is (H35).
+        None if params.has_display() => devices.insert(0, "usb-tablet".to_owned()),
+        None => {}
+        Some(pointer) => devices.insert(0, format!("usb-{pointer}")),
+    }
+    if devices.is_empty() {
+        return command;
+    }
+    command = command.arg("-usb");
+    devices.iter().fold(command, |command, device| command.args(["-device", device]))
+}
+
+fn sound_cards(params: &KvmParams) -> Result<Vec<&'static str>, HvError> {
+    let mut devices = Vec::new();
+    for word in params.soundhw.split(',').filter(|word| !word.is_empty()) {
+        let Some((_, of_card)) = SOUND_CARDS.iter().find(|(name, _)| *name == word) else {
+            let known: Vec<&str> = SOUND_CARDS.iter().map(|(name, _)| *name).collect();
+            return Err(invalid("soundhw", word, &format!("one of {}", known.join(", "))));
+        };
+        devices.extend(*of_card);
+    }
+    Ok(devices)
+}
+
+fn with_sound(mut command: Command, params: &KvmParams) -> Command {
+    let devices = sound_cards(params).unwrap_or_default();
+    if devices.is_empty() {
+        return command;
+    }
+    // Only a SPICE viewer can play it.
+    let driver = if params.spice_bind.is_empty() { "none" } else { "spice" };
+    command = command.args(["-audiodev", &format!("{driver},id=audio0")]);
+    for device in devices {
+        let with = if device == "intel-hda" { "" } else { ",audiodev=audio0" };
+        command = command.args(["-device", &format!("{device}{with}")]);
+    }
+    command
+}

@@ -1,0 +1,271 @@
+//! The display of a guest: VNC or SPICE, graphics card, keyboard, passwords.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, run_blocking};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{DisplayTicket, OpenedDisplay};
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{
+    GraphicsCard, KvmParams, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression,
+};
+use gantry_model::units::Millis;
+use uuid::Uuid;
+
+use super::host_paths::display_password;
+use super::{LaunchPlan, escaped, invalid, kvm_params};
+use crate::contract::capabilities::GraphicalConsole;
+use crate::error::HvError;
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::QmpClient;
+use crate::kvm::qmp::machine::{DisplayProtocol, ExpirePassword, SetPassword};
+
+/// The port of VNC's display 0.
+const VNC_BASE_PORT: u16 = 5_900;
+
+/// How long a one-time password is valid. Lower is too short to start a viewer and type it; higher
+/// gives more time to guess it.
+const TICKET_TIME: Duration = Duration::from_secs(60);
+
+/// The characters of such a password: 32, without those that look alike.
+const TICKET_LETTERS: &[u8; 32] = b"23456789abcdefghijkmnpqrstuvwxyz";
+
+/// Where the display of a guest is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Display {
+    /// There is none.
+    None,
+    /// On this address and port.
+    Tcp(IpAddr, u16),
+    /// On a socket.
+    Socket(PathBuf),
+}
+
+/// What the parameters say of the display before an interface has become an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Wanted<'a> {
+    /// As it is.
+    Known(Display),
+    /// On the address of this interface.
+    Interface(&'a str, u16),
+}
+
+/// The protocol, the parameter that says where it listens, and its value.
+fn server(params: &KvmParams) -> (DisplayProtocol, &'static str, &str) {
+    match params.spice_bind.as_str() {
+        "" => (DisplayProtocol::Vnc, "vnc_bind_address", &params.vnc_bind_address),
+        bind => (DisplayProtocol::Spice, "spice_bind", bind),
+    }
+}
+
+/// Where the display shall be.
+pub(crate) fn wanted<'a>(
+    params: &'a KvmParams,
+    guest: &str,
+    port: Option<u16>,
+) -> Result<Wanted<'a>, HvError> {
+    let (protocol, field, bind) = server(params);
+    if bind.is_empty() {
+        return Ok(Wanted::Known(Display::None));
+    }
+    if bind.starts_with('/') {
+        let socket = PathBuf::from(bind).join(format!("{guest}.{protocol}"));
+        return Ok(Wanted::Known(Display::Socket(socket)));
+    }
+    let Some(port) = port.filter(|port| *port >= VNC_BASE_PORT) else {
+        let accepted = "empty, because no network port is reserved for this instance";
+        return Err(invalid(field, bind, accepted));
+    };
+    Ok(match bind.parse() {
+        Ok(address) => Wanted::Known(Display::Tcp(address, port)),
+        Err(_) => Wanted::Interface(bind, port),
+    })
+}
+
+/// For the job's log, if a display on a port asks for neither a password nor a certificate.
+pub(crate) fn warn_if_open(params: &KvmParams, display: &Display) -> Option<String> {
+    let Display::Tcp(address, port) = display else { return None };
+    let has_password = params.one_time_password
+        || !params.vnc_password_file.is_empty()
+        || !params.spice_password_file.is_empty();
+    (!has_password && !params.vnc_x509_verify).then(|| {
+        format!(
+            "anyone who reaches port {port} of {address}, including every user of the node, gets \
+         the guest's screen and keyboard; set one_time_password=true, or empty {}",
+            server(params).1
+        )
+    })
+}
+
+/// Adds the display.
+pub(crate) fn with_display(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
+    command = match params.spice_bind.is_empty() {
+        true => with_vnc(command, params, plan.display),
+        false => with_spice(command, params, plan.display),
+    };
+    // Even without a display: the boot loaders of published images expect a card.
+    let card = params.vga.unwrap_or(GraphicsCard::Std).as_str();
+    command = command.args(["-vga", card]);
+    if params.keymap.is_empty() { command } else { command.args(["-k", &params.keymap]) }
+}
+
+fn with_vnc(mut command: Command, params: &KvmParams, display: &Display) -> Command {
+    let mut vnc = match display {
+        Display::None => return command,
+        Display::Tcp(address, port) => {
+            std::net::SocketAddr::new(*address, port.saturating_sub(VNC_BASE_PORT)).to_string()
+        }
+        Display::Socket(path) => format!("unix:{}", escaped(&path.to_string_lossy())),
+    };
+    // Only the daemon reaches the private socket.
+    if params.vnc_bind_address.is_empty() {
+        return command.args(["-vnc", &vnc]);
+    }
+    // QEMU then refuses everybody until a password is set.
+    if params.one_time_password || !params.vnc_password_file.is_empty() {
+        vnc.push_str(",password=on");
+    }
+    if params.vnc_tls {
+        command = command.args(["-object", &vnc_credentials(params)]);
+        vnc.push_str(",tls-creds=vnctls0");
+    }
+    command.args(["-vnc", &vnc])
+}
+
+fn vnc_credentials(params: &KvmParams) -> String {
+    if params.vnc_x509_path.is_empty() {
+        return "tls-creds-anon,id=vnctls0,endpoint=server".to_owned();
+    }
+    let verify = if params.vnc_x509_verify { "on" } else { "off" };
+    let dir = escaped(&params.vnc_x509_path);
+    format!("tls-creds-x509,id=vnctls0,endpoint=server,verify-peer={verify},dir={dir}")
+}
+
+fn with_spice(mut command: Command, params: &KvmParams, display: &Display) -> Command {
+    if params.spice_use_vdagent {
+        command = command
+            .args(["-device", "virtio-serial-pci,id=spice-bus0"])
+            .args(["-chardev", "spicevmc,id=vdagent0,name=vdagent"])
+            .args([
+                "-device",
+                "virtserialport,bus=spice-bus0.0,chardev=vdagent0,name=com.redhat.spice.0",
+            ]);
+    }
+    let place = match display {
+        Display::None => return command,
+        Display::Socket(path) => format!("unix=on,addr={}", escaped(&path.to_string_lossy())),
+        Display::Tcp(address, port) if params.spice_use_tls => {
+            let [dir, ciphers] =
+                [&params.spice_x509_path, &params.spice_tls_ciphers].map(|it| escaped(it));
+            format!("addr={address},tls-port={port},x509-dir={dir},tls-ciphers={ciphers}")
+        }
+        Display::Tcp(address, port) => format!("addr={address},port={port}"),
+    };
+    let is_open = !params.one_time_password && params.spice_password_file.is_empty();
+    let switch = |is_on| if is_on { "on" } else { "off" };
+    let options = [
+        ("disable-ticketing", switch(is_open)),
+        ("agent-mouse", switch(params.spice_use_vdagent)),
+        ("playback-compression", switch(params.spice_playback_compression)),
+        (
+            "image-compression",
+            params.spice_image_compression.map_or("", SpiceImageCompression::as_str),
+        ),
+        (
+            "jpeg-wan-compression",
+            params.spice_jpeg_wan_compression.map_or("", SpiceWanCompression::as_str),
+        ),
+        (
+            "zlib-glz-wan-compression",
+            params.spice_zlib_glz_wan_compression.map_or("", SpiceWanCompression::as_str),
+        ),
+        ("streaming-video", params.spice_streaming_video.map_or("", SpiceStreamingVideo::as_str)),
+    ];
+    let given = options.into_iter().filter(|(_, value)| !value.is_empty());
+    command
+        .arg("-spice")
+        .arg(given.fold(place, |all, (name, value)| format!("{all},{name}={value}")))
+}
+
+/// Ends a one-time password that a viewer has used. A SPICE viewer still needs it for a moment,
+/// because it opens one connection for each channel.
+pub(crate) async fn use_up_ticket(monitor: QmpClient, protocol: DisplayProtocol) {
+    let time = if protocol == DisplayProtocol::Vnc { "now" } else { "+5" };
+    let expire = ExpirePassword { protocol, time };
+    if let Err(error) = monitor.execute(expire, None, MONITOR_TIME_MAX).await {
+        tracing::warn!(%error, "a one-time password stays valid until it expires");
+    }
+}
+
+async fn open(guest: &Attached, private_socket: PathBuf) -> Result<OpenedDisplay, HvError> {
+    let spec = &guest.record().spec;
+    let params = kvm_params(spec)?;
+    let ticket = match params.one_time_password && params.has_display() {
+        true => Some(ticket(guest, server(params).0).await?),
+        false => None,
+    };
+    Ok(OpenedDisplay {
+        hvparams: spec.hvparams.clone(),
+        port: spec.network_port,
+        ticket,
+        private_socket: (!params.has_display()).then_some(private_socket),
+    })
+}
+
+async fn ticket(guest: &Attached, protocol: DisplayProtocol) -> Result<DisplayTicket, HvError> {
+    // VNC ignores everything after eight letters. The low bits of these bytes are all random.
+    let random = Uuid::new_v4().into_bytes();
+    let letter = |byte: &u8| char::from(TICKET_LETTERS[usize::from(byte % 32)]);
+    let password: String = random[8..].iter().map(letter).collect();
+
+    // First, so that a crash cannot leave a password that is valid for ever.
+    guest.execute(ExpirePassword { protocol, time: "now" }).await?;
+    guest.execute(SetPassword { protocol, password: &password }).await?;
+    let time = format!("+{}", TICKET_TIME.as_secs());
+    guest.execute(ExpirePassword { protocol, time: &time }).await?;
+    guest.note_ticket();
+    Ok(DisplayTicket { password, valid_for: Millis(TICKET_TIME.as_secs() * 1000) })
+}
+
+impl KvmHypervisor {
+    /// Where the display of a guest will be.
+    pub(crate) async fn place_of_display(
+        &self,
+        spec: &GuestSpec,
+        params: &KvmParams,
+    ) -> Result<Display, HvError> {
+        match wanted(params, spec.name.as_str(), spec.network_port)? {
+            Wanted::Known(Display::None) => Ok(Display::Socket(self.dir(spec.instance).display())),
+            Wanted::Known(display) => Ok(display),
+            Wanted::Interface(interface, port) => {
+                let (field, version) = (server(params).1, params.spice_ip_version);
+                Ok(Display::Tcp(self.taps().address_of(field, interface, version).await?, port))
+            }
+        }
+    }
+
+    /// Through the monitor, because a command line is read by everybody on the node.
+    pub(crate) async fn set_password(
+        &self,
+        guest: &Attached,
+        params: &KvmParams,
+    ) -> Result<(), HvError> {
+        let (protocol, params) = (server(params).0, params.clone());
+        let read = run_blocking(&*self.config.blocking, move || display_password(&params));
+        let password = read.await.map_err(|source| HvError::NoThread { source })??;
+        let Some(password) = password else { return Ok(()) };
+        guest.execute(SetPassword { protocol, password: &password }).await
+    }
+}
+
+impl GraphicalConsole for KvmHypervisor {
+    fn open(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<OpenedDisplay, HvError>> {
+        let socket = self.dir(instance).display();
+        Box::pin(self.on_guest(instance, async move |guest: &Attached| open(guest, socket).await))
+    }
+}

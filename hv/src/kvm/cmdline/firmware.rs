@@ -1,0 +1,144 @@
+//! UEFI: OVMF's code comes from the node, and its variables are on a disk of the instance.
+//!
+//! QEMU maps the start of that disk as the firmware's flash memory. So the boot order and the keys
+//! of secure boot are wherever the other disks are: after a failover, a move or a revert.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use gantry_host::Command;
+use gantry_model::ids::DiskUuid;
+use gantry_model::objects::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volume};
+use gantry_model::params::{Firmware, KvmParams};
+
+use super::devices::{disk_node, placed_disks};
+use super::{DiskPath, LaunchPlan, invalid};
+use crate::error::HvError;
+use crate::kvm::lifecycle::run_dir::io_error;
+use crate::kvm::qmp::blockdev::Blockdev;
+use crate::kvm::qmp::to_json;
+
+/// The size of the variables of OVMF's 4 MiB builds. The firmware expects them at a fixed address.
+pub(crate) const STORE_BYTES: u64 = 540_672;
+
+/// Where a firmware volume has its signature, and that signature.
+const SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
+
+/// The part of a new store that is written last, because it has the signature.
+const HEADER_BYTES: usize = 4096;
+
+/// The end of the id of UEFI's global variables, followed by the name of the platform key.
+const PLATFORM_KEY: &[u8] = b"\xaa\x0d\x00\xe0\x98\x03\x2b\x8cP\0K\0\0\0";
+
+fn is_secure(params: &KvmParams) -> bool {
+    params.firmware == Firmware::UefiSecure
+}
+
+/// The code, and the variables of a new store. For secure boot they have Microsoft's keys.
+fn files(params: &KvmParams) -> [&'static str; 2] {
+    match is_secure(params) {
+        true => ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"],
+        false => ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"],
+    }
+}
+
+/// Whether this disk holds the state of the machine's flash memory or TPM.
+pub(crate) fn is_store(params: &KvmParams, disk: &Volume) -> bool {
+    disk.firmware.is_some_and(|kind| params.uses(kind))
+}
+
+/// The same by id.
+pub(crate) fn is_store_of(spec: &GuestSpec, params: &KvmParams, id: DiskUuid) -> bool {
+    spec.disks.iter().any(|disk| disk.uuid == id && is_store(params, disk))
+}
+
+pub(crate) fn check_installed(params: &KvmParams) -> Result<(), HvError> {
+    match files(params).into_iter().find(|file| params.has_uefi() && !Path::new(file).exists()) {
+        Some(file) => Err(HvError::ProgramMissing { program: file.into(), package: "ovmf" }),
+        None => Ok(()),
+    }
+}
+
+/// Adds the flash memories.
+pub(crate) fn with_firmware(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let params = plan.params;
+    let mut disks = placed_disks(plan.spec).filter(|_| params.has_uefi());
+    let Some((place, _)) = disks.find(|(_, it)| it.firmware == Some(FirmwareDisk::Variables))
+    else {
+        return command;
+    };
+    let code = Blockdev {
+        read_only: Some(true),
+        ..Blockdev::file(files(params)[0].as_ref()).named("firmware")
+    };
+    if is_secure(params) {
+        // Only the firmware's own code may then write to the variables.
+        command = command.args(["-machine", "smm=on"]);
+        command = command.args(["-global", "driver=cfi.pflash01,property=secure,value=on"]);
+    }
+    command
+        .args(["-blockdev", &to_json(&code).to_string()])
+        .args(["-machine", &format!("pflash0=firmware,pflash1={}", disk_node(place))])
+}
+
+/// The disk of this kind, if it is fit to be overwritten.
+pub(crate) fn path_of<'a>(
+    kind: FirmwareDisk,
+    spec: &GuestSpec,
+    paths: &'a [DiskPath],
+) -> Result<&'a Path, HvError> {
+    let why = match spec.disks.iter().zip(paths).find(|(disk, _)| disk.firmware == Some(kind)) {
+        None => "does not exist".to_owned(),
+        Some((disk, _)) if disk.size > FIRMWARE_DISK_SIZE_MAX => {
+            format!("must not be larger than {FIRMWARE_DISK_SIZE_MAX}")
+        }
+        Some((_, DiskPath::Rbd(_))) => "needs access=kernelspace".to_owned(),
+        Some((_, DiskPath::File(path) | DiskPath::BlockDevice(path))) => return Ok(path),
+    };
+    let reason = format!("it is for {}, and {why}", kind.content());
+    Err(HvError::Invalid { field: "disk", value: kind.name().to_owned(), reason })
+}
+
+/// Gives a store that has no variables yet those of OVMF. Returns a warning. Blocks.
+pub(crate) fn prepare_store(
+    spec: &GuestSpec,
+    params: &KvmParams,
+    paths: &[DiskPath],
+) -> Result<Option<String>, HvError> {
+    let path = path_of(FirmwareDisk::Variables, spec, paths)?;
+    let new = Path::new(files(params)[1]);
+    let template = std::fs::read(new).map_err(io_error("read", new))?;
+    if template.len() as u64 != STORE_BYTES {
+        let accepted = format!("bios, because {} does not have {STORE_BYTES} bytes", new.display());
+        return Err(invalid("firmware", params.firmware, &accepted));
+    }
+    let store = fill(path, template).map_err(io_error("prepare UEFI's variables on", path))?;
+    let has_key = store.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY);
+    Ok((is_secure(params) && !has_key).then(|| {
+        format!(
+            "secure boot is not enforced: disk {} has no keys. Enroll some in the guest, or \
+             replace the disk with a new one",
+            FirmwareDisk::Variables.name()
+        )
+    }))
+}
+
+/// Returns what the store has afterwards.
+fn fill(path: &Path, template: Vec<u8>) -> io::Result<Vec<u8>> {
+    let disk = File::options().read(true).write(true).open(path)?;
+    // Another node may have written to it since this one last read it.
+    nix::fcntl::posix_fadvise(&disk, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+    let mut store = vec![0; template.len()];
+    disk.read_exact_at(&mut store, 0)?;
+    if store[SIGNATURE.0..].starts_with(SIGNATURE.1) {
+        return Ok(store);
+    }
+    let (header, rest) = template.split_at(HEADER_BYTES);
+    for (bytes, offset) in [(rest, HEADER_BYTES as u64), (header, 0)] {
+        disk.write_all_at(bytes, offset)?;
+        disk.sync_data()?;
+    }
+    Ok(template)
+}

@@ -1,0 +1,272 @@
+//! The memory of a guest: where it comes from, the balloon, and hotplug (rows H52, H141, H165).
+//!
+//! A machine has the memory that it was started with, and the modules that hotplug has added. The
+//! balloon takes a part of that back. Both need the guest's cooperation, so a report has the larger
+//! of what was asked for and what the guest says.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_host::Command;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::KvmParams;
+use gantry_model::units::MiB;
+use tokio::time::Instant;
+
+use super::{LaunchPlan, cpu, invalid, kvm_params};
+use crate::contract::capabilities::Balloon;
+use crate::error::HvError;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::hotplug::present;
+use crate::kvm::lifecycle::probe::Accelerator;
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::machine::{
+    DeviceAdd, MemoryBackend, MemorySource, NumaPolicy, ObjectAdd, ObjectDel, Properties, Property,
+    QueryBalloon,
+};
+use crate::kvm::qmp::to_json;
+
+/// How often a running guest can get memory. Each slot costs 1 GiB of address space.
+const DIMMS_MAX: usize = 16;
+
+/// Linux only uses added memory in whole blocks of this size, and often of 2 GiB on large guests.
+const DIMM_UNIT: MiB = MiB(128);
+
+/// How long a guest may take without following its balloon any further. Lower gives up on one that
+/// has to swap first; higher keeps the job's locks for one without a driver.
+const STALLED_MAX: Duration = Duration::from_secs(15);
+
+/// The same for the whole change, because a guest could give up one page at a time.
+const BALLOON_TIME_MAX: Duration = Duration::from_secs(100);
+
+/// How often QEMU is asked meanwhile.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The memory without the modules.
+fn base(spec: &GuestSpec) -> u64 {
+    spec.dimms.iter().fold(spec.memory.0, |left, dimm| left.saturating_sub(dimm.0))
+}
+
+fn host_nodes(params: &KvmParams) -> Vec<u16> {
+    params.host_nodes().unwrap_or_default()
+}
+
+/// Whether all memory is one block of ordinary pages.
+pub(crate) fn is_plain(spec: &GuestSpec, params: &KvmParams) -> bool {
+    params.mem_path.is_empty() && params.numa_nodes.is_empty() && spec.dimms.is_empty()
+}
+
+pub(crate) fn check(spec: &GuestSpec, params: &KvmParams) -> Result<(), HvError> {
+    let least = 1.max(2 * host_nodes(params).len() as u64);
+    if base(spec) < least {
+        return Err(invalid("memory", spec.memory, &format!("at least {}", MiB(least))));
+    }
+    Ok(())
+}
+
+/// An emulated guest gets 8 KiB more than it is due. QEMU before 9.0 misses its writes during a
+/// migration if the size is a multiple of 256 KiB (`findings/qemu-tcg-migration-loses-writes.sh`).
+/// Later versions get the same size, because both ends of a migration must agree on it.
+fn size(plan: &LaunchPlan<'_>) -> String {
+    let LaunchPlan { spec, params, .. } = plan;
+    // Huge pages cannot be divided.
+    let has_more = plan.accelerator == Accelerator::Tcg
+        && params.mem_path.is_empty()
+        && params.numa_nodes.is_empty();
+    let text = |mebibytes: u64| match has_more {
+        true => format!("{}K", mebibytes.saturating_mul(1024).saturating_add(8)),
+        false => format!("{mebibytes}M"),
+    };
+    let (base, most) = (base(spec), u64::from(params.max_memory));
+    match most > base {
+        true => format!("size={},slots={DIMMS_MAX},maxmem={}", text(base), text(most)),
+        false => format!("size={}", text(base)),
+    }
+}
+
+/// A block of memory, as `-object` and `object-add` take it.
+fn backend(params: &KvmParams, id: &str, size: MiB, host_node: Option<u16>) -> MemoryBackend {
+    let source = if params.mem_path.is_empty() {
+        MemorySource::Ram
+    } else {
+        MemorySource::File { mem_path: params.mem_path.clone(), prealloc: true }
+    };
+    let policy = host_node.map(|node| NumaPolicy::Bind(vec![node]));
+    MemoryBackend { id: id.to_owned(), size: size.bytes(), source, policy }
+}
+
+/// The memory and the device of a module. Modules go to the NUMA nodes in turn.
+fn dimm(params: &KvmParams, index: usize, size: MiB) -> (MemoryBackend, Properties) {
+    let nodes = host_nodes(params);
+    let (id, node) = (format!("dimm{index}"), index % nodes.len().max(1));
+    let memdev = format!("ram-{id}");
+    let backend = backend(params, &memdev, size, nodes.get(node).copied());
+    let device = [
+        ("driver", Property::Text("pc-dimm".to_owned())),
+        ("id", Property::Text(id)),
+        ("memdev", Property::Text(memdev)),
+        ("slot", Property::Number(index as u64)),
+        ("node", Property::Number(node as u64)),
+    ];
+    (backend, device.map(|(name, value)| (name.to_owned(), value)).into())
+}
+
+/// Adds the memory, the NUMA nodes and the balloon.
+pub(crate) fn with_memory(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let LaunchPlan { spec, params, .. } = plan;
+    command = command.args(["-m", &size(plan)]);
+    let nodes = host_nodes(params);
+    if nodes.is_empty() && !params.mem_path.is_empty() {
+        // Otherwise a node that runs out of huge pages would kill the guest when it touches one.
+        command = command.args(["-mem-path", &params.mem_path, "-mem-prealloc"]);
+    }
+    let (n_nodes, n_cpus) = (nodes.len() as u64, u64::from(cpu::most(spec, params)));
+    for (index, host_node) in (0..).zip(nodes) {
+        // In whole huge pages; the last node has the rest.
+        let start = |index| {
+            if index == n_nodes { base(spec) } else { base(spec) / n_nodes / 2 * 2 * index }
+        };
+        let (id, size) = (format!("ram{index}"), MiB(start(index + 1) - start(index)));
+        let [first, end] = [index, index + 1].map(|index| (n_cpus * index).div_ceil(n_nodes));
+        let cpus = if first < end { format!(",cpus={first}-{}", end - 1) } else { String::new() };
+        command = command
+            .args(["-object", &to_json(&backend(params, &id, size, Some(host_node))).to_string()])
+            .args(["-numa", &format!("node,nodeid={index},memdev={id}{cpus}")]);
+    }
+    for (index, size) in spec.dimms.iter().enumerate() {
+        let (backend, device) = dimm(params, index, *size);
+        command = command
+            .args(["-object", &to_json(&backend).to_string()])
+            .args(["-device", &to_json(&device).to_string()]);
+    }
+    command.args(["-device", "virtio-balloon-pci,id=balloon0"])
+}
+
+/// The memory that the guest has not given to its balloon.
+pub(crate) async fn used(guest: &Attached) -> Result<MiB, HvError> {
+    Ok(MiB::whole(guest.execute(QueryBalloon).await?.actual))
+}
+
+/// The memory that the guest was told to use.
+pub(crate) fn allowed(spec: &GuestSpec) -> MiB {
+    spec.balloon.unwrap_or(spec.memory).min(spec.memory)
+}
+
+/// Asks the guest to use this much.
+pub(crate) async fn aim_at(guest: &Attached, memory: MiB) -> Result<(), HvError> {
+    guest.execute(crate::kvm::qmp::machine::Balloon { value: memory.bytes() }).await
+}
+
+/// The guest with one more module.
+fn enlarged(spec: &GuestSpec, total: MiB) -> Result<GuestSpec, HvError> {
+    let (most, more) =
+        (MiB(kvm_params(spec)?.max_memory.into()), total.0.saturating_sub(spec.memory.0));
+    let why = match () {
+        () if more == 0 => format!("to {total}: the guest has {}", spec.memory),
+        () if total > most => format!("to {total}: the guest was started with max_memory {most}"),
+        () if !more.is_multiple_of(DIMM_UNIT.0) => {
+            format!("for {}: memory comes in units of {DIMM_UNIT}", MiB(more))
+        }
+        () if spec.dimms.len() >= DIMMS_MAX => format!("more than {DIMMS_MAX} times for memory"),
+        () => {
+            let dimms = spec.dimms.iter().copied().chain([MiB(more)]).collect();
+            // The balloon keeps its size.
+            let balloon = spec.balloon.map(|memory| MiB(memory.0 + more));
+            return Ok(GuestSpec { memory: total, dimms, balloon, ..spec.clone() });
+        }
+    };
+    Err(HvError::NoHotplug { why })
+}
+
+impl KvmHypervisor {
+    /// The record names a module before QEMU gets it. If a crash came in between, a repetition
+    /// adds it.
+    pub(crate) async fn add_dimm(&self, guest: &Attached, total: MiB) -> Result<(), HvError> {
+        if guest.record().spec.memory != total {
+            crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
+            self.forget_missing_dimm(guest).await?;
+            let spec = enlarged(&guest.record().spec, total)?;
+            self.remember(guest, |record| record.spec = spec).await?;
+        }
+        let record = guest.record();
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        let (backend, device) = dimm(kvm_params(&record.spec)?, index, size);
+        // QEMU refuses if an earlier attempt has not left one.
+        let _missing = guest.execute(ObjectDel { id: &backend.id }).await;
+        let add = async {
+            guest.execute_slow(ObjectAdd(backend)).await?;
+            guest.execute_slow(DeviceAdd(device)).await
+        };
+        let added = add.await;
+        added.and(self.forget_missing_dimm(guest).await)
+    }
+
+    async fn forget_missing_dimm(&self, guest: &Attached) -> Result<(), HvError> {
+        let Some((index, size)) = missing_dimm(guest).await? else { return Ok(()) };
+        // Another node would not have this block, and refuse the guest.
+        let _missing = guest.execute(ObjectDel { id: &format!("ram-dimm{index}") }).await;
+        self.remember(guest, |record| {
+            record.spec.dimms.truncate(index);
+            record.spec.memory.0 -= size.0;
+            record.spec.balloon = record.spec.balloon.map(|it| MiB(it.0.saturating_sub(size.0)));
+        })
+        .await
+    }
+
+    async fn allow(&self, guest: &Attached, memory: MiB) -> Result<(), HvError> {
+        self.remember(guest, |record| record.spec.balloon = Some(memory)).await?;
+        aim_at(guest, memory).await
+    }
+
+    async fn follow_balloon(&self, instance: InstanceUuid, wanted: MiB) -> Result<(), HvError> {
+        let ask = async |guest: &Attached| {
+            let most = guest.record().spec.memory;
+            if wanted.0 == 0 || wanted > most {
+                let accepted = format!("1 MiB to {most}, which is all that the running guest has");
+                return Err(invalid("memory", wanted, &accepted));
+            }
+            let before = allowed(&guest.record().spec);
+            self.allow(guest, wanted).await?;
+            let has = used(guest).await?;
+            // An attempt that a crash has interrupted has changed the record already.
+            Ok((if before == wanted { has } else { before }, has))
+        };
+        let (before, mut has) = self.on_guest(instance, ask).await?;
+        let (begun, mut moved_at) = (Instant::now(), Instant::now());
+        while has != wanted {
+            if moved_at.elapsed() > STALLED_MAX || begun.elapsed() > BALLOON_TIME_MAX {
+                // Otherwise the guest could still change its size after the job has failed.
+                self.on_guest(instance, async |guest| self.allow(guest, before).await).await?;
+                return Err(HvError::NotResized {
+                    has,
+                    wanted,
+                    seconds: begun.elapsed().as_secs(),
+                });
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+            let now = self.on_guest(instance, used).await?;
+            if now != has {
+                (has, moved_at) = (now, Instant::now());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The last module of the record, if QEMU does not have it.
+async fn missing_dimm(guest: &Attached) -> Result<Option<(usize, MiB)>, HvError> {
+    let last = guest.record().spec.dimms.iter().copied().enumerate().next_back();
+    let present = present(guest).await?;
+    Ok(last.filter(|(index, _)| !present.contains(&format!("dimm{index}"))))
+}
+
+impl Balloon for KvmHypervisor {
+    fn set_memory(
+        &self,
+        instance: InstanceUuid,
+        memory: MiB,
+    ) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.follow_balloon(instance, memory))
+    }
+}

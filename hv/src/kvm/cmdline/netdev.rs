@@ -1,0 +1,176 @@
+//! The network interfaces of a guest on QEMU's command line.
+
+use gantry_host::Command;
+use gantry_model::objects::{GuestSpec, NICS_MAX, Nic};
+use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
+use serde::{Deserialize, Serialize};
+
+use super::devices::{DISK_SLOTS_END, boot_index, n_disk_slots, pci_place};
+use super::{LaunchPlan, device_id, invalid};
+use crate::error::HvError;
+
+/// Slots of the first interfaces, beside 16 disks; the others take slots from the end of those of
+/// the disks.
+const SLOTS: [usize; 4] = [28, 29, 30, 31];
+
+/// Ports and interrupts of cards on the ISA bus, where each needs its own. The serial console has
+/// interrupt 4.
+const ISA_CARDS: [(u32, u32); 5] = [(0x300, 9), (0x320, 10), (0x340, 11), (0x360, 3), (0x380, 5)];
+
+/// How an interface of a guest is connected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cable {
+    /// To nothing: the interface is of a program that knew no networks.
+    Nowhere,
+    /// Through QEMU itself: the guest reaches what the node's user reaches, nobody reaches the
+    /// guest.
+    User,
+    /// To a tap on the node.
+    Tap {
+        /// Served by the kernel.
+        vhost: bool,
+    },
+}
+
+/// Name of the tap of an interface: of the longest that Linux takes, and the same for ever.
+#[must_use]
+pub fn tap_name(nic: &Nic) -> String {
+    let digits = nic.uuid.0.simple().to_string();
+    format!("tap{}", &digits[..12])
+}
+
+/// QEMU's device for a kind of card (H31).
+fn device(nic_type: NicType) -> &'static str {
+    match nic_type {
+        NicType::Paravirtual => "virtio-net-pci",
+        other => other.as_str(),
+    }
+}
+
+/// Queues that an interface has: only virtio has several (H49).
+pub(crate) fn n_queues(params: &KvmParams) -> u32 {
+    if params.nic_type == NicType::Paravirtual { params.virtio_net_queues } else { 1 }
+}
+
+/// Whether the interfaces can be there.
+pub(crate) fn check(nics: &[Nic], n_disks: usize, params: &KvmParams) -> Result<(), HvError> {
+    if nics.len() > NICS_MAX {
+        let accepted = format!("at most {NICS_MAX}");
+        return Err(invalid("number of interfaces", nics.len(), &accepted));
+    }
+    if params.nic_type == NicType::Ne2kIsa && nics.len() > ISA_CARDS.len() {
+        let accepted = format!("at most {} with nic_type=ne2k_isa", ISA_CARDS.len());
+        return Err(invalid("number of interfaces", nics.len(), &accepted));
+    }
+    if params.kernel_path.is_empty() && params.boot_order == BootDevice::Network {
+        if nics.is_empty() {
+            return Err(invalid("boot_order", "network", "disk, because there is no interface"));
+        }
+        if params.nic_type == NicType::Ne2kIsa {
+            let accepted = "disk, because the firmware cannot boot from nic_type=ne2k_isa";
+            return Err(invalid("boot_order", "network", accepted));
+        }
+    }
+    let more = nics.len().saturating_sub(SLOTS.len());
+    let n_on_pci = if params.disk_type == DiskType::Paravirtual { n_disks } else { 0 };
+    if n_on_pci + more > n_disk_slots(params) {
+        let accepted = format!(
+            "at most {} together with {n_disks} disks",
+            (SLOTS.len() + n_disk_slots(params)).saturating_sub(n_on_pci)
+        );
+        return Err(invalid("number of interfaces", nics.len(), &accepted));
+    }
+    for nic in nics {
+        if !is_mac(&nic.mac) {
+            let accepted = "six hexadecimal bytes separated by colons";
+            return Err(invalid("mac", &nic.mac, accepted));
+        }
+    }
+    Ok(())
+}
+
+fn is_mac(text: &str) -> bool {
+    let bytes: Vec<&str> = text.split(':').collect();
+    let is_byte = |byte: &&str| byte.len() == 2 && byte.bytes().all(|b| b.is_ascii_hexdigit());
+    bytes.len() == 6 && bytes.iter().all(is_byte)
+}
+
+/// Where an interface is.
+fn place(params: &KvmParams, nic_idx: usize) -> String {
+    if params.nic_type == NicType::Ne2kIsa {
+        let (port, interrupt) = ISA_CARDS[nic_idx % ISA_CARDS.len()];
+        return format!("iobase={port:#x},irq={interrupt}");
+    }
+    pci_place(params, nic_slot(nic_idx))
+}
+
+/// The PCI slot of the interface at a place.
+pub(crate) fn nic_slot(place: usize) -> usize {
+    SLOTS
+        .get(place)
+        .copied()
+        .unwrap_or_else(|| (DISK_SLOTS_END - 1).saturating_sub(place - SLOTS.len()))
+}
+
+/// The interfaces of a guest, each with its place.
+pub(crate) fn placed_nics(spec: &GuestSpec) -> impl Iterator<Item = (usize, &Nic)> {
+    let placed = |(index, nic): (usize, &Nic)| {
+        spec.places.get(&nic.uuid.0).map_or(index, |place| *place as usize)
+    };
+    spec.nics.iter().enumerate().map(placed).zip(&spec.nics)
+}
+
+/// Adds all interfaces.
+pub(crate) fn with_nics(mut command: Command, plan: &LaunchPlan<'_>) -> Command {
+    let mut nics: Vec<_> = placed_nics(plan.spec).zip(plan.cables).collect();
+    nics.sort_by_key(|((place, _), _)| *place);
+    for ((place, nic), cable) in nics {
+        command = command
+            .args(["-netdev", &netdev(plan.params, nic, *cable, place)])
+            .args(["-device", &nic_device(plan.params, nic, *cable, place)]);
+    }
+    command
+}
+
+/// An interface as `-device` takes it.
+pub(crate) fn nic_device(params: &KvmParams, nic: &Nic, cable: Cable, nic_idx: usize) -> String {
+    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let mut card = format!("{},{}", device(params.nic_type), place(params, nic_idx));
+    if queues > 1 && matches!(cable, Cable::Tap { .. }) {
+        // Two for each queue, one for the configuration, one for control.
+        card.push_str(&format!(",mq=on,vectors={}", 2 * queues + 2));
+    }
+    if params.nic_type == NicType::Paravirtual {
+        // See findings/qemu-migration-empties-vlan-filter.sh. The bridge filters anyway.
+        card.push_str(",ctrl_vlan=off");
+    }
+    let boot = boot_index(params, BootDevice::Network, nic_idx == 0);
+    // An isolated QEMU could not read the boot ROM of a card that is added later.
+    if boot.is_empty() && params.nic_type != NicType::Ne2kIsa {
+        card.push_str(",romfile=");
+    }
+    format!("{card},netdev=net-{id},mac={},id={id}{boot}", nic.mac)
+}
+
+/// What it is connected to, as `-netdev` takes it.
+pub(crate) fn netdev(params: &KvmParams, nic: &Nic, cable: Cable, place: usize) -> String {
+    let (id, queues) = (device_id("nic", &nic.uuid.to_string()), n_queues(params));
+    let vhost = match cable {
+        // A hub with nothing else on it: a cable that leads nowhere.
+        Cable::Nowhere => return format!("hubport,id=net-{id},hubid={place}"),
+        Cable::User => return format!("user,id=net-{id}"),
+        Cable::Tap { vhost } => vhost,
+    };
+    let mut text = format!("tap,id=net-{id},ifname={},script=no,downscript=no", tap_name(nic));
+    if queues > 1 {
+        text.push_str(&format!(",queues={queues}"));
+    }
+    if vhost {
+        text.push_str(",vhost=on");
+    }
+    if !params.vnet_hdr {
+        text.push_str(",vnet_hdr=off");
+    }
+    text
+}

@@ -1,0 +1,337 @@
+//! Disks and interfaces that come and go while a guest runs.
+//!
+//! The guest's record names a device from before QEMU gets it until after QEMU has lost it, so
+//! nothing is left behind after a crash, and a repetition finishes the change. Devices never move
+//! on their bus: the record keeps their places, and the target of a migration is told them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::{GuestSpec, Nic, Volume};
+use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::run_dir::GuestRecord;
+use super::start::disk_path;
+use super::watch::Attached;
+use crate::contract::Device;
+use crate::contract::capabilities::{DeviceId, Hotplug, NewDevice};
+use crate::error::HvError;
+use crate::kvm::block::mirror::node_of;
+use crate::kvm::cmdline::devices::{blockdev, disk_device, disk_slot, placed_disks};
+use crate::kvm::cmdline::firmware::is_store_of;
+use crate::kvm::cmdline::netdev::{Cable, netdev, nic_device, nic_slot, placed_nics};
+use crate::kvm::cmdline::{check, device_id, kvm_params};
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::qmp::block::BlockdevDel;
+use crate::kvm::qmp::machine::{DeviceAdd, DeviceDel, NetdevDel, Properties, Property, QomList};
+
+/// How long a guest may take to release a device. Linux needs well under a second, or as long as
+/// it takes to flush the disk. Higher keeps the job's locks for a guest that will never answer.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How often the guest is asked. One that is still booting does not see the first request.
+const ASK_AGAIN: Duration = Duration::from_secs(6);
+
+/// How often QEMU is asked whether the device is gone.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+fn uuid_of(device: DeviceId) -> Uuid {
+    match device {
+        DeviceId::Disk(id) => id.0,
+        DeviceId::Nic(id) => id.0,
+    }
+}
+
+/// What QEMU calls it.
+fn name_of(guest: &Attached, device: DeviceId) -> String {
+    match device {
+        DeviceId::Disk(id) => {
+            device_id("disk", &guest.record().work.replaced.get(&id).unwrap_or(&id).to_string())
+        }
+        DeviceId::Nic(id) => device_id("nic", &id.to_string()),
+    }
+}
+
+/// All devices of a guest with their places.
+fn placed(spec: &GuestSpec) -> impl Iterator<Item = (DeviceId, usize)> {
+    let disks = placed_disks(spec).map(|(place, disk)| (DeviceId::Disk(disk.uuid), place));
+    disks.chain(placed_nics(spec).map(|(place, nic)| (DeviceId::Nic(nic.uuid), place)))
+}
+
+fn slot_of(params: &KvmParams, device: DeviceId, place: usize) -> Option<usize> {
+    match device {
+        DeviceId::Disk(_) => disk_slot(params, place),
+        DeviceId::Nic(_) => Some(nic_slot(place)),
+    }
+}
+
+/// Refuses what QEMU cannot do, or what would leave a machine that no other node can build.
+fn check_possible(record: &GuestRecord, device: DeviceId) -> Result<(), HvError> {
+    let (spec, isolation) = (&record.spec, record.isolation);
+    let params = kvm_params(spec)?;
+    let (is_disk, on_pci) =
+        (matches!(device, DeviceId::Disk(_)), slot_of(params, device, 0).is_some());
+    let why = match () {
+        () if is_disk && params.disk_type == DiskType::Ide => "with disk_type=ide",
+        () if !is_disk && params.nic_type == NicType::Ne2kIsa => "with nic_type=ne2k_isa",
+        () if on_pci && !params.acpi => "with acpi=false",
+        // An interface that is only being changed could not come back.
+        () if !is_disk && isolation.uid.is_some() && !isolation.is_jailed => {
+            "for interfaces if QEMU runs as another user without use_chroot"
+        }
+        () if !is_disk && isolation.is_jailed && params.boot_order == BootDevice::Network => {
+            "for interfaces of an isolated guest that boots from the network"
+        }
+        () => return Ok(()),
+    };
+    Err(HvError::NoHotplug { why: why.to_owned() })
+}
+
+/// The guest with all places written down, so that they survive a change of the order.
+pub(crate) fn with_fixed_places(spec: &GuestSpec) -> GuestSpec {
+    let fixed = |(device, place)| (uuid_of(device), u32::try_from(place).unwrap_or(u32::MAX));
+    GuestSpec { places: placed(spec).map(fixed).collect(), ..spec.clone() }
+}
+
+/// The lowest place for a new device that no other has, and whose PCI slot is free.
+fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<usize> {
+    let is_disk = |device| matches!(device, DeviceId::Disk(_));
+    let n_places = if is_disk(device) {
+        crate::kvm::cmdline::devices::DISKS_MAX
+    } else {
+        gantry_model::objects::NICS_MAX
+    };
+    (0..n_places).find(|place| {
+        let slot = slot_of(params, device, *place);
+        placed(spec).all(|(other, taken)| {
+            (is_disk(other) != is_disk(device) || taken != *place)
+                && (slot.is_none() || slot != slot_of(params, other, taken))
+        })
+    })
+}
+
+/// The guest with one more device, and the place of that.
+fn with_device(record: &GuestRecord, new: &NewDevice) -> Result<(GuestSpec, usize), HvError> {
+    let spec = &record.spec;
+    let (id, mut after) = (id_of(new), with_fixed_places(spec));
+    check_possible(record, id)?;
+    let place = free_place(spec, kvm_params(spec)?, id);
+    let place = place.ok_or(HvError::NoHotplug { why: "without a free slot".to_owned() })?;
+    after.places.insert(uuid_of(id), u32::try_from(place).unwrap_or(u32::MAX));
+    match new {
+        NewDevice::Disk(disk, _) => after.disks.push(disk.clone()),
+        NewDevice::Nic(nic, variables) => {
+            after.nics.push(nic.clone());
+            after.networks.extend(nic.network.map(|network| (network, variables.clone())));
+        }
+    }
+    check(&after).map(|_| (after, place))
+}
+
+fn id_of(new: &NewDevice) -> DeviceId {
+    match new {
+        NewDevice::Disk(disk, _) => DeviceId::Disk(disk.uuid),
+        NewDevice::Nic(nic, _) => DeviceId::Nic(nic.uuid),
+    }
+}
+
+/// An option of the command line as arguments of QMP, which insists on types. `first` names the
+/// value before the first comma. No value of ours contains a comma.
+fn arguments(first: &str, option: &str) -> Properties {
+    let pair = |part: &str| {
+        let (key, text) = part.split_once('=').unwrap_or((first, part));
+        let value = match key {
+            "vhost" | "vnet_hdr" | "mq" | "ctrl_vlan" => Property::Flag(text == "on"),
+            "queues" | "num-queues" | "hubid" | "vectors" | "bootindex" | "scsi-id" => {
+                text.parse().map_or_else(|_| Property::Text(text.to_owned()), Property::Number)
+            }
+            _ => Property::Text(text.to_owned()),
+        };
+        (key.to_owned(), value)
+    };
+    option.split(',').map(pair).collect()
+}
+
+/// The names of the devices that QEMU has.
+pub(crate) async fn present(guest: &Attached) -> Result<BTreeSet<String>, HvError> {
+    let listed = guest.execute(QomList { path: "/machine/peripheral" }).await?;
+    Ok(listed.into_iter().map(|property| property.name).collect())
+}
+
+impl KvmHypervisor {
+    /// Changes the record of a guest, on disk first.
+    pub(crate) async fn remember(
+        &self,
+        guest: &Attached,
+        change: impl FnOnce(&mut GuestRecord),
+    ) -> Result<(), HvError> {
+        let mut record = GuestRecord::clone(&guest.record());
+        change(&mut record);
+        let written = record.clone();
+        self.on_disk(&self.dir(guest.instance()), move |dir| dir.rewrite(&written)).await?;
+        guest.set_record(record);
+        Ok(())
+    }
+
+    async fn plug_device(&self, instance: InstanceUuid, new: NewDevice) -> Result<(), HvError> {
+        let slot = self.slot(instance);
+        let mut slot = slot.lock().await;
+        let guest = self.current(&self.dir(instance), &mut slot).await?;
+        let (guest, id) = (guest.ok_or(HvError::NotRunning { instance })?, id_of(&new));
+        // The firmware's disks are no devices, and the guest must never get them as such.
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        if matches!(id, DeviceId::Disk(id) if is_store_of(spec, params, id))
+            || present(guest).await?.contains(&name_of(guest, id))
+        {
+            return Ok(());
+        }
+        crate::kvm::migration::post_copy::refuse_hotplug(guest).await?;
+        // An earlier attempt may have left the half that belongs to the node.
+        self.forget_device(guest, id).await?;
+        let (spec, place) = with_device(&guest.record(), &new)?;
+        self.remember(guest, |record| record.spec = spec).await?;
+        let added = match &new {
+            NewDevice::Disk(disk, device) => self.add_disk(guest, disk, device, place).await,
+            NewDevice::Nic(nic, _) => self.add_nic(guest, nic, place).await,
+        };
+        // QEMU may have added it although its answer came too late.
+        if added.is_err()
+            && present(guest).await.is_ok_and(|all| !all.contains(&name_of(guest, id)))
+        {
+            self.forget_device(guest, id).await?;
+        }
+        added
+    }
+
+    async fn add_nic(&self, guest: &Attached, nic: &Nic, place: usize) -> Result<(), HvError> {
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        let alone = GuestSpec { nics: vec![nic.clone()], ..spec.clone() };
+        let cable = self.taps().plan(&alone, params).await?.cables.pop().unwrap_or(Cable::Nowhere);
+        self.taps().make_one(&guest.record(), params, (place, nic), cable).await?;
+        let backend = arguments("type", &netdev(params, nic, cable, place));
+        self.open_tap(guest, backend).await?;
+        let device = arguments("driver", &nic_device(params, nic, cable, place));
+        guest.execute(DeviceAdd(device)).await
+    }
+
+    /// Removes what is left of a device that the guest does not have.
+    async fn forget_device(&self, guest: &Attached, device: DeviceId) -> Result<(), HvError> {
+        let mut spec = with_fixed_places(&guest.record().spec);
+        if spec.places.remove(&uuid_of(device)).is_none() {
+            return Ok(());
+        }
+        match device {
+            DeviceId::Disk(id) => {
+                close_image(guest, &node_of(&guest.record(), id)?).await?;
+                spec.disks.retain(|disk| disk.uuid != id);
+            }
+            DeviceId::Nic(id) => {
+                let backend = NetdevDel { id: &format!("net-{}", name_of(guest, device)) };
+                // QEMU has no list of them, and refuses only one that it does not have.
+                let _missing = guest.execute(backend).await;
+                let gone: Vec<Nic> = spec.nics.extract_if(.., |nic| nic.uuid == id).collect();
+                self.taps().remove(&gone).await?;
+            }
+        }
+        self.remember(guest, |record| {
+            record.spec = spec;
+            record.work.replaced.retain(|disk, _| disk.0 != uuid_of(device));
+        })
+        .await
+    }
+
+    async fn unplug_device(&self, instance: InstanceUuid, device: DeviceId) -> Result<(), HvError> {
+        let begun = Instant::now();
+        let mut asked: Option<Instant> = None;
+        while begun.elapsed() < RELEASE_TIME_MAX {
+            let slot = self.slot(instance);
+            let mut slot = slot.lock().await;
+            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            if matches!(device, DeviceId::Disk(_)) {
+                self.close_views(guest).await?;
+            }
+            let (name, spec) = (name_of(guest, device), &guest.record().spec);
+            let params = kvm_params(spec)?;
+            if matches!(device, DeviceId::Disk(id) if is_store_of(spec, params, id)) {
+                return Err(HvError::NoHotplug {
+                    why: "for UEFI's variables and the TPM's state".to_owned(),
+                });
+            }
+            if !present(guest).await?.contains(&name) {
+                return self.forget_device(guest, device).await;
+            }
+            if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                check_possible(&guest.record(), device)?;
+                // Some versions refuse while an earlier request is pending.
+                if let Err(error) = guest.execute(DeviceDel { id: &name }).await {
+                    tracing::debug!(%error, name, "QEMU did not pass a request on to its guest");
+                }
+                asked = Some(Instant::now());
+            }
+            // Meanwhile others may ask about the guest.
+            drop(slot);
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+        Err(HvError::NotReleased { seconds: RELEASE_TIME_MAX.as_secs() })
+    }
+
+    async fn add_disk(
+        &self,
+        guest: &Attached,
+        disk: &Volume,
+        device: &Device,
+        place: usize,
+    ) -> Result<(), HvError> {
+        let spec = &guest.record().spec;
+        let params = kvm_params(spec)?;
+        self.open_image(guest, blockdev(params, disk, &disk_path(device)?, place)).await?;
+        let device = arguments("driver", &disk_device(params, disk, place));
+        guest.execute(DeviceAdd(device)).await
+    }
+}
+
+/// Closes an image, if it is open. QEMU keeps it busy for a moment after its device is gone.
+pub(crate) async fn close_image(guest: &Attached, node: &str) -> Result<(), HvError> {
+    let begun = Instant::now();
+    loop {
+        let nodes = guest.block_nodes().await?;
+        if !nodes.iter().any(|open| open.is_named(node)) {
+            return Ok(());
+        }
+        match guest.execute(BlockdevDel { node_name: node }).await {
+            Err(_) if begun.elapsed() < ASK_AGAIN => tokio::time::sleep(LOOK_PAUSE).await,
+            closed => return closed,
+        }
+    }
+}
+
+impl Hotplug for KvmHypervisor {
+    fn plug(&self, instance: InstanceUuid, new: NewDevice) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.plug_device(instance, new))
+    }
+
+    fn unplug(&self, instance: InstanceUuid, id: DeviceId) -> BoxFuture<'_, Result<(), HvError>> {
+        Box::pin(self.unplug_device(instance, id))
+    }
+
+    fn devices(&self, instance: InstanceUuid) -> BoxFuture<'_, Result<Vec<DeviceId>, HvError>> {
+        Box::pin(async move {
+            let slot = self.slot(instance);
+            let mut slot = slot.lock().await;
+            let guest = self.current(&self.dir(instance), &mut slot).await?;
+            let guest = guest.ok_or(HvError::NotRunning { instance })?;
+            let (present, record) = (present(guest).await?, guest.record());
+            let known = placed(&record.spec).map(|(device, _)| device);
+            let plugged = known.filter(|device| present.contains(&name_of(guest, *device)));
+            let firmware = record.spec.disks.iter().filter(|disk| disk.firmware.is_some());
+            Ok(plugged.chain(firmware.map(|disk| DeviceId::Disk(disk.uuid))).collect())
+        })
+    }
+}

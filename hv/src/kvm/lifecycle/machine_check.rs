@@ -1,0 +1,118 @@
+//! Whether QEMU has a machine and processors, asked of QEMU itself: their names are free text, and
+//! differ between versions. A guest must not be stopped for a restart that cannot succeed.
+
+use std::path::Path;
+use std::time::Duration;
+
+use gantry_host::{Command, CommandError};
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{GraphicsCard, KvmParams};
+
+use crate::error::HvError;
+use crate::kvm::cmdline::cpu::{cpu_type, missing_features, model, smp};
+use crate::kvm::cmdline::machine;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::probe::Accelerator;
+
+/// How long a trial may take. It needs 50 ms; lower refuses good guests on a busy machine.
+const TRIAL_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Most machines that are remembered as good. A cluster has a handful; more would only cost memory.
+const KNOWN_MAX: usize = 256;
+
+/// QEMU makes the machine, executes nothing, and reads from its monitor that it may go.
+const SCRIPT: &str = r#"echo quit | exec "$0" "$@""#;
+
+impl KvmHypervisor {
+    /// Lets QEMU make the machine with its processors and graphics card, unless QEMU chooses them
+    /// all or this has been tried before.
+    pub(crate) async fn try_machine(
+        &self,
+        program: &Path,
+        accelerator: Accelerator,
+        spec: &GuestSpec,
+        params: &KvmParams,
+    ) -> Result<(), HvError> {
+        // Since Debian 13 these are in a package of their own.
+        let has_qxl = params.vga == Some(GraphicsCard::Qxl);
+        let has_spice = !params.spice_bind.is_empty();
+        let cpu = cpu_type(spec, params);
+        if params.machine_version.is_empty() && cpu.is_empty() && !has_qxl && !has_spice {
+            return Ok(());
+        }
+        let mut command = Command::new("/bin/sh").args(["-c", SCRIPT]).arg(program);
+        command = command
+            .args(["-no-user-config", "-nodefaults", "-display", "none", "-S"])
+            .args(["-machine", &machine(params), "-accel", accelerator.as_str()])
+            .args(["-smp", &smp(spec, params), "-monitor", "stdio"])
+            .timeout(TRIAL_TIME_MAX);
+        if let Some(model) = model(spec, params) {
+            command = command.args(["-cpu", &model]);
+        }
+        if has_qxl {
+            command = command.args(["-vga", "qxl"]);
+        }
+        if has_spice {
+            command = command.args(["-spice", "port=0,disable-ticketing=on"]);
+        }
+        let line = command.line();
+        if self.good_machines.lock().await.contains(&line) {
+            return Ok(());
+        }
+        match self.config.runner.run(command).await {
+            Ok(_) => {
+                let mut known = self.good_machines.lock().await;
+                if known.len() >= KNOWN_MAX {
+                    known.clear();
+                }
+                known.insert(line);
+                Ok(())
+            }
+            Err(source) => Err(match &source {
+                CommandError::Failed { stderr_tail, .. } => refused(params, cpu, stderr_tail),
+                _ => None,
+            }
+            .unwrap_or_else(|| HvError::ProgramBroken {
+                program: program.to_owned(),
+                source: Box::new(source),
+            })),
+        }
+    }
+}
+
+/// In QEMU's words, which name the value. Nothing if no parameter can be at fault.
+fn refused(params: &KvmParams, cpu: &str, said: &str) -> Option<HvError> {
+    let features = missing_features(said);
+    if !features.is_empty() {
+        let mut reason = format!("this node's processors lack {}", features.join(", "));
+        if params.cpu_type.is_empty() {
+            reason.push_str(
+                ". That model was chosen for the nodes of the group: restart a running instance, \
+                 add a node with other processors again (--readd), or set cpu_type",
+            );
+        }
+        return Some(HvError::Invalid { field: "cpu_type", value: cpu.to_owned(), reason });
+    }
+    let said = said.lines().next().unwrap_or_default();
+    let why = said.split_once(": ").map_or(said, |(_program, why)| why);
+    let (field, value) = match (params.machine_version.as_str(), params.cpu_type.as_str()) {
+        _ if why.contains("spice") => ("spice_bind", params.spice_bind.clone()),
+        _ if why.contains("VGA") => ("vga", params.vga.map_or("", GraphicsCard::as_str).to_owned()),
+        ("", "") => return None,
+        (machine, "") => ("machine_version", machine.to_owned()),
+        ("", cpu) => ("cpu_type", cpu.to_owned()),
+        (machine, cpu) => ("machine_version with cpu_type", format!("{machine} with {cpu}")),
+    };
+    Some(HvError::Invalid { field, value, reason: format!("QEMU says: {why}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_qemu_is_not_blamed_on_a_parameter_that_is_not_set() {
+        let said = "qemu: error while loading shared libraries";
+        assert!(refused(&KvmParams::default(), "x86-64-v2", said).is_none());
+    }
+}

@@ -1,0 +1,13 @@
+//! Starts, watches, changes and stops QEMU processes.
+
+pub(crate) mod hotplug;
+pub(crate) mod machine_check;
+pub(crate) mod pinning;
+pub(crate) mod probe;
+pub(crate) mod recover;
+pub(crate) mod run_dir;
+pub(crate) mod start;
+pub(crate) mod stop;
+pub(crate) mod taps;
+pub(crate) mod tpm;
+pub(crate) mod watch;

@@ -1,0 +1,80 @@
+//! How an intent ended whose result was not recorded, asked of the run directory and of QEMU.
+
+use gantry_model::errors::Fault;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::node_calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
+
+use crate::contract::GuestIntent;
+use crate::contract::epoch::{other_epoch, unknown, without_guest};
+use crate::error::HvError;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::run_dir::RunDir;
+use crate::kvm::qmp::machine::RunState;
+
+impl KvmHypervisor {
+    pub(crate) async fn recover_intent(&self, intent: GuestIntent<'_>) -> Recovery {
+        let recovered = match intent {
+            GuestIntent::Start(start) => self.recover_start(start).await,
+            GuestIntent::Stop(stop) => self.running(stop.instance).await.map(|runs| {
+                if runs { Recovery::NotStarted } else { Recovery::Done(CallOutcome::default()) }
+            }),
+            GuestIntent::Reboot(reboot) => self.recover_reboot(reboot).await,
+        };
+        recovered.unwrap_or_else(|error| unknown(&error, "ask what became of a guest"))
+    }
+
+    async fn recover_start(&self, start: &InstanceStart) -> Result<Recovery, HvError> {
+        let spec = &start.spec;
+        let dir = self.dir(spec.instance);
+        let slot = self.slot(spec.instance);
+        let mut slot = slot.lock().await;
+        if let Some(running) = self.current(&dir, &mut slot).await? {
+            let epoch = running.record().spec.epoch;
+            if epoch != spec.epoch {
+                return Ok(other_epoch(spec.epoch, epoch));
+            }
+            let notes = running.record().notes.clone();
+            match running.run_state().await {
+                Ok(RunState::Prelaunch) if !start.paused => {}
+                // It was to go on, and has not.
+                Ok(RunState::Paused | RunState::IoError) if !start.paused => {
+                    return Ok(Recovery::NotStarted);
+                }
+                _ => return Ok(Recovery::Done(CallOutcome::with_notes(notes))),
+            }
+            // Half a start: QEMU is there, the guest has not begun. Whether it still may begin is
+            // for the caller to find out again, so it is taken back.
+            *slot = None;
+            self.take_back(&dir, spec).await?;
+            return Ok(Recovery::NotStarted);
+        }
+        let ended = self.on_disk(&dir, RunDir::ended).await?;
+        Ok(without_guest(spec.epoch, ended.map(|ended| (ended.epoch, ended.executed))))
+    }
+
+    /// QEMU keeps no trace of a reset; what is known is whether it was about to be told, and
+    /// whether it had answered. Only between the two, some milliseconds, nobody can say.
+    async fn recover_reboot(&self, reboot: &InstanceReboot) -> Result<Recovery, HvError> {
+        let instance = reboot.instance;
+        if self.running(instance).await? {
+            let last = self.on_disk(&self.dir(instance), RunDir::reset).await?;
+            return Ok(match last.filter(|last| last.mark == reboot.mark) {
+                None => Recovery::NotStarted,
+                Some(last) if last.done => Recovery::Done(CallOutcome::default()),
+                Some(_) => {
+                    let why =
+                        "a reset was being sent to QEMU; Gantry cannot tell whether it happened";
+                    Recovery::Unknown(format!("instance {instance} runs; {why}"))
+                }
+            });
+        }
+        let error = HvError::NotRunning { instance };
+        Ok(Recovery::Failed(Fault::new(error.code(), error.to_string())))
+    }
+
+    async fn running(&self, instance: InstanceUuid) -> Result<bool, HvError> {
+        let slot = self.slot(instance);
+        let mut slot = slot.lock().await;
+        Ok(self.current(&self.dir(instance), &mut slot).await?.is_some())
+    }
+}

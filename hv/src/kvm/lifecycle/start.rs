@@ -1,0 +1,395 @@
+//! Starting a guest: refuse what must not be, write down, run, begin.
+
+use std::os::unix::fs::FileTypeExt;
+use std::time::Duration;
+
+use gantry_host::{CommandError, ProcessIdentity};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
+use tokio::net::UnixStream;
+use uuid::Uuid;
+
+use crate::contract::{Device, Started};
+use crate::error::HvError;
+use crate::kvm::cmdline::display::{Display, warn_if_open};
+use crate::kvm::cmdline::firmware::prepare_store;
+use crate::kvm::cmdline::host_paths::check_places;
+use crate::kvm::cmdline::netdev::Cable;
+use crate::kvm::cmdline::{DiskPath, LaunchPlan, check, command, invalid, kvm_params};
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX};
+use crate::kvm::lifecycle::probe::{Accelerator, Probed, QEMU_PACKAGE};
+use crate::kvm::lifecycle::run_dir::{GuestRecord, MARK, RunDir, io_error};
+use crate::kvm::lifecycle::taps::Cables;
+use crate::kvm::lifecycle::watch::{Attached, Monitor};
+use crate::kvm::qmp::QmpClient;
+use crate::kvm::qmp::machine::{Cont, RunState};
+use crate::kvm::sandbox::run_as::RunAs;
+
+/// How long QEMU may take to daemonize. It needs 50 ms; with much memory to reserve on a busy node,
+/// seconds. Lower fails starts that would succeed; higher delays noticing one that hangs.
+const LAUNCH_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// How long a killed QEMU may take to be gone: the kernel frees its memory, up to a terabyte.
+const GONE_TIME_MAX: Duration = Duration::from_secs(30);
+
+impl KvmHypervisor {
+    pub(crate) async fn start_guest(
+        &self,
+        spec: &GuestSpec,
+        disks: &[Device],
+        paused: bool,
+    ) -> Result<Started, HvError> {
+        let prepared = self.prepare(spec, disks).await?;
+        let dir = self.dir(spec.instance);
+        let slot = self.slot(spec.instance);
+        let mut slot = slot.lock().await;
+        if let Some(running) = self.current(&dir, &mut slot).await? {
+            return self.already_running(running, spec, paused).await;
+        }
+        self.refuse_stale(&dir, spec).await?;
+        let mut record = GuestRecord { paused, ..prepared.record(spec) };
+        if kvm_params(spec)?.has_uefi() {
+            let (spec, disks) = (spec.clone(), prepared.disks.clone());
+            let prepare = move |_: &RunDir| prepare_store(&spec, kvm_params(&spec)?, &disks);
+            record.notes.extend(self.on_disk(&dir, prepare).await?);
+        }
+        let error = match self.launch(&dir, &record, prepared.outside()).await {
+            Ok(attached) => match self.begin(&dir, slot.insert(attached), paused).await {
+                Ok(started) => return Ok(started),
+                Err(error) => error,
+            },
+            Err(error) => error,
+        };
+        self.clear_away(&dir, spec, &mut slot).await?;
+        Err(error)
+    }
+
+    /// Finds out everything that is needed to run a guest. Changes nothing.
+    pub(crate) async fn prepare(
+        &self,
+        spec: &GuestSpec,
+        disks: &[Device],
+    ) -> Result<Prepared, HvError> {
+        let ready = self.ready(spec).await?;
+        // Before anything happens: a guest must not run as anybody else.
+        let (dir, params) = (self.dir(spec.instance), kvm_params(spec)?);
+        let has_own_network = ready.planned.cables.contains(&Cable::User);
+        let run_as =
+            self.run_as(&dir, spec, params, &ready.probed.version, has_own_network).await?;
+        Ok(Prepared { ready, run_as, disks: disk_paths(spec, disks)? })
+    }
+
+    /// Removes a guest that did not come to life. If it has begun to execute, its end is told as
+    /// that of any guest.
+    pub(crate) async fn clear_away(
+        &self,
+        dir: &RunDir,
+        spec: &GuestSpec,
+        slot: &mut Option<Attached>,
+    ) -> Result<(), HvError> {
+        if let Some(attached) = slot.take() {
+            self.end(&attached).await?;
+        }
+        self.take_back(dir, spec).await
+    }
+
+    /// Whether a start would succeed, as far as that can be found out without one.
+    pub(crate) async fn check_here(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
+        let Ready { probed, mut warnings, .. } = self.ready(spec).await?;
+        let params = kvm_params(spec)?;
+        // Of a pool a guest that is to be restarted may hold the last one.
+        if params.security_model == SecurityModel::User
+            || (params.use_chroot && params.security_model != SecurityModel::Pool)
+        {
+            self.run_as(&self.dir(spec.instance), spec, params, &probed.version, false).await?;
+        }
+        warnings.extend(probed.note);
+        Ok(warnings)
+    }
+
+    /// Finds out everything that a start depends on. Changes nothing.
+    async fn ready(&self, spec: &GuestSpec) -> Result<Ready, HvError> {
+        let warnings = check(spec)?;
+        let params = kvm_params(spec)?;
+        let program = self.program(params)?;
+        self.dir(spec.instance).check_socket_paths()?;
+        check_places(params, &self.config.images)?;
+        let probed = accelerated(params, self.probed(&program).await?)?;
+        self.try_machine(program.path(), probed.accelerator, spec, params).await?;
+        let mut planned = self.taps().plan(spec, params).await?;
+        let display = self.place_of_display(spec, params).await?;
+        planned.notes.extend(warn_if_open(params, &display));
+        Ok(Ready { probed, planned, display, warnings })
+    }
+
+    /// The same start again is no start; another one must not be.
+    async fn already_running(
+        &self,
+        running: &Attached,
+        spec: &GuestSpec,
+        paused: bool,
+    ) -> Result<Started, HvError> {
+        let (instance, asked) = (spec.instance, spec.epoch);
+        if running.record().spec.epoch != asked {
+            let running = running.record().spec.epoch;
+            return Err(HvError::OtherEpochRuns { instance, asked, running });
+        }
+        if self.is_arriving(running).await? {
+            return Err(HvError::Incoming { instance });
+        }
+        if running.record().work.is_switching {
+            return Err(HvError::Switching);
+        }
+        // Also one that somebody has stopped, or QEMU because a disk was full.
+        let is_stopped =
+            |state| matches!(state, RunState::Prelaunch | RunState::Paused | RunState::IoError);
+        if !paused && running.run_state().await.is_ok_and(is_stopped) {
+            let dir = self.dir(instance);
+            let started = self.begin(&dir, running, false).await?;
+            return Ok(started);
+        }
+        let report = self.report(running).await?.ok_or(HvError::NotRunning { instance })?;
+        Ok(Started { report, notes: running.record().notes.clone() })
+    }
+
+    pub(crate) async fn refuse_stale(&self, dir: &RunDir, spec: &GuestSpec) -> Result<(), HvError> {
+        match self.on_disk(dir, RunDir::ended).await? {
+            Some(ended) if ended.epoch > spec.epoch => Err(HvError::StaleEpoch {
+                instance: spec.instance,
+                asked: spec.epoch,
+                seen: ended.epoch,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs QEMU up to before the guest's first instruction.
+    pub(crate) async fn launch(
+        &self,
+        dir: &RunDir,
+        record: &GuestRecord,
+        outside: Outside<'_>,
+    ) -> Result<Attached, HvError> {
+        let Outside { disks, cables, display, run_as } = outside;
+        let spec = &record.spec;
+        let params = kvm_params(spec)?;
+        let to_write = record.clone();
+        self.on_disk(dir, move |dir| dir.begin(&to_write)).await?;
+
+        self.taps().make(record, params, cables).await?;
+        self.start_tpm(dir, record, disks).await?;
+        let accelerator = record.accelerator;
+        let plan = LaunchPlan { spec, params, disks, cables, display, dir, accelerator };
+        let mut command = command(&plan).args(run_as.iter().cloned()).timeout(LAUNCH_TIME_MAX);
+        if record.incoming {
+            command = command.arg("-incoming").arg(format!("unix:{}", dir.incoming().display()));
+        }
+        let command = self.config.scopes.wrap(command, record, "guest");
+        let command = command.env(MARK, record.mark.to_string());
+        match self.config.runner.run(command).await {
+            Ok(_) => {}
+            Err(CommandError::NotFound { program }) => {
+                return Err(HvError::ProgramMissing { program, package: QEMU_PACKAGE });
+            }
+            Err(source) => return Err(self.start_failed(dir, Some(source)).await),
+        }
+        let mark = record.mark;
+        let Some(process) = self.on_disk(dir, move |dir| dir.launched(mark)).await? else {
+            return Err(self.start_failed(dir, None).await);
+        };
+        let monitor = connect_monitor(dir).await?;
+        // Connected before the guest begins, so that nothing it says is lost.
+        let serial = if params.serial_console {
+            let path = dir.serial();
+            Some(UnixStream::connect(&path).await.map_err(io_error("connect to", &path))?)
+        } else {
+            None
+        };
+        let attached = self.attach(dir, record.clone(), process, Some(monitor), serial, false);
+        if *display != Display::None {
+            self.set_password(&attached, params).await?;
+        }
+        // The balloon of an incoming guest arrives with it.
+        if let Some(memory) = spec.balloon.filter(|_| !record.incoming) {
+            crate::kvm::cmdline::memory::aim_at(&attached, memory).await?;
+        }
+        self.pin(&attached, params).await?;
+        Ok(attached)
+    }
+
+    /// Lets the guest execute, unless it shall stay paused.
+    pub(crate) async fn begin(
+        &self,
+        dir: &RunDir,
+        attached: &Attached,
+        paused: bool,
+    ) -> Result<Started, HvError> {
+        let process: ProcessIdentity = attached.process().clone();
+        self.on_disk(dir, move |dir| dir.mark_executing(&process)).await?;
+        if !paused {
+            attached.execute(Cont).await?;
+        }
+        let instance = attached.instance();
+        match self.report(attached).await? {
+            Some(report) => Ok(Started { report, notes: attached.record().notes.clone() }),
+            None => {
+                let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await?;
+                Err(HvError::StartFailed { instance, log_tail, source: None })
+            }
+        }
+    }
+
+    async fn start_failed(&self, dir: &RunDir, source: Option<CommandError>) -> HvError {
+        let log_tail = self.on_disk(dir, |dir| Ok(dir.log_tail())).await.unwrap_or_default();
+        let instance = dir.instance();
+        let is_locked = |said: &str| said.contains("Is another process using the image");
+        if is_locked(&log_tail) || source.as_ref().is_some_and(|it| is_locked(&it.to_string())) {
+            return HvError::DiskLocked { instance };
+        }
+        HvError::StartFailed { instance, log_tail, source: source.map(Box::new) }
+    }
+
+    /// Removes what a start has left that did not get through.
+    pub(crate) async fn take_back(&self, dir: &RunDir, spec: &GuestSpec) -> Result<(), HvError> {
+        let instance = dir.instance();
+        for process in self.on_disk(dir, RunDir::locate).await? {
+            self.kill_process(instance, &process).await?;
+        }
+        if let Ok(Some(record)) = self.on_disk(dir, RunDir::record).await {
+            crate::kvm::sandbox::scope::remove_around(&*self.config.blocking, dir, &record).await?;
+        }
+        self.taps().remove(&spec.nics).await?;
+        let epoch = spec.epoch;
+        self.on_disk(dir, move |dir| {
+            dir.unmark_executing()?;
+            dir.mark_ended(epoch)
+        })
+        .await
+        .map(|_| ())
+    }
+
+    pub(crate) async fn kill_process(
+        &self,
+        instance: InstanceUuid,
+        process: &ProcessIdentity,
+    ) -> Result<(), HvError> {
+        let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
+        process.kill().map_err(failed("kill"))?;
+        if process.wait_gone(GONE_TIME_MAX).await.map_err(failed("wait for"))? {
+            return Ok(());
+        }
+        Err(HvError::CannotKill { instance, pid: process.pid })
+    }
+}
+
+async fn connect_monitor(dir: &RunDir) -> Result<Monitor, HvError> {
+    QmpClient::connect(&dir.qmp(), MONITOR_TIME_MAX).await.map_err(|source| HvError::Qmp {
+        instance: dir.instance(),
+        command: "qmp_capabilities".to_owned(),
+        source,
+    })
+}
+
+/// What a start depends on.
+pub(crate) struct Ready {
+    probed: Probed,
+    planned: Cables,
+    display: Display,
+    warnings: Vec<String>,
+}
+
+/// Everything that is needed to run a guest.
+pub(crate) struct Prepared {
+    ready: Ready,
+    run_as: RunAs,
+    disks: Vec<DiskPath>,
+}
+
+impl Prepared {
+    /// What is kept of the guest.
+    pub(crate) fn record(&self, spec: &GuestSpec) -> GuestRecord {
+        let Ready { probed, planned, .. } = &self.ready;
+        GuestRecord {
+            spec: spec.clone(),
+            accelerator: probed.accelerator,
+            notes: probed
+                .note
+                .iter()
+                .chain(&planned.notes)
+                .cloned()
+                .chain(self.run_as.note.map(str::to_owned))
+                .collect(),
+            isolation: self.run_as.isolation,
+            paused: false,
+            incoming: false,
+            mark: Uuid::new_v4(),
+            work: crate::kvm::DiskWork::default(),
+        }
+    }
+
+    pub(crate) fn outside(&self) -> Outside<'_> {
+        Outside {
+            disks: &self.disks,
+            cables: &self.ready.planned.cables,
+            display: &self.ready.display,
+            run_as: &self.run_as.options,
+        }
+    }
+}
+
+/// What of the node a guest is connected to.
+#[derive(Clone, Copy)]
+pub(crate) struct Outside<'a> {
+    disks: &'a [DiskPath],
+    cables: &'a [Cable],
+    display: &'a Display,
+    /// Options that make it run as somebody else.
+    run_as: &'a [String],
+}
+
+/// How a guest executes, as it wants and as the node can.
+fn accelerated(params: &KvmParams, mut probed: Probed) -> Result<Probed, HvError> {
+    match params.kvm_flag {
+        Some(KvmFlag::Enabled) if probed.is_kvm_slow => {
+            Ok(Probed { accelerator: Accelerator::Kvm, note: None, ..probed })
+        }
+        Some(KvmFlag::Enabled) if probed.accelerator != Accelerator::Kvm => {
+            let why = probed.note.unwrap_or_default();
+            Err(invalid("kvm_flag", "enabled", &format!("empty or disabled on this node: {why}")))
+        }
+        Some(KvmFlag::Disabled) => {
+            probed.accelerator = Accelerator::Tcg;
+            probed.note = Some("emulated by tcg: its parameter kvm_flag is disabled".to_owned());
+            Ok(probed)
+        }
+        _ => Ok(probed),
+    }
+}
+
+/// The paths of the disks, which must be there.
+fn disk_paths(spec: &GuestSpec, disks: &[Device]) -> Result<Vec<DiskPath>, HvError> {
+    if disks.len() != spec.disks.len() {
+        let accepted = format!("{}, the number of disks of the guest", spec.disks.len());
+        return Err(invalid("number of attached disks", disks.len(), &accepted));
+    }
+    disks.iter().map(disk_path).collect()
+}
+
+pub(crate) fn disk_path(device: &Device) -> Result<DiskPath, HvError> {
+    let path = match device {
+        Device::Path(path) => path,
+        Device::Rbd(image) => return Ok(DiskPath::Rbd(image.clone())),
+        Device::Record => return Err(invalid("disk", "a fake disk", "a file or block device")),
+    };
+    let kind = std::fs::metadata(path).map_err(io_error("use disk", path))?.file_type();
+    if !path.is_absolute() || !(kind.is_file() || kind.is_block_device()) {
+        let accepted = "the absolute path of a file or block device";
+        return Err(invalid("disk", path.display(), accepted));
+    }
+    Ok(if kind.is_file() {
+        DiskPath::File(path.clone())
+    } else {
+        DiskPath::BlockDevice(path.clone())
+    })
+}

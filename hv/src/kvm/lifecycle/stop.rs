@@ -1,0 +1,98 @@
+//! Stopping a guest: ask, ask again, kill.
+
+use std::time::Duration;
+
+use gantry_model::ids::InstanceUuid;
+use tokio::time::Instant;
+
+use crate::contract::StoppedBy;
+use crate::error::HvError;
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::machine::{RunState, SystemPowerdown};
+use crate::shutdown_timeout::{Left, Patience};
+
+/// How long after pressing the power button we press it again (row H133): a guest that boots does
+/// not see the first. Lower may look to a guest like an impatient user and make it skip work.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// How long QEMU gets to close its images when it is told to end. Higher delays every forced stop
+/// of one that hangs.
+const QUIT_TIME_MAX: Duration = Duration::from_secs(3);
+
+impl KvmHypervisor {
+    pub(crate) async fn stop_guest(
+        &self,
+        instance: InstanceUuid,
+        mut patience: Patience,
+    ) -> Result<StoppedBy, HvError> {
+        let mut asked_at: Option<Instant> = None;
+        loop {
+            let slot = self.slot(instance);
+            let mut slot = slot.lock().await;
+            let Some(attached) = self.current(&self.dir(instance), &mut slot).await? else {
+                return Ok(asked_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
+            };
+            let left = patience.left();
+            if left == Left::GivenUp {
+                return Err(HvError::StillRuns { asked: asked_at.is_some() });
+            }
+            let is_due = asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN);
+            if left == Left::Nothing || (is_due && !self.ask(attached).await) {
+                self.end(attached).await?;
+                *slot = None;
+                return Ok(match asked_at {
+                    Some(_) => StoppedBy::KilledAfterTimeout,
+                    None => StoppedBy::KilledUnasked,
+                });
+            }
+            let last = asked_at.filter(|_| !is_due).unwrap_or_else(Instant::now);
+            asked_at = Some(last);
+            let mut ended = attached.ended();
+            // While it shuts down, others may ask about it and use its console.
+            drop(slot);
+            let pause = ASK_AGAIN.saturating_sub(last.elapsed());
+            patience.wait(pause, ended.wait_for(|ended| *ended)).await;
+        }
+    }
+
+    /// Presses the power button. False if the guest would never notice. One whose QEMU does not
+    /// answer, on a machine that swaps or waits for a disk, keeps its time and is asked again.
+    async fn ask(&self, attached: &Attached) -> bool {
+        let acpi = kvm_params(&attached.record().spec).is_ok_and(|params| params.acpi);
+        let state = attached.run_state().await;
+        if state.as_ref().is_ok_and(|state| *state == RunState::Shutdown) {
+            // The guest is off. Only a QEMU that was told to stay needs the signal.
+            return attached.process().terminate().is_ok();
+        }
+        if !acpi || state.is_ok_and(|state| state != RunState::Running) {
+            return false;
+        }
+        attached.note_asked();
+        if let Err(error) = attached.execute(SystemPowerdown).await {
+            let instance = &attached.record().spec.name;
+            tracing::warn!(%instance, %error, "could not press a guest's power button");
+        }
+        true
+    }
+
+    /// Ends the process and waits until its end is noted and told.
+    pub(crate) async fn end(&self, attached: &Attached) -> Result<(), HvError> {
+        let instance = attached.instance();
+        let (process, name) = (attached.process(), &attached.record().spec.name);
+        let failed = |attempt| move |source| HvError::Process { attempt, instance, source };
+        attached.note_asked();
+        // Before QEMU asks it to end.
+        super::tpm::end(&*self.config.blocking, &self.dir(instance), &attached.record()).await?;
+        process.terminate().map_err(failed("terminate"))?;
+        if !process.wait_gone(QUIT_TIME_MAX).await.map_err(failed("wait for"))? {
+            tracing::warn!(instance = %name, pid = process.pid, "qemu did not exit, killing it");
+            self.kill_process(instance, process).await?;
+        }
+        if !attached.wait_ended().await {
+            tracing::error!(instance = %name, "the exit of a guest was not recorded in time");
+        }
+        Ok(())
+    }
+}

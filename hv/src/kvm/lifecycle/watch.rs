@@ -1,0 +1,521 @@
+//! A running guest while we are attached to it: its monitor, its console, its end.
+
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use gantry_host::{Blocking, CommandRunner, ProcessIdentity};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::report::{GuestReport, GuestState};
+use tokio::io::AsyncWriteExt;
+use tokio::net::UnixStream;
+use tokio::sync::{Notify, broadcast, mpsc, watch};
+use tokio::task::AbortHandle;
+
+use crate::console::{Console, ConsoleHub};
+use crate::contract::{GuestChange, HvEvent};
+use crate::error::HvError;
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::hypervisor::{KvmHypervisor, MONITOR_TIME_MAX, on_disk};
+use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::migration::post_copy;
+use crate::kvm::qmp::block::{BlockDeviceInfo, QueryNamedBlockNodes};
+use crate::kvm::qmp::machine::{AddFd, DisplayProtocol, Getfd, RunState};
+use crate::kvm::qmp::{QmpClient, QmpCommand, QmpError, QmpEvent};
+use crate::kvm::sandbox::scope::remove_around;
+use crate::nic::Wiring;
+
+/// How long after its monitor closed a QEMU may take to be gone. It closes the monitor in its last
+/// milliseconds. Higher only delays the first attempt to talk to one that lives on.
+const LAST_BREATH: Duration = Duration::from_millis(500);
+
+/// How long we wait before we connect again to a guest that lives. Higher is longer without events
+/// and console; lower is load for nothing.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long the task of a guest that is gone may take to note it: it may be in the middle of an
+/// attempt to connect ([`MONITOR_TIME_MAX`]), then it writes one file. Lower and an end is told
+/// twice; higher and a bug there is noticed later.
+const NOTED_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How long QEMU may take for a command that waits for disks. Lower fails a snapshot of a guest
+/// that has much in the node's cache; higher keeps a guest paused for a storage that hangs.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// The monitor of a guest with its events.
+pub(crate) type Monitor = (QmpClient, mpsc::Receiver<QmpEvent>);
+
+/// What the owner and the tasks of a guest share.
+struct Shared {
+    record: Mutex<Arc<GuestRecord>>,
+    process: ProcessIdentity,
+    dir: RunDir,
+    monitor: Mutex<Option<QmpClient>>,
+    console: Option<Arc<ConsoleHub>>,
+    /// It was asked to shut down.
+    asked: AtomicBool,
+    /// A one-time password has not been used yet.
+    has_ticket: AtomicBool,
+    /// Told when its migration reaches another state.
+    migration: Arc<Notify>,
+    events: broadcast::Sender<HvEvent>,
+    ended: watch::Sender<bool>,
+}
+
+impl Shared {
+    fn record(&self) -> Arc<GuestRecord> {
+        Arc::clone(&self.record.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// A guest that we are attached to. Dropping it detaches; the guest goes on.
+pub(crate) struct Attached {
+    shared: Arc<Shared>,
+    tasks: Vec<AbortHandle>,
+}
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl KvmHypervisor {
+    /// Attaches to a guest that an earlier daemon left. If its monitor does not answer now, its
+    /// task goes on trying: the guest exists all the same.
+    pub(crate) async fn adopt(
+        &self,
+        dir: &RunDir,
+        record: GuestRecord,
+        process: ProcessIdentity,
+    ) -> Attached {
+        let instance = dir.instance();
+        let monitor = match QmpClient::connect(&dir.qmp(), MONITOR_TIME_MAX).await {
+            Ok(monitor) => Some(monitor),
+            Err(error) => {
+                let instance = &record.spec.name;
+                tracing::warn!(%instance, %error, "could not talk to an adopted guest");
+                None
+            }
+        };
+        let state = match &monitor {
+            Some((client, _)) => client.run_state(MONITOR_TIME_MAX).await.ok(),
+            None => None,
+        };
+        let name = &record.spec.name;
+        tracing::info!(
+            instance = %name,
+            pid = process.pid,
+            state = state.as_ref().map(RunState::to_string).unwrap_or_default(),
+            "adopted a running guest"
+        );
+        let was_begun = self.on_disk(dir, |dir| Ok(dir.may_execute())).await.unwrap_or(true);
+        // One that waits for its memory is in another state before it has begun.
+        let began = state != Some(RunState::Prelaunch) && (was_begun || !record.incoming);
+        let change = if state == Some(RunState::Running) {
+            GuestChange::Started
+        } else {
+            GuestChange::Stopped
+        };
+        let epoch = record.spec.epoch;
+        let attached = self.attach(dir, record, process, monitor, None, began);
+        if began {
+            self.push(HvEvent { instance, epoch, change });
+        }
+        attached
+    }
+
+    /// Attaches. `serial` is its console, if it is connected to already; `began` says whether its
+    /// first instruction is past.
+    pub(crate) fn attach(
+        &self,
+        dir: &RunDir,
+        record: GuestRecord,
+        process: ProcessIdentity,
+        monitor: Option<Monitor>,
+        serial: Option<UnixStream>,
+        began: bool,
+    ) -> Attached {
+        let has_console = kvm_params(&record.spec).is_ok_and(|params| params.serial_console);
+        let (client, monitor_events) = monitor.unzip();
+        let shared = Arc::new(Shared {
+            record: Mutex::new(Arc::new(record)),
+            process,
+            dir: dir.clone(),
+            monitor: Mutex::new(client),
+            console: has_console.then(ConsoleHub::new),
+            asked: AtomicBool::new(false),
+            has_ticket: AtomicBool::new(false),
+            migration: Arc::default(),
+            events: self.events.clone(),
+            ended: watch::Sender::new(false),
+        });
+        let watcher = Watcher {
+            shared: Arc::clone(&shared),
+            blocking: Arc::clone(&self.config.blocking),
+            runner: Arc::clone(&self.config.runner),
+            began,
+            shut_down: false,
+        };
+        let mut tasks = vec![tokio::spawn(watcher.run(monitor_events)).abort_handle()];
+        if let Some(hub) = &shared.console {
+            let pump = pump_console(Arc::clone(hub), shared.dir.serial().clone(), serial);
+            tasks.push(tokio::spawn(pump).abort_handle());
+        }
+        Attached { shared, tasks }
+    }
+}
+
+impl Attached {
+    pub(crate) fn instance(&self) -> InstanceUuid {
+        self.shared.dir.instance()
+    }
+
+    pub(crate) fn record(&self) -> Arc<GuestRecord> {
+        self.shared.record()
+    }
+
+    /// Its devices have changed.
+    pub(crate) fn set_record(&self, record: GuestRecord) {
+        *self.shared.record.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(record);
+    }
+
+    pub(crate) fn process(&self) -> &ProcessIdentity {
+        &self.shared.process
+    }
+
+    pub(crate) fn is_alive(&self) -> Result<bool, HvError> {
+        self.shared.process.is_alive().map_err(|source| HvError::Process {
+            attempt: "look for",
+            instance: self.instance(),
+            source,
+        })
+    }
+
+    /// A handle on the end of the guest that can be awaited without holding it.
+    pub(crate) fn ended(&self) -> watch::Receiver<bool> {
+        self.shared.ended.subscribe()
+    }
+
+    /// Waits until its end is noted and told. False if that takes too long.
+    pub(crate) async fn wait_ended(&self) -> bool {
+        let mut ended = self.ended();
+        let noted = ended.wait_for(|ended| *ended);
+        tokio::time::timeout(NOTED_TIME_MAX, noted).await.is_ok()
+    }
+
+    /// From now on a shutdown is what we asked for.
+    pub(crate) fn note_asked(&self) {
+        self.shared.asked.store(true, Ordering::Relaxed);
+    }
+
+    /// The next viewer uses the one-time password up.
+    pub(crate) fn note_ticket(&self) {
+        self.shared.has_ticket.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) async fn run_state(&self) -> Result<RunState, QmpError> {
+        self.monitor()?.run_state(MONITOR_TIME_MAX).await
+    }
+
+    pub(crate) async fn execute<C: QmpCommand>(&self, command: C) -> Result<C::Answer, HvError> {
+        self.send(command, None, MONITOR_TIME_MAX).await
+    }
+
+    /// With a longer timeout, for a command that waits for the disks.
+    pub(crate) async fn execute_slow<C: QmpCommand>(
+        &self,
+        command: C,
+    ) -> Result<C::Answer, HvError> {
+        self.send(command, None, FLUSH_TIME_MAX).await
+    }
+
+    /// Gives QEMU an open file under this name.
+    pub(crate) async fn give_file(&self, name: &str, file: OwnedFd) -> Result<(), HvError> {
+        self.send(Getfd { fdname: name }, Some(file), MONITOR_TIME_MAX).await
+    }
+
+    /// Gives QEMU an open file, which it knows as `/dev/fdset/N`. Returns N.
+    pub(crate) async fn add_file(&self, file: OwnedFd) -> Result<u64, HvError> {
+        Ok(self.send(AddFd, Some(file), MONITOR_TIME_MAX).await?.fdset_id)
+    }
+
+    pub(crate) async fn block_nodes(&self) -> Result<Vec<BlockDeviceInfo>, HvError> {
+        self.execute(QueryNamedBlockNodes { flat: true }).await
+    }
+
+    async fn send<C: QmpCommand>(
+        &self,
+        command: C,
+        file: Option<OwnedFd>,
+        timeout: Duration,
+    ) -> Result<C::Answer, HvError> {
+        let failed = |source| HvError::Qmp {
+            instance: self.instance(),
+            command: C::NAME.to_owned(),
+            source,
+        };
+        self.monitor().map_err(failed)?.execute(command, file, timeout).await.map_err(failed)
+    }
+
+    /// Told when its migration reaches another state.
+    pub(crate) fn migration(&self) -> Arc<Notify> {
+        Arc::clone(&self.shared.migration)
+    }
+
+    pub(crate) fn console(&self) -> Result<Console, HvError> {
+        let instance = self.instance();
+        self.shared.console.as_ref().map(ConsoleHub::open).ok_or(HvError::NoConsole { instance })
+    }
+
+    pub(crate) fn report(&self, state: GuestState) -> GuestReport {
+        self.shared.record().report(self.shared.process.pid, state)
+    }
+
+    fn monitor(&self) -> Result<QmpClient, QmpError> {
+        let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let unconnected = || QmpError::Closed { reason: "not connected now".into() };
+        monitor.clone().ok_or_else(unconnected)
+    }
+}
+
+/// The task that turns what QEMU says into events, and notes the end of the guest.
+struct Watcher {
+    shared: Arc<Shared>,
+    blocking: Arc<dyn Blocking>,
+    runner: Arc<dyn CommandRunner>,
+    began: bool,
+    shut_down: bool,
+}
+
+impl Watcher {
+    async fn run(mut self, mut monitor_events: Option<mpsc::Receiver<QmpEvent>>) {
+        let instance = self.shared.record().spec.name.clone();
+        loop {
+            if let Some(mut events) = monitor_events.take() {
+                while let Some(event) = events.recv().await {
+                    self.take(&event);
+                }
+                self.set_monitor(None);
+                if self.gone_within(LAST_BREATH).await {
+                    break;
+                }
+                tracing::warn!(%instance, "the monitor of a running guest closed");
+            }
+            match Box::pin(QmpClient::connect(&self.shared.dir.qmp(), MONITOR_TIME_MAX)).await {
+                Ok((client, events)) => {
+                    tracing::info!(%instance, "connected to the monitor of a guest again");
+                    self.set_monitor(Some(client));
+                    monitor_events = Some(events);
+                }
+                Err(error) => {
+                    tracing::debug!(%instance, %error, "still no monitor");
+                    if self.gone_within(RECONNECT_PAUSE).await {
+                        break;
+                    }
+                }
+            }
+        }
+        // Boxed, here and above, so that a guest that runs does not have room for these futures.
+        Box::pin(self.keep_output()).await;
+        Box::pin(self.finish()).await;
+    }
+
+    /// It often says why the guest has died, so it should survive a restart of the daemon.
+    async fn keep_output(&self) {
+        let Some(output) = self.shared.console.as_ref().map(|hub| hub.retained()) else { return };
+        let path = self.shared.dir.console();
+        let write = gantry_host::run_blocking(&*self.blocking, || std::fs::write(path, output));
+        if let Ok(Err(error)) = write.await {
+            let instance = &self.shared.record().spec.name;
+            tracing::warn!(%instance, %error, "could not save the last console output");
+        }
+    }
+
+    async fn gone_within(&self, time: Duration) -> bool {
+        match self.shared.process.wait_gone(time).await {
+            Ok(gone) => gone,
+            Err(error) => {
+                let pid = self.shared.process.pid;
+                tracing::warn!(pid, %error, "could not look for the process of a guest");
+                // Not a proof of its end, and no reason to ask without a pause.
+                tokio::time::sleep(time).await;
+                false
+            }
+        }
+    }
+
+    fn set_monitor(&self, client: Option<QmpClient>) {
+        *self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner) = client;
+    }
+
+    /// A guest's clock stands still while it is paused or between two nodes.
+    fn correct_clock(&self) {
+        let record = self.shared.record();
+        // A frozen guest refuses, and its agent is needed to thaw it.
+        let was_stopped = (self.began || record.incoming) && !record.work.is_frozen;
+        if was_stopped && kvm_params(&record.spec).is_ok_and(|params| params.use_guest_agent) {
+            tokio::spawn(crate::kvm::agent::correct_clock(self.shared.dir.guest_agent()));
+        }
+    }
+
+    fn viewer_connected(&self, protocol: DisplayProtocol) {
+        let monitor = self.shared.monitor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // Only once: each further connection would extend the time of a SPICE password.
+        if self.shared.has_ticket.swap(false, Ordering::Relaxed)
+            && let Some(monitor) = monitor
+        {
+            tokio::spawn(crate::kvm::cmdline::display::use_up_ticket(monitor, protocol));
+        }
+    }
+
+    fn take(&mut self, event: &QmpEvent) {
+        if *event == QmpEvent::Resume {
+            self.correct_clock();
+        }
+        let change = match event {
+            QmpEvent::Resume if !self.began => {
+                self.began = true;
+                GuestChange::Started
+            }
+            QmpEvent::Resume => GuestChange::Resumed,
+            // A shutdown stops the processor too; it has been told.
+            QmpEvent::Stop if self.shut_down => return,
+            QmpEvent::Stop => GuestChange::Stopped,
+            QmpEvent::Reset => GuestChange::Reset,
+            QmpEvent::BalloonChange => GuestChange::Resized,
+            QmpEvent::VncInitialized => return self.viewer_connected(DisplayProtocol::Vnc),
+            QmpEvent::SpiceInitialized => return self.viewer_connected(DisplayProtocol::Spice),
+            QmpEvent::Shutdown { guest } => {
+                self.shut_down = true;
+                let requested = self.shared.asked.load(Ordering::Relaxed);
+                GuestChange::Shutdown { guest: *guest, requested }
+            }
+            QmpEvent::Migration => return self.shared.migration.notify_one(),
+            QmpEvent::Other(name) => {
+                tracing::debug!(instance = %self.shared.dir.instance(), name, "event of a guest");
+                return;
+            }
+        };
+        self.push(change);
+    }
+
+    fn push(&self, change: GuestChange) {
+        let instance = self.shared.dir.instance();
+        let epoch = self.shared.record().spec.epoch;
+        // Without a receiver there is nobody to tell.
+        let _nobody = self.shared.events.send(HvEvent { instance, epoch, change });
+    }
+
+    async fn finish(self) {
+        let taps = Wiring { runner: &*self.runner, script: None };
+        if let Err(error) = taps.remove(&self.shared.record().spec.nics).await {
+            // The next start of the guest removes them.
+            tracing::warn!(
+                instance = %self.shared.record().spec.name,
+                %error,
+                "could not remove a tap interface"
+            );
+        }
+        let record = self.shared.record();
+        if let Err(error) = remove_around(&*self.blocking, &self.shared.dir, &record).await {
+            let instance = &record.spec.name;
+            tracing::warn!(%instance, %error, "could not clean up after a guest");
+        }
+        let epoch = record.spec.epoch;
+        let noted = on_disk(&*self.blocking, &self.shared.dir, move |dir| {
+            let detail = dir.log_tail();
+            dir.mark_ended(epoch).map(|_| detail)
+        });
+        let detail = noted.await.unwrap_or_else(|error| {
+            // The next who looks finds no process and notes it then.
+            tracing::warn!(
+                instance = %self.shared.record().spec.name,
+                %error,
+                "could not record the exit of a guest"
+            );
+            String::new()
+        });
+        if self.began {
+            let signal = self.shared.process.ending_signal().or_else(|| signal_in(&detail));
+            self.push(GuestChange::Exited { detail, signal });
+        }
+        if let Some(hub) = &self.shared.console {
+            hub.close();
+        }
+        self.shared.ended.send_replace(true);
+    }
+}
+
+impl Attached {
+    pub(crate) async fn state(&self, run_state: &RunState) -> GuestState {
+        let is_leaving = *run_state == RunState::FinishMigrate
+            && post_copy::state(self).await.is_ok_and(|state| state.is_post_copy());
+        if is_leaving { GuestState::Leaving } else { guest_state(run_state) }
+    }
+}
+
+/// A guest in an unknown state exists, and may be running.
+pub(crate) fn guest_state(run_state: &RunState) -> GuestState {
+    match run_state {
+        RunState::Shutdown | RunState::GuestPanicked | RunState::InternalError => {
+            GuestState::Shutdown
+        }
+        RunState::Debug
+        | RunState::Inmigrate
+        | RunState::IoError
+        | RunState::Paused
+        | RunState::Prelaunch
+        | RunState::FinishMigrate
+        | RunState::RestoreVm
+        | RunState::SaveVm
+        | RunState::Suspended
+        | RunState::Watchdog
+        | RunState::Colo => GuestState::Paused,
+        RunState::Postmigrate => GuestState::Moved,
+        RunState::Running | RunState::Other(_) => GuestState::Running,
+    }
+}
+
+/// The signal that QEMU says has ended it. It says so of those that it can handle.
+pub(crate) fn signal_in(log: &str) -> Option<i32> {
+    let (_, after) = log.rsplit_once("terminating on signal ")?;
+    after.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Moves bytes between the console's socket and its hub until it is aborted.
+async fn pump_console(
+    hub: Arc<ConsoleHub>,
+    path: impl AsRef<Path>,
+    mut connected: Option<UnixStream>,
+) {
+    loop {
+        let socket = match connected.take() {
+            Some(socket) => Ok(socket),
+            None => UnixStream::connect(path.as_ref()).await,
+        };
+        if let Ok(socket) = socket {
+            let (mut from_guest, mut to_guest) = socket.into_split();
+            let keep = |piece: &[u8]| hub.push_output(piece);
+            let reading =
+                async { while let Ok(true) = crate::read_quietly(&mut from_guest, keep).await {} };
+            let writing = async {
+                loop {
+                    let input = hub.take_input().await;
+                    if to_guest.write_all(&input).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = reading => {}
+                () = writing => {}
+            }
+        }
+        // The guest has ended, and then this task soon will; or its QEMU will listen again.
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+    }
+}

@@ -1,0 +1,67 @@
+//! Whether a running guest would survive a migration.
+
+use std::path::PathBuf;
+
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::KvmParams;
+
+use crate::error::HvError;
+use crate::kvm::cmdline::display::Display;
+use crate::kvm::cmdline::netdev::Cable;
+use crate::kvm::cmdline::{DiskPath, LaunchPlan, command, kvm_params};
+use crate::kvm::lifecycle::probe::Accelerator;
+use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir};
+use crate::kvm::lifecycle::watch::Attached;
+
+/// Whether QEMU would be told to make the same machine. What only concerns the node may differ: how
+/// it reads disks and shows displays, and as whom QEMU runs.
+pub(crate) fn is_same_machine(
+    record: &GuestRecord,
+    configured: &GuestSpec,
+    dir: &RunDir,
+) -> Result<bool, HvError> {
+    let started = kvm_params(&record.spec)?;
+    let params = kvm_params(configured)?;
+    let params = KvmParams {
+        kvm_path: started.kvm_path.clone(),
+        machine_version: started.machine_version.clone(),
+        mem_path: started.mem_path.clone(),
+        disk_aio: started.disk_aio,
+        disk_cache: started.disk_cache,
+        disk_discard: started.disk_discard,
+        disk_error: started.disk_error,
+        ..params.clone()
+    };
+    let line = |spec: &GuestSpec, params: &KvmParams| {
+        let disk = DiskPath::File(PathBuf::from("/disk"));
+        let plan = LaunchPlan {
+            spec,
+            params,
+            disks: &vec![disk; spec.disks.len()],
+            cables: &vec![Cable::Nowhere; spec.nics.len()],
+            display: &Display::None,
+            dir,
+            accelerator: record.accelerator,
+        };
+        command(&plan).line()
+    };
+    let (places, dimms) = (record.spec.places.clone(), record.spec.dimms.clone());
+    let cpu_level = record.spec.cpu_level;
+    let configured = GuestSpec { places, dimms, cpu_level, ..configured.clone() };
+    Ok(line(&record.spec, started) == line(&configured, &params))
+}
+
+/// Fails if a live migration could corrupt the guest's memory. The emulator misses writes, unless
+/// the size of the memory protects it; see `memory.rs`. Version 9 has a fix, but under 10.0.13
+/// Linux with two NUMA nodes still broke now and then, with one CPU as well as with three.
+pub(crate) fn refuse_lossy(attached: &Attached) -> Result<(), HvError> {
+    let record = attached.record();
+    let is_plain = crate::kvm::cmdline::memory::is_plain(&record.spec, kvm_params(&record.spec)?);
+    if record.accelerator == Accelerator::Tcg && !is_plain {
+        let why = "QEMU can corrupt the memory of an emulated guest with mem_path, numa_nodes or \
+                   added memory; use --non-live"
+            .to_owned();
+        return Err(HvError::NotSent { instance: attached.instance(), why });
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! Post-copy (row H163): the guest runs on its new node, whose QEMU fetches what it touches.
+//!
+//! When the connection breaks, both QEMUs pause the migration and keep what they have. They get a
+//! new one as an open socket, because an isolated QEMU can neither listen nor connect.
+
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use gantry_model::ids::{InstanceUuid, RunEpoch};
+use tokio::net::UnixStream;
+use tokio::time::Instant;
+
+use super::{CONNECTION, LOOK_PAUSE, settle};
+use crate::contract::migration::{Departure, Passage, PostCopy};
+use crate::error::HvError;
+use crate::kvm::cmdline::kvm_params;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::run_dir::io_error;
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::migration::{
+    Capability, CapabilityStatus, Migrate, MigratePause, MigrateRecover, MigrateSetCapabilities,
+    MigrateStartPostcopy, MigrationStatus, QueryMigrate,
+};
+
+type Done<'a, T = ()> = BoxFuture<'a, Result<T, HvError>>;
+
+/// How often QEMU may begin to send the memory before we switch. A quiet guest needs two or three
+/// passes, and should not take the risk of post-copy; each further one delays a busy guest.
+pub(crate) const PASSES_MAX: u64 = 3;
+
+/// How long nothing may be sent. It covers the restart of a daemon and of a switch. Higher keeps
+/// the locks for longer when the other machine is dead.
+const STALLED_MAX: Duration = Duration::from_secs(120);
+
+/// The pause between two attempts to connect. The guest may hang meanwhile.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The most that one look at the migration counts towards [`STALLED_MAX`]. Nobody polls the work
+/// while the master is away, and that time says nothing about the other node.
+const LOOK_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The state of the guest's migration.
+pub(crate) async fn state(guest: &Attached) -> Result<MigrationStatus, HvError> {
+    Ok(guest.execute(QueryMigrate).await?.status)
+}
+
+/// A machine must not change while a part of its memory is on another node.
+pub(crate) async fn refuse_hotplug(guest: &Attached) -> Result<(), HvError> {
+    let why = "during a migration; `gnt-instance migrate --cleanup` finishes it".to_owned();
+    if state(guest).await?.is_post_copy() { Err(HvError::NoHotplug { why }) } else { Ok(()) }
+}
+
+async fn connect(guest: &Attached, socket: UnixStream) -> Result<String, HvError> {
+    let socket = socket.into_std().map_err(io_error("pass on", CONNECTION.as_ref()))?;
+    guest.give_file(CONNECTION, OwnedFd::from(socket)).await?;
+    Ok(format!("fd:{CONNECTION}"))
+}
+
+async fn switch(guest: &Attached) -> Result<(), HvError> {
+    let (instance, begun) = (guest.instance(), Instant::now());
+    let unknown = |error| HvError::MayHaveSwitched { source: Box::new(error) };
+    if state(guest).await? == MigrationStatus::Active {
+        guest.execute_slow(MigrateStartPostcopy).await.map_err(unknown)?;
+    }
+    loop {
+        // QEMU flushes the disks meanwhile.
+        let info = guest.execute_slow(QueryMigrate).await.map_err(unknown)?;
+        match &info.status {
+            MigrationStatus::Completed => return Ok(()),
+            state if state.is_post_copy() => return Ok(()),
+            state if state.is_idle() => return Err(info.failure(instance)),
+            _ => settle(instance, begun).await.map_err(unknown)?,
+        }
+    }
+}
+
+async fn reconnect(guest: &Attached, epoch: RunEpoch) -> Result<UnixStream, HvError> {
+    let (instance, running) = (guest.instance(), guest.record().spec.epoch);
+    if running != epoch {
+        return Err(HvError::OtherEpochRuns { instance, asked: epoch, running });
+    }
+    let begun = Instant::now();
+    loop {
+        match state(guest).await? {
+            MigrationStatus::PostcopyPaused => break,
+            state if state.is_post_copy() => {
+                // It has not noticed that its connection is dead. It refuses if it just has.
+                let _either = guest.execute(MigratePause).await;
+                settle(instance, begun).await?;
+            }
+            state => {
+                let why = format!("it does not wait for memory; QEMU reports the state {state}");
+                return Err(HvError::NotArrived { instance, why });
+            }
+        }
+    }
+    let (ours, theirs) = UnixStream::pair().map_err(io_error("create", CONNECTION.as_ref()))?;
+    let uri = connect(guest, theirs).await?;
+    guest.execute(MigrateRecover { uri: &uri }).await?;
+    Ok(ours)
+}
+
+impl KvmHypervisor {
+    /// Prepares a guest that waits for its memory, if its parameters allow post-copy.
+    pub(crate) async fn expect_post_copy(&self, guest: &Attached) -> Result<(), HvError> {
+        let params = kvm_params(&guest.record().spec)?.clone();
+        if !params.has_post_copy() {
+            return Ok(());
+        }
+        let wanted = CapabilityStatus { capability: Capability::PostcopyRam, state: true };
+        // QEMU opens the device for its check, and keeps it open.
+        let command = MigrateSetCapabilities { capabilities: vec![wanted] };
+        self.execute_with_devices(guest, &["dev/userfaultfd"], command).await.map_err(|error| {
+            let reason = format!(
+                "QEMU cannot use post-copy on this node ({}). An isolated QEMU needs version 8.0 \
+                 and Linux 6.1, or `sysctl vm.unprivileged_userfaultfd=1`",
+                gantry_wire::ErrorChain(&error)
+            );
+            HvError::Invalid { field: "migration_caps", value: params.migration_caps, reason }
+        })
+    }
+
+    async fn continue_with(
+        &self,
+        instance: InstanceUuid,
+        passage: &dyn Passage,
+    ) -> Result<(), HvError> {
+        let socket = passage.open().await?;
+        self.on_guest(instance, async |guest| {
+            let again = Migrate { uri: &connect(guest, socket).await?, resume: true };
+            guest.execute(again).await
+        })
+        .await
+    }
+
+    async fn until_complete(
+        &self,
+        departure: Departure,
+        passage: &dyn Passage,
+    ) -> Result<(), HvError> {
+        let instance = departure.instance;
+        let (mut stalled, mut looked_at) = (Duration::ZERO, Instant::now());
+        let mut why = "the new node does not answer".to_owned();
+        while stalled < STALLED_MAX {
+            stalled +=
+                std::mem::replace(&mut looked_at, Instant::now()).elapsed().min(LOOK_TIME_MAX);
+            let Some((info, changed)) = self.migration_of(instance).await? else { continue };
+            match &info.status {
+                MigrationStatus::Completed => return Ok(()),
+                MigrationStatus::PostcopyPaused => {
+                    if let Err(error) = self.continue_with(instance, passage).await {
+                        why = error.to_string();
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                state if state.is_post_copy() => {
+                    let before = departure.progress.send_replace(info.progress());
+                    if *state == MigrationStatus::PostcopyActive && before != info.progress() {
+                        stalled = Duration::ZERO;
+                    }
+                    let _either = tokio::time::timeout(LOOK_PAUSE, changed.notified()).await;
+                }
+                _ => return Err(info.failure(instance)),
+            }
+        }
+        Err(HvError::RestNotSent { why })
+    }
+}
+
+impl PostCopy for KvmHypervisor {
+    fn switch(&self, instance: InstanceUuid) -> Done<'_> {
+        Box::pin(self.on_guest(instance, switch))
+    }
+
+    fn send_rest<'a>(&'a self, departure: Departure, passage: &'a dyn Passage) -> Done<'a> {
+        Box::pin(self.until_complete(departure, passage))
+    }
+
+    fn lacks_memory(&self, instance: InstanceUuid) -> Done<'_, bool> {
+        Box::pin(async move {
+            match self.on_guest(instance, state).await {
+                Err(HvError::NotRunning { .. }) => Ok(false),
+                state => Ok(state?.is_post_copy()),
+            }
+        })
+    }
+
+    fn reconnect(&self, instance: InstanceUuid, epoch: RunEpoch) -> Done<'_, UnixStream> {
+        Box::pin(self.on_guest(instance, async move |guest| reconnect(guest, epoch).await))
+    }
+}

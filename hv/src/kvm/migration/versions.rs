@@ -1,0 +1,34 @@
+//! Which versions of QEMU can take a running guest from which others.
+//!
+//! QEMU keeps the devices of a machine type the same in all versions, so a guest can go to any
+//! version that has its machine type. What is known to fail all the same is here.
+
+use gantry_model::facts::FittingVersions;
+
+/// Where a guest can go that runs under this version, such as `10.0.13`.
+pub(crate) fn fitting(version: &str) -> FittingVersions {
+    // Measured with 10.0.13 and 11.1.3. The first says that it has sent everything; the second then
+    // ends with "VQ 0 vring.num 1024 exceeds allocated max 256". Every guest has a virtio balloon.
+    if version.starts_with("10.") {
+        let why = format!(
+            "QEMU {version} gives virtio devices queues of 1024 entries, and QEMU 11 takes no more \
+             than 256; stop the instance and start it on the new node"
+        );
+        return FittingVersions::Below { major: 11, why };
+    }
+    FittingVersions::All
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_version_10_keeps_a_guest_from_version_11() {
+        assert!(matches!(fitting("10.0.13"), FittingVersions::Below { major: 11, .. }));
+        assert_eq!(
+            [fitting("7.2.22"), fitting("11.1.3")],
+            [FittingVersions::All, FittingVersions::All]
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! Files that a running QEMU needs and may not open itself; see `run_as.rs`.
+
+use std::fs::Metadata;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{Mode, SFlag, mknod};
+
+use crate::error::HvError;
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
+use crate::kvm::lifecycle::watch::Attached;
+use crate::kvm::qmp::QmpCommand;
+use crate::kvm::qmp::block::BlockdevAdd;
+use crate::kvm::qmp::blockdev::{BlockDriver, Blockdev};
+use crate::kvm::qmp::machine::{NetdevAdd, Properties, RemoveFd};
+
+/// What QEMU opens for a new tap.
+const NETWORK_DEVICES: [&str; 2] = ["dev/net/tun", "dev/vhost-net"];
+
+impl KvmHypervisor {
+    /// Opens an image, as `blockdev-add` describes it.
+    pub(crate) async fn open_image(
+        &self,
+        guest: &Attached,
+        mut image: Blockdev,
+    ) -> Result<(), HvError> {
+        let file = image.protocol_node();
+        let (BlockDriver::File { filename, .. } | BlockDriver::HostDevice { filename, .. }) =
+            &mut file.driver
+        else {
+            if matches!(file.driver, BlockDriver::Rbd { .. }) && !guest.record().isolation.is_none()
+            {
+                let why = "for a disk with access=userspace, because an isolated QEMU cannot read \
+                           Ceph's keys; shut the instance down first";
+                return Err(HvError::NoHotplug { why: why.to_owned() });
+            }
+            return guest.execute_slow(BlockdevAdd(image)).await;
+        };
+        let path = PathBuf::from(&*filename);
+        // Since QEMU 9.1 the flags must be those that it would have used itself.
+        let flags =
+            if file.cache.is_some_and(|cache| cache.direct) { nix::libc::O_DIRECT } else { 0 };
+        let open = move |_: &RunDir| {
+            let opened =
+                std::fs::File::options().read(true).write(true).custom_flags(flags).open(&path);
+            opened.map(OwnedFd::from).map_err(io_error("open", &path))
+        };
+        let set = guest.add_file(self.on_disk(&self.dir(guest.instance()), open).await?).await?;
+        *filename = format!("/dev/fdset/{set}");
+        let added = guest.execute_slow(BlockdevAdd(image)).await;
+        // The image has a descriptor of its own. This one would keep the disk open for ever.
+        let removed = guest.execute(RemoveFd { fdset_id: set }).await;
+        added.and(removed)
+    }
+
+    /// Connects QEMU to a tap. It has the devices for that only during this command, and its user
+    /// owns no other guest's tap.
+    pub(crate) async fn open_tap(
+        &self,
+        guest: &Attached,
+        backend: Properties,
+    ) -> Result<(), HvError> {
+        self.execute_with_devices(guest, &NETWORK_DEVICES, NetdevAdd(backend)).await
+    }
+
+    /// Lends QEMU those of these devices that the node has, for one command.
+    pub(crate) async fn execute_with_devices(
+        &self,
+        guest: &Attached,
+        devices: &'static [&str],
+        command: impl QmpCommand<Answer = ()>,
+    ) -> Result<(), HvError> {
+        let (isolation, dir) = (guest.record().isolation, self.dir(guest.instance()));
+        if !isolation.is_jailed {
+            return guest.execute(command).await;
+        }
+        self.on_disk(&dir, move |dir| lend_devices(dir, devices, isolation.user())).await?;
+        let told = guest.execute(command).await;
+        told.and(self.on_disk(&dir, RunDir::empty_jail).await)
+    }
+}
+
+fn lend_devices(dir: &RunDir, devices: &[&str], user: u32) -> Result<(), HvError> {
+    dir.empty_jail()?;
+    let net = dir.jail().join("dev/net");
+    std::fs::create_dir_all(&net).map_err(io_error("create", &net))?;
+    for place in ["dev", "dev/net"] {
+        open_to_all(&dir.jail().join(place))?;
+    }
+    for device in devices {
+        let Ok(original) = Path::new("/").join(device).metadata() else { continue };
+        copy_device(&original, &dir.jail().join(device), user)?;
+    }
+    Ok(())
+}
+
+/// Makes a node for the same device that belongs to `user`.
+pub(crate) fn copy_device(original: &Metadata, copy: &Path, user: u32) -> Result<(), HvError> {
+    let kind = SFlag::from_bits_truncate(original.mode()) & SFlag::S_IFMT;
+    let made = mknod(copy, kind, Mode::S_IRUSR | Mode::S_IWUSR, original.rdev());
+    let made =
+        made.map_err(Into::into).and_then(|()| std::os::unix::fs::chown(copy, Some(user), None));
+    made.map_err(io_error("create", copy))
+}
+
+/// Lets everybody enter a directory, whatever the daemon's umask is.
+pub(crate) fn open_to_all(directory: &Path) -> Result<(), HvError> {
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(directory, mode).map_err(io_error("open up", directory))
+}

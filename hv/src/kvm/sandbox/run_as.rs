@@ -1,0 +1,312 @@
+//! What QEMU may do once its guest runs (rows H45, H46, H50, H158).
+//!
+//! QEMU opens disks, sockets and devices as root. Before the guest executes, it changes its root to
+//! an empty directory, becomes another user and so loses all capabilities. Nothing has to belong to
+//! that user, and a guest that breaks out of its emulator finds no files and may signal nobody.
+//!
+//! With the models `auto` and `pool` each guest has a user of its own on its node. Gantry does not
+//! record these users: an id is in use as long as any process runs with it, even after a restart of
+//! the daemon.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gantry_host::accounts::{self, Account};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::{KvmParams, SecurityModel, is_url};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::error::HvError;
+use crate::kvm::cmdline::{escaped, invalid};
+use crate::kvm::hypervisor::KvmHypervisor;
+use crate::kvm::lifecycle::run_dir::{RunDir, io_error};
+
+/// From this version on the user and the directory are properties of `-run-with`.
+const RUN_WITH_SINCE: (u32, u32) = (9, 1);
+
+/// The ids of model `auto`. They need no accounts. systemd leaves this range unused, and the usual
+/// ranges of containers end below it.
+const OWN_IDS: (u32, u32) = (0x7000_0000, 0x70ff_ffff);
+
+/// The system calls that QEMU never needs. It cannot deny those that change the user or start
+/// processes, because it applies the filter before it daemonizes itself. The filter also keeps
+/// programs from gaining privileges.
+const SANDBOX: &str = "on,obsolete=deny,resourcecontrol=deny";
+
+/// What a running QEMU has given up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Isolation {
+    /// The user that it has become, if it is not the daemon's.
+    pub(crate) uid: Option<u32>,
+    /// Whether its root is [`RunDir::jail`].
+    pub(crate) is_jailed: bool,
+}
+
+impl Isolation {
+    /// Whether QEMU can open everything that the daemon can.
+    pub(crate) fn is_none(self) -> bool {
+        self == Self::default()
+    }
+
+    pub(crate) fn user(self) -> u32 {
+        self.uid.unwrap_or_else(accounts::own_uid)
+    }
+}
+
+/// Accounts of a pool that are looked up for one start. Each may be a question to a directory
+/// server; lower would not find the free ones of a pool in which many ids have no account, higher
+/// would keep a start waiting for one without any.
+const LOOKUPS_MAX: usize = 256;
+
+/// Users that are spoken for.
+pub(crate) type Reserved = Arc<Mutex<BTreeSet<u32>>>;
+
+/// How a guest becomes somebody else.
+#[derive(Default)]
+pub(crate) struct RunAs {
+    /// For QEMU.
+    pub(crate) options: Vec<String>,
+    pub(crate) isolation: Isolation,
+    /// For the job's log, if the guest is less isolated than usual.
+    pub(crate) note: Option<&'static str>,
+    /// Held until the guest runs as that user, or has failed to.
+    _reservation: Option<Reservation>,
+}
+
+/// A user out of a pool that no other start takes.
+struct Reservation {
+    reserved: Reserved,
+    uid: u32,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        lock(&self.reserved).remove(&self.uid);
+    }
+}
+
+fn lock(reserved: &Reserved) -> MutexGuard<'_, BTreeSet<u32>> {
+    reserved.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl KvmHypervisor {
+    /// The isolation that the parameters want. `version` is the output of `--version`, and
+    /// `has_own_network` is true if an interface uses QEMU's user mode networking.
+    pub(crate) async fn run_as(
+        &self,
+        dir: &RunDir,
+        spec: &GuestSpec,
+        params: &KvmParams,
+        version: &str,
+        has_own_network: bool,
+    ) -> Result<RunAs, HvError> {
+        let model = params.security_model;
+        let is_root = accounts::own_uid() == 0;
+        if !is_root && matches!(model, SecurityModel::Pool | SecurityModel::User) {
+            let accepted = "auto or none, because the daemon does not run as root";
+            return Err(invalid("security_model", model, accepted));
+        }
+        if !is_root && params.use_chroot {
+            let accepted = "false, because the daemon does not run as root";
+            return Err(invalid("use_chroot", "true", accepted));
+        }
+        let (mut note, mut is_jailed) = (None, params.use_chroot);
+        let (user, reservation) = match model {
+            SecurityModel::Pool => Some(self.of_pool(dir, &spec.uid_pool).await?).unzip(),
+            SecurityModel::User => {
+                (Some(self.known_user(dir, &params.security_domain).await?), None)
+            }
+            SecurityModel::Auto if is_root => {
+                let own = self.of_its_own(dir).await?;
+                let reads_url =
+                    is_url(&params.cdrom_image_path) || is_url(&params.cdrom2_image_path);
+                note = match own {
+                    None => Some("QEMU runs as root: this container has no spare user ids"),
+                    Some(_) if (reads_url || has_own_network) && !is_jailed => Some(
+                        "QEMU can read the node's public files: it needs them to resolve names",
+                    ),
+                    Some(_) => None,
+                };
+                is_jailed |= note.is_none();
+                own.unzip()
+            }
+            _ => (None, None),
+        };
+        let jail = is_jailed.then(|| dir.jail());
+        let name = user.as_ref().map(|user| user.name.as_str());
+        let mut options = options(name, jail.as_deref(), version_in(version));
+        if model != SecurityModel::None {
+            options.extend(["-sandbox", SANDBOX].map(str::to_owned));
+        }
+        let isolation = Isolation { uid: user.map(|user| user.uid), is_jailed };
+        Ok(RunAs { options, isolation, note, _reservation: reservation })
+    }
+
+    /// An id of [`OWN_IDS`], unless the daemon's user namespace lacks them. The search begins at
+    /// random, because other daemons on this machine do not see our reservations.
+    async fn of_its_own(&self, dir: &RunDir) -> Result<Option<(Account, Reservation)>, HvError> {
+        let reserved = Arc::clone(&self.reserved_uids);
+        let take = move |dir: &RunDir| {
+            if !accounts::has_ids(OWN_IDS)
+                .map_err(io_error("read", Path::new("the map of user ids")))?
+            {
+                return Ok(None);
+            }
+            let first = OWN_IDS.0 + Uuid::new_v4().as_fields().0 % (OWN_IDS.1 - OWN_IDS.0);
+            let bare = |uid| {
+                Ok(Some(Account {
+                    name: format!("{uid}:{uid}"),
+                    uid,
+                    gid: uid,
+                    groups: Vec::new(),
+                }))
+            };
+            take_from(dir.instance(), &[(first, OWN_IDS.1), OWN_IDS], &reserved, bare)
+        };
+        self.on_disk(dir, take).await
+    }
+
+    async fn known_user(&self, dir: &RunDir, user: &str) -> Result<Account, HvError> {
+        let wanted = user.to_owned();
+        let found = self.on_disk(dir, move |_| Ok(accounts::account_named(&wanted))).await?;
+        match found.map_err(io_error("look up the user", Path::new(user)))? {
+            Some(account) => Ok(account),
+            None => Err(invalid("security_domain", user, "a user of the node")),
+        }
+    }
+
+    /// One of the pool as whom nothing runs on this node, and nothing is about to.
+    async fn of_pool(
+        &self,
+        dir: &RunDir,
+        pool: &[(u32, u32)],
+    ) -> Result<(Account, Reservation), HvError> {
+        let (pool, reserved) = (pool.to_vec(), Arc::clone(&self.reserved_uids));
+        let look_up = |uid: u32| {
+            let found = accounts::account(uid);
+            found.map_err(io_error("look up the user", Path::new(&uid.to_string())))
+        };
+        let found =
+            self.on_disk(dir, move |dir| take_from(dir.instance(), &pool, &reserved, look_up));
+        found.await?.ok_or_else(|| {
+            let accepted =
+                "auto, none or user, because no account of the pool is free on this node";
+            invalid("security_model", "pool", accepted)
+        })
+    }
+}
+
+fn take_from(
+    instance: InstanceUuid,
+    pool: &[(u32, u32)],
+    reserved: &Reserved,
+    look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
+) -> Result<Option<(Account, Reservation)>, HvError> {
+    // Held all the while: two starts must not look at the same processes.
+    let mut taken = lock(reserved);
+    let attempt = "find a user for";
+    let at_work = gantry_host::users_at_work().map_err(|source| HvError::Process {
+        attempt,
+        instance,
+        source,
+    })?;
+    let busy = taken.union(&at_work).copied().collect();
+    let Some(account) = first_free(pool, &busy, look_up)? else { return Ok(None) };
+    taken.insert(account.uid);
+    let reservation = Reservation { reserved: Arc::clone(reserved), uid: account.uid };
+    Ok(Some((account, reservation)))
+}
+
+/// The first id of the pool that is not busy and has an account. Root's is nobody's.
+fn first_free(
+    pool: &[(u32, u32)],
+    busy: &BTreeSet<u32>,
+    mut look_up: impl FnMut(u32) -> Result<Option<Account>, HvError>,
+) -> Result<Option<Account>, HvError> {
+    let ids = pool.iter().flat_map(|(lower, higher)| *lower..=*higher);
+    for uid in ids.filter(|uid| *uid != 0 && !busy.contains(uid)).take(LOOKUPS_MAX) {
+        if let Some(account) = look_up(uid)? {
+            return Ok(Some(account));
+        }
+    }
+    Ok(None)
+}
+
+/// An unknown version gets the older form, which far more of them understand.
+fn options(user: Option<&str>, jail: Option<&Path>, version: Option<(u32, u32)>) -> Vec<String> {
+    let is_new = version.is_some_and(|version| version >= RUN_WITH_SINCE);
+    let jail = jail.map(Path::to_string_lossy);
+    let wanted = [("chroot", "-chroot", jail.as_deref()), ("user", "-runas", user)];
+    let option = |(property, old, value): (&str, &str, Option<&str>)| {
+        Some(match is_new {
+            true => ["-run-with".to_owned(), format!("{property}={}", escaped(value?))],
+            false => [old.to_owned(), value?.to_owned()],
+        })
+    };
+    wanted.into_iter().filter_map(option).flatten().collect()
+}
+
+/// Major and minor number out of `QEMU emulator version 7.2.15 (Debian …)`.
+fn version_in(text: &str) -> Option<(u32, u32)> {
+    let (_, rest) = text.split_once("version ")?;
+    let mut numbers = rest.split(|c: char| !c.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn free_of(pool: &[(u32, u32)], busy: &[u32]) -> Option<u32> {
+        let look_up = |uid| {
+            let name = format!("guest{uid}");
+            let account = Account { name, uid, gid: 100, groups: Vec::new() };
+            Ok((uid % 2 == 0).then_some(account))
+        };
+        let busy = busy.iter().copied().collect();
+        first_free(pool, &busy, look_up).expect("looked up").map(|account| account.uid)
+    }
+
+    // covers: H45
+    #[test]
+    fn the_first_free_account_of_the_pool_is_taken() {
+        assert_eq!(free_of(&[(2001, 2010), (3000, 3000)], &[]), Some(2002));
+        assert_eq!(free_of(&[(2001, 2010), (3000, 3000)], &[2002, 2006]), Some(2004));
+        assert_eq!(free_of(&[(2001, 2004), (3000, 3000)], &[2002, 2004]), Some(3000));
+        assert_eq!(free_of(&[(2001, 2004)], &[2002, 2004]), None);
+        assert_eq!(free_of(&[(2001, 2001)], &[]), None, "it has no account");
+        assert_eq!(free_of(&[(0, 0)], &[]), None, "root is nobody's");
+    }
+
+    // covers: H45
+    #[test]
+    fn a_user_is_free_again_when_the_start_is_through() {
+        let reserved = Reserved::default();
+        lock(&reserved).insert(7);
+        let reservation = Reservation { reserved: Arc::clone(&reserved), uid: 7 };
+        assert!(lock(&reserved).contains(&7));
+        drop(reservation);
+        assert!(lock(&reserved).is_empty());
+    }
+
+    // covers: H45 H46
+    #[test]
+    fn the_version_decides_which_option_names_the_user() {
+        for (text, expected) in [
+            ("QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7)", "-runas guests"),
+            ("QEMU emulator version 9.0.4", "-runas guests"),
+            ("QEMU emulator version 9.1.0", "-run-with user=guests"),
+            ("QEMU emulator version 10.0.2 (v10.0.2)", "-run-with user=guests"),
+            ("something else", "-runas guests"),
+        ] {
+            assert_eq!(
+                options(Some("guests"), None, version_in(text)).join(" "),
+                expected,
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Where the processes of a guest belong: to a cgroup of their own, which is a scope where systemd
+//! runs, and to a session of their own.
+//!
+//! There a guest has its own accounts and limits, is not counted to the daemon's, and is never
+//! ended when the daemon is stopped. QEMU's own `-daemonize` makes the session.
+
+use std::path::{Path, PathBuf};
+
+use gantry_host::{Blocking, Cgroup, Command};
+use nix::unistd::{AccessFlags, access};
+
+use crate::error::HvError;
+use crate::kvm::hypervisor::on_disk;
+use crate::kvm::lifecycle::run_dir::{GuestRecord, RunDir, io_error};
+
+/// Without systemd, the cgroups of all guests are below this one.
+const CGROUPS: &str = "gantry-kvm";
+
+/// Runs a program in the cgroup with this directory.
+const IN_CGROUP: &str = r#"mkdir -p "$0" && echo $$ >"$0/cgroup.procs" && exec "$@""#;
+
+/// There where systemd is the first process.
+const SYSTEMD_RUNS: &str = "/run/systemd/system";
+
+/// What makes scopes.
+const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
+
+/// An emulator that gets no thread for its disks ends, and its guest with it; the usual limit of a
+/// unit is a share of what the kernel has, and small on a small machine.
+const TASKS: &str = "TasksMax=infinity";
+
+/// When the machine goes down the daemon is stopped first, and shuts the guests down as it ends.
+/// What is ordered before another unit is stopped after it.
+const ENDS_AFTER: &str = "Before=gantry.service";
+
+/// All guests are below it, so that they can be limited together.
+const SLICE: &str = "gantry.slice";
+
+/// Where guests are started.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GuestScopes {
+    /// In the cgroup of the daemon.
+    Daemons,
+    /// In cgroups that the daemon makes.
+    Cgroups,
+    /// In scopes that this program makes.
+    Systemd {
+        /// `systemd-run`.
+        program: PathBuf,
+    },
+}
+
+impl GuestScopes {
+    /// What this machine has. Scopes are made by root only: for another user systemd would ask
+    /// somebody for a password.
+    #[must_use]
+    pub fn of_this_machine() -> Self {
+        let is_root = gantry_host::accounts::own_uid() == 0;
+        let program = Path::new(SYSTEMD_RUN);
+        // Not with cgroup 1, and not in a container that may not make any.
+        let root = Cgroup::new("cgroup.subtree_control");
+        match Path::new(SYSTEMD_RUNS).is_dir() {
+            true if is_root && program.exists() => Self::Systemd { program: program.to_owned() },
+            false if access(root.path(), AccessFlags::W_OK).is_ok() => Self::Cgroups,
+            _ => Self::Daemons,
+        }
+    }
+
+    /// The command that does the same in the cgroup of this start of a guest. `role` tells its
+    /// programs apart, because a scope begins with exactly one.
+    pub(crate) fn wrap(&self, command: Command, record: &GuestRecord, role: &str) -> Command {
+        let spec = &record.spec;
+        let outer = match self {
+            Self::Daemons => return command,
+            Self::Cgroups => {
+                Command::new("/bin/sh").args(["-c", IN_CGROUP]).arg(cgroup(record).path())
+            }
+            Self::Systemd { program } => {
+                // The epoch, because what is left of an earlier start may still hold its name.
+                let unit = format!("gantry-{role}-{}-{}.scope", spec.instance, spec.epoch);
+                // Otherwise it is the whole command line, in every line of systemd's about it.
+                let description = format!("Gantry {role} {}", spec.name);
+                Command::new(program)
+                    .args(["--scope", "--quiet", "--collect", "--slice", SLICE])
+                    .args(["--unit", &unit, "--description", &description])
+                    .args(["--property", TASKS, "--property", ENDS_AFTER, "--"])
+            }
+        };
+        let mut wrapped = outer
+            .arg(command.program())
+            .args(command.arguments().iter().cloned())
+            .cwd(command.directory())
+            .timeout(command.deadline());
+        for (name, value) in command.environment() {
+            wrapped = wrapped.env(name, value);
+        }
+        wrapped
+    }
+}
+
+fn cgroup(record: &GuestRecord) -> Cgroup {
+    Cgroup::new(format!("{CGROUPS}/{}-{:.8}", record.spec.instance, record.mark.to_string()))
+}
+
+/// Removes what a QEMU that has ended leaves: its TPM, which has a disk open, and its cgroup.
+pub(crate) async fn remove_around(
+    blocking: &dyn Blocking,
+    dir: &RunDir,
+    record: &GuestRecord,
+) -> Result<(), HvError> {
+    crate::kvm::lifecycle::tpm::end(blocking, dir, record).await?;
+    let group = cgroup(record);
+    let remove =
+        move |_: &RunDir| group.kill_and_remove().map_err(io_error("remove", group.path()));
+    on_disk(blocking, dir, remove).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use gantry_model::ids::{InstanceUuid, RunEpoch};
+    use gantry_model::names::InstanceName;
+    use gantry_model::objects::GuestSpec;
+    use gantry_model::params::KvmParams;
+    use gantry_model::units::MiB;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn qemu() -> Command {
+        Command::new("/usr/bin/qemu").args(["-name", "web1"]).timeout(Duration::from_secs(7))
+    }
+
+    fn wrapped(scopes: &GuestScopes) -> Command {
+        let spec = GuestSpec {
+            instance: InstanceUuid(Uuid::from_u128(0xa1)),
+            name: InstanceName::new("web1.example").expect("a name"),
+            hvparams: KvmParams::default().into(),
+            memory: MiB(128),
+            vcpus: 1,
+            disks: Vec::new(),
+            nics: Vec::new(),
+            epoch: RunEpoch(3),
+            network_port: None,
+            tags: Vec::new(),
+            uid_pool: Vec::new(),
+            networks: Default::default(),
+            places: Default::default(),
+            dimms: Vec::new(),
+            balloon: None,
+            cpu_level: 0,
+            cloud_init: None,
+            metadata: None,
+        };
+        let record = GuestRecord {
+            spec,
+            accelerator: crate::kvm::Accelerator::Tcg,
+            notes: Vec::new(),
+            paused: false,
+            incoming: false,
+            mark: Uuid::from_u128(0xb2 << 96),
+            isolation: Default::default(),
+            work: Default::default(),
+        };
+        scopes.wrap(qemu(), &record, "guest")
+    }
+
+    #[test]
+    fn a_guest_has_a_scope_of_its_own_under_systemd() {
+        let command = wrapped(&GuestScopes::Systemd { program: SYSTEMD_RUN.into() });
+        assert_eq!(
+            command.line(),
+            "/usr/bin/systemd-run --scope --quiet --collect --slice gantry.slice --unit \
+             gantry-guest-00000000-0000-0000-0000-0000000000a1-3.scope --description \
+             'Gantry guest web1.example' --property TasksMax=infinity \
+             --property Before=gantry.service -- /usr/bin/qemu -name web1"
+        );
+        assert_eq!(command.deadline(), Duration::from_secs(7));
+    }
+
+    #[test]
+    fn without_cgroups_the_command_is_what_it_was() {
+        assert_eq!(wrapped(&GuestScopes::Daemons).line(), qemu().line());
+    }
+}

@@ -1,0 +1,559 @@
+//! Starting, watching and ending guests.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use gantry_host::ProcessIdentity;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::GuestSpec;
+use gantry_model::params::RebootBehavior;
+use gantry_model::report::{GuestReport, GuestState};
+use gantry_wire::ErrorChain;
+use tokio::sync::{Mutex as AsyncMutex, OnceCell, OwnedMutexGuard, broadcast};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::driver::{Driver, Seen, Sent};
+use super::migration::Arrival;
+use super::record::{self, Guest, Phase};
+use super::{LOOK_PAUSE, ManagedConfig, on_path};
+use crate::console::ConsoleHub;
+use crate::contract::epoch::ENDED_KEPT;
+use crate::contract::{Device, EVENTS_KEPT, GuestChange, HvEvent, StoppedBy};
+use crate::error::{HvError, invalid};
+use crate::shutdown_timeout::{Left, Patience};
+
+/// Pause between two looks at all guests: so late is the end or reboot of one noticed at most.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// A guest that boots does not notice the first request to shut down (H133).
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+
+/// How long the last output of a guest that has ended is waited for.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// What only this daemon knows of a guest. Its lock keeps changes of the guest apart.
+#[derive(Default)]
+pub(super) struct Live {
+    /// There once the guest has been adopted.
+    pub(super) hub: Option<Arc<ConsoleHub>>,
+    pump: JoinSet<()>,
+    was_asked: bool,
+    pub(super) arrival: Option<Arrival>,
+    pub(super) sent: Option<Sent>,
+}
+
+#[derive(Clone, Default)]
+struct Slot {
+    /// As it is on disk; nothing if that is not known.
+    guest: Option<Arc<Guest>>,
+    live: Arc<AsyncMutex<Live>>,
+}
+
+pub(super) struct Core {
+    pub(super) driver: Arc<dyn Driver>,
+    pub(super) config: ManagedConfig,
+    pub(super) events: broadcast::Sender<HvEvent>,
+    slots: Mutex<BTreeMap<InstanceUuid, Slot>>,
+    /// Set when the records have been read.
+    boot_id: OnceCell<String>,
+    had_directory: OnceCell<bool>,
+    watcher: Mutex<JoinSet<()>>,
+}
+
+/// A guest that is there, and how.
+pub(super) type Found = Option<(Arc<Guest>, Seen)>;
+
+impl Core {
+    pub(super) fn new(driver: Arc<dyn Driver>, config: ManagedConfig) -> Arc<Self> {
+        let events = broadcast::Sender::new(EVENTS_KEPT);
+        let (slots, boot_id, had_directory, watcher) = Default::default();
+        Arc::new(Self { driver, config, events, slots, boot_id, had_directory, watcher })
+    }
+
+    fn root(&self) -> PathBuf {
+        self.config.base.join("run").join(self.driver.kind().as_str())
+    }
+
+    pub(super) fn dir(&self, instance: InstanceUuid) -> PathBuf {
+        self.root().join(instance.to_string())
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the records once. Afterwards a node without such guests pays nothing for a question.
+    async fn load(&self) -> Result<&String, HvError> {
+        let loading = || async {
+            let forget = |root: &std::path::Path| record::forget_oldest(root, ENDED_KEPT);
+            if let Err(error) = on_path("clean up", self.root(), forget).await {
+                tracing::warn!(error = %ErrorChain(&error), "could not forget old guests");
+            }
+            for instance in record::witnessed(&self.root()).await? {
+                self.slots().entry(instance).or_default();
+            }
+            for (instance, guest) in record::read_all(self.root()).await? {
+                self.slots().entry(instance).or_default().guest = guest.map(Arc::new);
+            }
+            on_path("read", "/proc/self".into(), |_| {
+                let own = ProcessIdentity::of(std::process::id()).map_err(std::io::Error::other)?;
+                Ok(own.ok_or(std::io::ErrorKind::NotFound)?.boot_id)
+            })
+            .await
+        };
+        self.boot_id.get_or_try_init(loading).await
+    }
+
+    /// False where this hypervisor has never been used.
+    pub(super) async fn has_had_guests(&self) -> bool {
+        let is_watching = !self.watcher.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let looking = || on_path("look for", self.root(), std::path::Path::try_exists);
+        is_watching || self.had_directory.get_or_try_init(looking).await.is_ok_and(|had| *had)
+    }
+
+    pub(super) fn guest(&self, instance: InstanceUuid) -> Option<Arc<Guest>> {
+        self.slots().get(&instance)?.guest.clone()
+    }
+
+    pub(super) fn guests(&self) -> Vec<Arc<Guest>> {
+        self.slots().values().filter_map(|slot| slot.guest.clone()).collect()
+    }
+
+    pub(super) async fn instances(&self) -> Result<Vec<InstanceUuid>, HvError> {
+        self.load().await?;
+        Ok(self.slots().keys().copied().collect())
+    }
+
+    /// Takes the lock of a guest, and reconciles its record with its actual state.
+    pub(super) async fn lock(
+        self: &Arc<Self>,
+        instance: InstanceUuid,
+    ) -> Result<(Locked, Found), HvError> {
+        self.load().await?;
+        let live = Arc::clone(&self.slots().entry(instance).or_default().live);
+        let (core, live) = (Arc::clone(self), live.lock_owned().await);
+        let mut locked = Locked { core, instance, live, has_no_record: false };
+        let found = locked.settle().await?;
+        Ok((locked, found))
+    }
+
+    /// `seen` spares a look if it shows nothing new.
+    pub(super) async fn query(
+        self: &Arc<Self>,
+        instance: InstanceUuid,
+        seen: Option<Seen>,
+    ) -> Result<Option<GuestReport>, HvError> {
+        self.load().await?;
+        let Some(slot) = self.slots().get(&instance).cloned() else { return Ok(None) };
+        if let Some(guest) = &slot.guest {
+            let is_adopted = slot.live.try_lock().map(|live| live.hub.is_some());
+            let known = match (guest.phase, is_adopted) {
+                // These phases are slow, so a query does not wait for the lock.
+                (Phase::Creating | Phase::Arriving, Err(_)) => Some(Seen::Paused),
+                (Phase::Restarting, Err(_)) => Some(Seen::Running),
+                (Phase::Executing, Ok(true) | Err(_)) => match seen {
+                    Some(seen) => Some(seen),
+                    None => Some(self.observe(guest).await?),
+                }
+                .filter(|seen| *seen == Seen::Running),
+                _ => None,
+            };
+            if let Some(seen) = known {
+                return Ok(Some(self.report(guest, seen)));
+            }
+        }
+        drop(slot);
+        let (_locked, found) = self.lock(instance).await?;
+        Ok(found.map(|(guest, seen)| self.report(&guest, seen)))
+    }
+
+    pub(super) async fn observe(&self, guest: &Arc<Guest>) -> Result<Seen, HvError> {
+        let seen = self.driver.observe(std::slice::from_ref(guest)).await?;
+        Ok(seen[0])
+    }
+
+    pub(super) fn report(&self, guest: &Guest, seen: Seen) -> GuestReport {
+        let state = match (guest.phase, seen) {
+            (Phase::Arriving, _) => GuestState::Arriving,
+            (Phase::Moved, _) => GuestState::Moved,
+            (_, Seen::Running) => GuestState::Running,
+            _ => GuestState::Paused,
+        };
+        GuestReport {
+            instance: guest.instance(),
+            name: guest.spec.name.clone(),
+            hypervisor: self.driver.kind(),
+            state,
+            epoch: guest.spec.epoch,
+            memory: guest.memory,
+            vcpus: guest.spec.vcpus,
+            pid: None,
+            accelerator: self.driver.accelerator().to_owned(),
+            ends_on_reset: ends_on_reboot(guest),
+        }
+    }
+
+    pub(super) fn tell(&self, guest: &Guest, change: GuestChange) {
+        let event = HvEvent { instance: guest.instance(), epoch: guest.spec.epoch, change };
+        let _nobody_listens = self.events.send(event);
+    }
+
+    pub(super) async fn validate(&self, spec: &GuestSpec) -> Result<Vec<String>, HvError> {
+        let kind = self.driver.kind();
+        if spec.hvparams.kind() != kind {
+            return Err(invalid("hypervisor", spec.hvparams.kind(), kind.as_str()));
+        }
+        spec.hvparams.check(spec.vcpus).map_err(crate::kvm::refused)?;
+        self.driver.version().await?;
+        self.driver.validate(spec).await
+    }
+
+    /// The record of a guest that can be made here.
+    pub(super) async fn plan(
+        &self,
+        spec: &GuestSpec,
+        devices: &[Device],
+        phase: Phase,
+    ) -> Result<Guest, HvError> {
+        if devices.len() != spec.disks.len() {
+            return Err(invalid("number of disks", devices.len(), &spec.disks.len().to_string()));
+        }
+        self.validate(spec).await?;
+        self.driver.kind().check_disks(devices.len()).map_err(crate::kvm::refused)?;
+        let path = |device: &Device| match device {
+            Device::Path(path) => Ok(path.clone()),
+            Device::Rbd(_) => Err(invalid("access", "userspace", "kernelspace, except under kvm")),
+            Device::Record => Err(invalid("disk template", "fake", "one that stores data")),
+        };
+        Ok(Guest {
+            disks: devices.iter().map(path).collect::<Result<_, _>>()?,
+            memory: spec.balloon.unwrap_or(spec.memory),
+            dir: self.dir(spec.instance),
+            phase,
+            boot_id: self.load().await?.clone(),
+            reset: None,
+            spec: spec.clone(),
+        })
+    }
+
+    /// Asks the guest until it has ended, and kills it when there is no more time.
+    pub(super) async fn stop(
+        self: &Arc<Self>,
+        instance: InstanceUuid,
+        mut patience: Patience,
+    ) -> Result<StoppedBy, HvError> {
+        let mut asked_at: Option<Instant> = None;
+        loop {
+            let (mut locked, found) = self.lock(instance).await?;
+            let Some((guest, seen)) = found else {
+                return Ok(asked_at.map_or(StoppedBy::AlreadyDown, |_| StoppedBy::Guest));
+            };
+            match patience.left() {
+                Left::GivenUp => {
+                    locked.live.was_asked = false;
+                    return Err(HvError::StillRuns { asked: asked_at.is_some() });
+                }
+                Left::Time(_) if seen == Seen::Running => {}
+                Left::Time(_) | Left::Nothing => {
+                    locked.end(&guest, Seen::Absent, "").await?;
+                    let was_asked = asked_at.map(|_| StoppedBy::KilledAfterTimeout);
+                    return Ok(was_asked.unwrap_or(StoppedBy::KilledUnasked));
+                }
+            }
+            locked.live.was_asked = true;
+            if asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                self.ask(&guest, &mut patience).await;
+                asked_at = Some(Instant::now());
+            }
+            drop(locked);
+            patience.wait(LOOK_PAUSE * 2, std::future::pending::<()>()).await;
+        }
+    }
+
+    /// A guest that cannot be asked now, perhaps because it still boots, keeps its time.
+    pub(super) async fn ask(&self, guest: &Guest, patience: &mut Patience) {
+        let asking = async {
+            if let Err(error) = self.driver.ask_to_stop(guest).await {
+                let (instance, error) = (&guest.spec.name, ErrorChain(&error));
+                tracing::warn!(%instance, %error, "could not ask a guest to shut down");
+            }
+        };
+        patience.wait(Duration::MAX, asking).await;
+    }
+
+    fn watch(self: &Arc<Self>) {
+        let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        if watcher.is_empty() {
+            watcher.spawn(watch(Arc::downgrade(self)));
+        }
+    }
+}
+
+/// Notices guests that have ended or rebooted. What cannot be found out is reported by `list`.
+async fn watch(core: Weak<Core>) {
+    let mut settling = JoinSet::new();
+    loop {
+        tokio::time::sleep(WATCH_PAUSE).await;
+        while settling.try_join_next().is_some() {}
+        let Some(core) = core.upgrade() else { return };
+        let guests = core.guests();
+        if guests.is_empty() {
+            continue;
+        }
+        let Ok(all_seen) = core.driver.observe(&guests).await else { continue };
+        for (guest, seen) in guests.iter().zip(all_seen) {
+            let is_steady = match guest.phase {
+                Phase::Creating | Phase::Restarting => false,
+                Phase::Arriving => true,
+                _ => matches!(seen, Seen::Running | Seen::Paused | Seen::Suspended),
+            };
+            let (core, instance) = (Arc::clone(&core), guest.instance());
+            let is_free =
+                || core.slots().get(&instance).is_some_and(|it| it.live.try_lock().is_ok());
+            if !is_steady && is_free() {
+                settling.spawn(async move {
+                    if let Err(error) = core.lock(instance).await {
+                        let error = ErrorChain(&error);
+                        tracing::warn!(%instance, %error, "could not clean up after a guest");
+                    }
+                });
+            }
+        }
+    }
+}
+
+pub(super) fn ends_on_reboot(guest: &Guest) -> bool {
+    guest.spec.hvparams.reboot_behavior() == RebootBehavior::Exit
+}
+
+/// The right to change a guest.
+pub(super) struct Locked {
+    core: Arc<Core>,
+    instance: InstanceUuid,
+    pub(super) live: OwnedMutexGuard<Live>,
+    /// Certainly: a record that cannot be read keeps its slot, so that it stays in the lists.
+    has_no_record: bool,
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        let mut slots = self.core.slots();
+        // The slot has one reference and this lock the other, so nobody waits.
+        let is_alone = Arc::strong_count(OwnedMutexGuard::mutex(&self.live)) == 2;
+        if self.has_no_record && is_alone {
+            slots.remove(&self.instance);
+        }
+    }
+}
+
+impl Locked {
+    fn remember(&mut self, guest: Option<Arc<Guest>>) {
+        self.core.slots().entry(self.instance).or_default().guest = guest;
+    }
+
+    pub(super) async fn save(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
+        self.has_no_record = false;
+        guest.save().await?;
+        let guest = Arc::new(guest);
+        self.remember(Some(Arc::clone(&guest)));
+        self.core.watch();
+        Ok(guest)
+    }
+
+    pub(super) async fn enter(
+        &mut self,
+        guest: &Guest,
+        phase: Phase,
+    ) -> Result<Arc<Guest>, HvError> {
+        self.save(Guest { phase, ..guest.clone() }).await
+    }
+
+    async fn settle(&mut self) -> Result<Found, HvError> {
+        let core = Arc::clone(&self.core);
+        // From the disk: a write may have been finished after its future was dropped.
+        let guest = record::read_guest(core.dir(self.instance)).await?.map(Arc::new);
+        self.remember(guest.clone());
+        let Some(guest) = guest else {
+            self.check_witness().await?;
+            self.has_no_record = true;
+            return Ok(None);
+        };
+        core.watch();
+        if guest.boot_id != *core.load().await? {
+            return self.end(&guest, Seen::Absent, "its node has restarted").await;
+        }
+        let seen = core.observe(&guest).await?;
+        let guest = match (guest.phase, seen) {
+            // Somebody has unpaused it with the hypervisor's own tools.
+            (Phase::Created, Seen::Running) => self.enter(&guest, Phase::Executing).await?,
+            _ => guest,
+        };
+        // While no daemon ran, the instance may have been started elsewhere; only the master knows.
+        let is_adopted = self.live.hub.is_some();
+        let may_reboot = is_adopted && !self.live.was_asked && !ends_on_reboot(&guest);
+        match (guest.phase, seen) {
+            (Phase::Arriving, _) => match self.live.arrival.as_ref().and_then(Arrival::failure) {
+                Some(why) => self.end(&guest, Seen::Absent, &why).await,
+                None => Ok(Some((guest, Seen::Paused))),
+            },
+            (Phase::Creating, _) => self.end(&guest, Seen::Absent, "").await,
+            (Phase::Restarting, _) if is_adopted => self.restart(&guest).await,
+            (Phase::Restarting, _) => {
+                self.end(&guest, Seen::Absent, "its reboot was interrupted").await
+            }
+            (_, Seen::NeverRan) => {
+                let guest = Guest { phase: Phase::Creating, ..Guest::clone(&guest) };
+                self.end(&guest, seen, "").await
+            }
+            (Phase::Executing, Seen::Rebooted) if may_reboot => {
+                let guest = self.enter(&guest, Phase::Restarting).await?;
+                self.restart(&guest).await
+            }
+            (_, Seen::Running | Seen::Paused | Seen::Suspended) => {
+                if self.live.hub.is_none() {
+                    self.attach(&guest).await;
+                    core.tell(&guest, GuestChange::Started);
+                }
+                Ok(Some((guest, seen)))
+            }
+            (_, Seen::Crashed) => self.end(&guest, seen, "the guest has crashed").await,
+            (_, Seen::Absent | Seen::PoweredOff | Seen::Rebooted) => {
+                self.end(&guest, seen, "").await
+            }
+        }
+    }
+
+    /// A guest whose record is lost must not count as down: it would be started elsewhere.
+    async fn check_witness(&self) -> Result<(), HvError> {
+        let core = &self.core;
+        let Some(guest) = record::read_witness(core.dir(self.instance)).await? else {
+            return Ok(());
+        };
+        let guest = Arc::new(guest);
+        if let Seen::Running | Seen::Paused | Seen::Suspended = core.observe(&guest).await? {
+            return Err(self.unrecorded(&guest));
+        }
+        core.driver.destroy(&guest).await?;
+        guest.remove_witness().await
+    }
+
+    fn unrecorded(&self, guest: &Guest) -> HvError {
+        let why = format!(
+            "{} has instance {}, but Gantry has no record of its start; shut it down from inside \
+             or with the hypervisor's own tools",
+            self.core.driver.kind(),
+            guest.spec.name
+        );
+        HvError::Unexpected { why }
+    }
+
+    /// A guest runs without its console rather than not at all.
+    pub(super) async fn attach(&mut self, guest: &Arc<Guest>) {
+        let hub = self.live.hub.clone().unwrap_or_default();
+        match self.core.driver.attach(guest, Arc::clone(&hub)).await {
+            Ok(pump) => drop(pump.map(|pump| self.live.pump.spawn(pump))),
+            Err(error) => {
+                let (instance, error) = (&guest.spec.name, ErrorChain(&error));
+                tracing::warn!(%instance, %error, "could not connect to the console of a guest");
+            }
+        }
+        self.live.hub = Some(hub);
+    }
+
+    async fn destroy(&mut self, guest: &Guest) -> Result<(), HvError> {
+        if let Some(arrival) = self.live.arrival.take() {
+            arrival.cancel().await;
+        }
+        self.core.driver.destroy(guest).await?;
+        let _cut = tokio::time::timeout(DRAIN_TIME_MAX, self.live.pump.join_next()).await;
+        self.live.pump.shutdown().await;
+        Ok(())
+    }
+
+    /// Destroys a guest and reports its end; `seen` is how it was found.
+    pub(super) async fn end(
+        &mut self,
+        guest: &Guest,
+        seen: Seen,
+        detail: &str,
+    ) -> Result<Found, HvError> {
+        self.destroy(guest).await?;
+        let output = self.live.hub.as_ref().map(|hub| hub.retained());
+        guest.save_end(detail, output.unwrap_or_default()).await?;
+        let live = std::mem::take(&mut *self.live);
+        live.hub.inspect(|hub| hub.close());
+        self.remember(None);
+        self.has_no_record = true;
+        if seen == Seen::PoweredOff {
+            self.core.tell(guest, GuestChange::Shutdown { guest: true, requested: live.was_asked });
+        }
+        self.core.tell(guest, GuestChange::Exited { detail: detail.to_owned(), signal: None });
+        Ok(None)
+    }
+
+    /// Replaces a guest that is [`Phase::Restarting`] by a new one of the same epoch.
+    pub(super) async fn restart(&mut self, guest: &Arc<Guest>) -> Result<Found, HvError> {
+        self.destroy(guest).await?;
+        let core = Arc::clone(&self.core);
+        let started = async {
+            core.driver.create(guest).await?;
+            self.attach(guest).await;
+            core.driver.run(guest).await
+        };
+        if let Err(error) = started.await {
+            let detail = format!("it could not be restarted: {}", ErrorChain(&error));
+            tracing::error!(instance = %guest.spec.name, detail, "a guest has ended in its reboot");
+            return self.end(guest, Seen::Absent, &detail).await;
+        }
+        let guest = self.enter(guest, Phase::Executing).await?;
+        self.live.was_asked = false;
+        core.tell(&guest, GuestChange::Reset);
+        Ok(Some((guest, Seen::Running)))
+    }
+
+    /// Writes the first record of a guest, unless a newer one has been here.
+    pub(super) async fn begin(&mut self, guest: Guest) -> Result<Arc<Guest>, HvError> {
+        let (instance, asked) = (self.instance, guest.spec.epoch);
+        if let Some(ended) = record::read_end(&guest.dir).await?.filter(|it| it.epoch > asked) {
+            return Err(HvError::StaleEpoch { instance, asked, seen: ended.epoch });
+        }
+        // Cleaning up after a failed start would destroy it.
+        if self.core.observe(&Arc::new(guest.clone())).await? != Seen::Absent {
+            return Err(self.unrecorded(&guest));
+        }
+        let guest = self.save(guest).await?;
+        guest.save_witness().await?;
+        Ok(guest)
+    }
+
+    /// Creates a guest and lets it run, or leaves nothing of it.
+    pub(super) async fn start(&mut self, guest: Guest, paused: bool) -> Result<Found, HvError> {
+        let guest = self.begin(guest).await?;
+        let core = Arc::clone(&self.core);
+        let started = async {
+            core.driver.create(&guest).await?;
+            self.attach(&guest).await;
+            match paused {
+                true => Ok(Some((self.enter(&guest, Phase::Created).await?, Seen::Paused))),
+                false => self.run(&guest, GuestChange::Started).await,
+            }
+        };
+        let error = match started.await {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        let detail = ErrorChain(&error).to_string();
+        self.end(&guest, Seen::Absent, &detail).await?;
+        Err(error)
+    }
+
+    pub(super) async fn run(&mut self, guest: &Guest, told: GuestChange) -> Result<Found, HvError> {
+        let guest = self.enter(guest, Phase::Executing).await?;
+        self.core.driver.run(&guest).await?;
+        self.core.tell(&guest, told);
+        Ok(Some((guest, Seen::Running)))
+    }
+}
