@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking, sparse};
+use gantry_host::fs::sparse;
+use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
 use gantry_model::objects::MirrorRole::Secondary;
 use gantry_model::objects::Volume;
 use gantry_model::units::MiB;

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use gantry_host::sparse;
+use gantry_host::fs::sparse;
 
 /// Direct I/O needs offsets, lengths and addresses that are multiples of this, on all usual disks.
 pub(crate) const ALIGNMENT: usize = 4096;

@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use crc32fast::Hasher;
-use gantry_host::{BulkWriter, progress};
+use gantry_host::{BulkWriter, stall};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
@@ -70,7 +70,7 @@ impl DumpReader {
         let mut frame = Vec::with_capacity(HEADER_BYTES + PIECE_BYTES);
         frame.resize(HEADER_BYTES, 0);
         let length = self.source.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut frame)?;
-        progress::made();
+        stall::made();
         self.n_bytes += length as u64;
         if length == 0 {
             return Ok(Some(header(0, sum.finalize()).into()));
@@ -179,7 +179,7 @@ impl DumpWriter {
         }
         add(sum, length, data);
         self.store(length, data)?;
-        progress::made();
+        stall::made();
         Ok(Some(HEADER_BYTES + sent))
     }
 
@@ -216,7 +216,7 @@ impl DumpWriter {
     fn read_back(&self) -> io::Result<()> {
         // `self.file` may be open for writing only.
         let file = File::open(format!("/proc/self/fd/{}", self.file.as_raw_fd()))?;
-        gantry_host::sparse::drop_cache(&file)?;
+        gantry_host::fs::sparse::drop_cache(&file)?;
         let mut sum = Hasher::new();
         let mut buffer = vec![0; PIECE_BYTES];
         for part in &self.stored {
@@ -224,7 +224,7 @@ impl DumpWriter {
                 let piece = &mut buffer[..(part.end - start).min(PIECE_BYTES as u64) as usize];
                 file.read_exact_at(piece, start)?;
                 sum.update(piece);
-                progress::made();
+                stall::made();
             }
         }
         if sum.finalize() == self.stored_sum.clone().finalize() {

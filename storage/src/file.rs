@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, Device, DiskSpace, durable, run_blocking};
+use gantry_host::fs::durable;
+use gantry_host::{Blocking, Device, DiskSpace, run_blocking};
 use gantry_model::errors::Fault;
 use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use gantry_model::objects::{DiskTemplate, Volume};

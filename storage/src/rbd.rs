@@ -472,7 +472,7 @@ impl KeptSnapshots for RbdStorage {
             loop {
                 match tokio::time::timeout(ROLLBACK_SIGN, &mut rollback).await {
                     Ok(done) => break done?,
-                    Err(_) => gantry_host::progress::made(),
+                    Err(_) => gantry_host::stall::made(),
                 }
             }
             // The image has the size of its snapshot now.

@@ -16,7 +16,8 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use crc32fast::Hasher;
-use gantry_host::{BulkWriter, progress, sparse};
+use gantry_host::fs::sparse;
+use gantry_host::{BulkWriter, stall};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
@@ -189,7 +190,7 @@ impl PartWriter {
             let piece = self.piece.first(range.end - range.start);
             self.target.at(range, |file| file.read_exact_at(piece, range.start))?;
             add(&mut sum, range.start, piece);
-            progress::made();
+            stall::made();
         }
         match u64::from(sum.finalize()) == expected {
             true => Ok(self.written.iter().map(|range| range.end - range.start).sum()),

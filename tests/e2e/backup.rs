@@ -176,7 +176,7 @@ fn interrupted_by(interrupt: fn(&mut Cluster)) -> String {
 
 fn end_script(cluster: &Cluster, code: &str) {
     let go = cluster.node(1).state_dir.join("os/tiny/go");
-    gantry_host::durable::write(&go, code.as_bytes()).expect("written");
+    gantry_host::fs::durable::write(&go, code.as_bytes()).expect("written");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_host::durable::preallocate;
+use gantry_host::fs::durable::preallocate;
 use gantry_host::{Blocking, DiskSpace, Pool, run_blocking};
 use gantry_store::{LogEnd, Store};
 use gantry_wire::ErrorChain;

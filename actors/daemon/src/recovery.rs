@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use gantry_client::{Client, ClientConfig};
 use gantry_engine::state::{ClusterState, STATE_LEVELS};
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use gantry_link::identity::{ClusterUuid as LinkCluster, NodeKey, Trust};
 use gantry_master::CertificateSigner;
 use gantry_model::ids::Revision;

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::durable::FileLock;
+use gantry_host::fs::durable::FileLock;
 use gantry_link::identity::{ClusterUuid as LinkCluster, JoinToken};
 use gantry_link::local::LocalListener;
 use gantry_link::quic::{PeerLimits, QuicConfig, QuicLink};

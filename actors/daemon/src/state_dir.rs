@@ -24,7 +24,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use gantry_link::identity::{IdentityDir, IdentityError};
 use gantry_model::ids::{ClusterUuid, NodeUuid};
 use gantry_model::names::{ClusterName, NodeName};

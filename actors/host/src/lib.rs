@@ -15,50 +15,35 @@
 #![warn(missing_docs)]
 
 pub mod accounts;
-mod announce;
 mod blocking;
-mod bulk_writer;
-mod cgroup;
-mod command;
-mod confined;
-mod device;
-pub mod durable;
-pub mod file_locks;
-mod image_paths;
-mod inject;
+mod fault_injection;
+pub mod fs;
 mod meter;
-mod moving_address;
 pub mod nbd;
-pub mod netlink;
-mod network;
-mod orphans;
-mod own_program;
-mod path_list;
-mod process;
-pub mod progress;
+pub mod net;
+pub mod process;
 mod records;
 mod resources;
-mod runner;
-mod scripted;
-pub mod sparse;
-pub mod terminal;
+pub mod stall;
 
 pub use blocking::{Blocking, BlockingLost, Inline, Pool, run_blocking};
-pub use bulk_writer::BulkWriter;
-pub use cgroup::Cgroup;
-pub use command::{
+pub use fault_injection::{CrashHook, CrashPoint, Injector, Verdict};
+pub use fs::bulk_writer::BulkWriter;
+pub use fs::device::{Device, RbdImage};
+pub use fs::image_paths::{ImagePathError, ImagePaths};
+pub use fs::path_list::{PathList, listed};
+pub use meter::{Counters, Meter};
+pub use net::capability::{TapError, may_make_taps};
+pub use net::floating_ip::{AddressError, MovingAddress};
+pub use process::cgroup::Cgroup;
+pub use process::command::{
     Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, TIMEOUT_DEFAULT, tail,
 };
-pub use confined::{Confined, Progress};
-pub use device::{Device, RbdImage};
-pub use image_paths::{ImagePathError, ImagePaths};
-pub use inject::{CrashHook, CrashPoint, Injector, Verdict};
-pub use meter::{Counters, Meter};
-pub use moving_address::{AddressError, MovingAddress};
-pub use network::{TapError, may_make_taps};
-pub use orphans::Orphans;
-pub use own_program::{own_program, start_again};
-pub use path_list::{PathList, listed};
+pub use process::confined::{Confined, Progress};
+pub use process::orphans::Orphans;
+pub use process::own_program::{own_program, start_again};
+pub use process::runner::{CommandRunner, Connected, ConnectedError, RealRunner};
+pub use process::scripted::ScriptedRunner;
 pub use process::{
     ProcessError, ProcessIdentity, ProcessLimits, check_writable, command_line, find_by_arguments,
     limits_of, may_execute, users_at_work, values_of_argument, was_started_with,
@@ -68,5 +53,3 @@ pub use resources::{
     DiskSpace, NodeResources, ResourceError, cpu_level, has_loop_device, is_xen_dom0,
     occupied_memory_bytes, own_memory_bytes,
 };
-pub use runner::{CommandRunner, Connected, ConnectedError, RealRunner};
-pub use scripted::ScriptedRunner;

@@ -6,6 +6,15 @@
 //! and its pid be used again; Linux hands pids out in a circle, so that needs the whole circle to
 //! turn in that time.
 
+pub(crate) mod cgroup;
+pub(crate) mod command;
+pub(crate) mod confined;
+pub(crate) mod orphans;
+pub mod own_program;
+pub(crate) mod runner;
+pub(crate) mod scripted;
+pub mod terminal;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;

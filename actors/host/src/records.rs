@@ -18,7 +18,8 @@ use std::sync::{Mutex, PoisonError};
 
 use log::{Change, LogFile};
 
-use crate::durable::{self, FileLock};
+use crate::fs::durable;
+use crate::fs::durable::FileLock;
 
 /// Named records of bytes.
 #[derive(Debug)]

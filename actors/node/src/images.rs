@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use gantry_model::ids::ImageUuid;
 use gantry_model::images::ImageContent;
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, IMAGE_DIR};
@@ -47,7 +47,7 @@ impl ImageFiles {
 
     /// Fails if the directory's file system is nearly full.
     pub(crate) fn check_reserve(&self) -> io::Result<()> {
-        File::open(&self.dir).map_or(Ok(()), |dir| gantry_host::sparse::check_reserve(&dir))
+        File::open(&self.dir).map_or(Ok(()), |dir| gantry_host::fs::sparse::check_reserve(&dir))
     }
 
     /// What a file contains; `None` if there is no such file.

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{Cgroup, Command, durable, has_loop_device, tail};
+use gantry_host::fs::durable;
+use gantry_host::{Cgroup, Command, has_loop_device, tail};
 use gantry_model::objects::DiskMode;
 use gantry_model::units::MiB;
 

@@ -3,8 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use gantry_host::netlink::Netlink;
-use gantry_host::{CommandRunner, durable};
+use gantry_host::CommandRunner;
+use gantry_host::fs::durable;
+use gantry_host::net::netlink::Netlink;
 use gantry_model::objects::{Nic, NicMode};
 use tokio::sync::Mutex;
 

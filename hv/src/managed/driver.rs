@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Meter;
-use gantry_host::terminal::Terminal;
+use gantry_host::process::terminal::Terminal;
 use gantry_model::facts::FittingVersions;
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;

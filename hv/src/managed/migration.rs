@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use gantry_model::facts::MovableGuest;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::node_calls::{CallOutcome, Recovery};

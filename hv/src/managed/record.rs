@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::objects::GuestSpec;
 use gantry_model::units::MiB;
@@ -103,7 +103,7 @@ impl Guest {
     }
 
     pub(super) async fn remove_witness(&self) -> Result<(), HvError> {
-        on_path("remove", witness_of(&self.dir), gantry_host::durable::remove_dir).await
+        on_path("remove", witness_of(&self.dir), gantry_host::fs::durable::remove_dir).await
     }
 
     /// Records that the guest has ended. The driver's logs are kept.

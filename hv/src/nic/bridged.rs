@@ -2,7 +2,7 @@
 
 use std::io;
 
-use gantry_host::netlink::{Link, LinkKind, Netlink};
+use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_model::objects::{Nic, Vlans};
 
 use super::{existing, link_of, refuse_vlans, refused, vlans_of};

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gantry_host::netlink::{Link, LinkKind, Netlink};
+use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_host::{Command, CommandError, CommandRunner};
 use gantry_model::objects::{GuestSpec, Nic, NicMode, Vlans};
 

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::terminal::Terminal;
+use gantry_host::fs::durable;
+use gantry_host::process::terminal::Terminal;
 use gantry_host::{
-    Command, CommandRunner, ImagePaths, Meter, PathList, durable, find_by_arguments, may_execute,
+    Command, CommandRunner, ImagePaths, Meter, PathList, find_by_arguments, may_execute,
 };
 use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind, XenDiskType};

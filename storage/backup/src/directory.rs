@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use gantry_host::{durable, sparse};
+use gantry_host::fs::{durable, sparse};
 
 use crate::store::{OBJECT_BYTES_MAX, Store, blob_directories};
 

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use gantry_host::durable;
+use gantry_host::fs::durable;
 use tempfile::TempDir;
 
 use crate::error::OvfError;

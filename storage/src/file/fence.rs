@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_host::file_locks;
+use gantry_host::fs::file_locks;
 use gantry_model::objects::Volume;
 use tokio::time::Instant;
 

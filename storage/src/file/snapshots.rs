@@ -9,7 +9,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
-use gantry_host::{BulkWriter, durable, sparse};
+use gantry_host::BulkWriter;
+use gantry_host::fs::{durable, sparse};
 use gantry_model::ids::SnapshotUuid;
 use gantry_model::node_calls::DiskCreate;
 use gantry_model::objects::Volume;

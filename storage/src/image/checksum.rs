@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use gantry_host::progress;
+use gantry_host::stall;
 use gantry_model::images::is_checksum;
 use sha2::{Digest, Sha256, Sha512};
 
@@ -20,7 +20,7 @@ fn digest<D: Digest>(file: &File) -> io::Result<String> {
         }
         sum.update(&piece[..n_bytes]);
         done += n_bytes as u64;
-        progress::made();
+        stall::made();
     }
 }
 

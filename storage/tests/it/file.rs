@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_host::{Blocking, Device, DiskSpace, Inline, Pool, durable};
+use gantry_host::fs::durable;
+use gantry_host::{Blocking, Device, DiskSpace, Inline, Pool};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::objects::{DiskLocation, DiskMode, Volume};

@@ -15,7 +15,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use crate::durable;
+use crate::fs::durable;
 
 /// The file. The name is not that of a record.
 const NAME: &str = ".records";

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_host::{ProcessIdentity, durable};
+use gantry_host::ProcessIdentity;
+use gantry_host::fs::durable;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{RunOnce, RunProgress, RunState};
 use gantry_model::node_calls::Ran;

@@ -155,7 +155,7 @@ async fn advance(
         let (id, mut work) = resting.ok_or(Canceled)?;
         let (progress, work) = on_thread(env, move || Ok((work.step(), work))).await?;
         env.backups.all().insert(place(call), (id, work));
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         match progress? {
             Progress::Done(summary) => {
                 outcome.notes.push(summary);

@@ -53,7 +53,7 @@ pub(super) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Res
     let open = move || {
         let file = File::options().read(true).write(writes).open(device)?;
         // Another node may have written to it since this one has read it.
-        gantry_host::sparse::drop_cache(&file).map(|()| file)
+        gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
     };
     on_thread(env, open).await
 }
@@ -70,7 +70,7 @@ async fn capture(
     let views = hypervisor.views()?.open(new.instance, request).await?;
     let read = |file: File| {
         let mut content = Vec::new();
-        gantry_host::sparse::drop_cache(&file)?;
+        gantry_host::fs::sparse::drop_cache(&file)?;
         file.take(FIRMWARE_BYTES_MAX).read_to_end(&mut content).map(|_| content)
     };
     let reading = env.on_disk("read the firmware's disks", move || {

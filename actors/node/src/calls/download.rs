@@ -200,7 +200,7 @@ pub(super) async fn verify(
         let gpgv = gpgv.args([&keyring, &signature, list.as_ref().unwrap_or(&image)]);
         let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIME)).await;
         checked.map_err(|it| format!("the signature was not accepted: {}", why(&it, "gpgv")))?;
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         notes.push("The signature is correct".to_owned());
     }
     let mut expected = Vec::from_iter(source.checksum.clone());

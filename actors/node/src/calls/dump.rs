@@ -232,7 +232,7 @@ async fn export(
 /// The other node is silent while it reads the dump back. This grants it a second for each MiB.
 async fn allow_read_back(size: MiB) {
     for _ in 0..size.0.div_ceil(60) + 10 {
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }

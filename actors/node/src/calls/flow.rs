@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use gantry_host::progress;
+use gantry_host::stall;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::CallNode;
 use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
@@ -99,7 +99,7 @@ async fn begin(env: &NodeEnv, message: &CallNode) -> Result<Begin, Ended> {
 /// Does what has not been done. `Err`: nobody can say how it ended.
 async fn act(env: &NodeEnv, call: &NodeCall) -> Result<StepResult, Fault> {
     let limit = call.timeout();
-    let ended = progress::unless_stalled(limit, handler(call).act(env)).await;
+    let ended = stall::unless_stalled(limit, handler(call).act(env)).await;
     // Progress that was not fetched is outdated now.
     let (unheard, _) =
         call.remarks_on().map(|instance| env.remarks.take(instance)).unwrap_or_default();

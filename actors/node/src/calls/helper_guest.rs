@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::durable::remove_dir;
+use gantry_host::fs::durable::remove_dir;
 use gantry_host::{Command, Device};
 use gantry_hv::{GuestChange, HvEvent, Hypervisor, Left};
 use gantry_model::errors::Fault;
@@ -125,7 +125,7 @@ async fn await_end(
             Ok(Err(RecvError::Closed)) => return Err("its hypervisor is gone".into()),
             _ => {}
         }
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         let startup = call.script.as_ref().map(|(_, time)| *time).filter(|_| !has_asked());
         if patience.left() == Left::GivenUp {
             return Err(Canceled.into());

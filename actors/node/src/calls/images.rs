@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::{ImagePaths, durable};
+use gantry_host::ImagePaths;
+use gantry_host::fs::durable;
 use gantry_link::BulkStream;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
@@ -144,7 +145,7 @@ async fn make_raw(
                 return Err(Canceled.into());
             }
             // curl ends a download that stalls.
-            gantry_host::progress::made();
+            gantry_host::stall::made();
         }
         store(env, ImageFiles::of(&env.state_dir, image), &source).await.map(drop)
     };

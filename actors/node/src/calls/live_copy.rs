@@ -60,7 +60,7 @@ pub(super) async fn await_copies(
     let copies = hypervisor.copies().map_err(refused)?;
     while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
         if std::mem::replace(&mut last, progress) != progress {
-            gantry_host::progress::made();
+            gantry_host::stall::made();
         }
         match patience.left() {
             Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,

@@ -87,7 +87,7 @@ pub(super) async fn merge(
     for (_, disk) in &live.disks {
         while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
             if std::mem::replace(&mut last, progress) != progress {
-                gantry_host::progress::made();
+                gantry_host::stall::made();
             }
             if patience.left() == Left::GivenUp {
                 return Err(Canceled.into());

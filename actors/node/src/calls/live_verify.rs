@@ -338,7 +338,7 @@ impl<'a> DiskPair<'a> {
         let original = read_checksums(env, self.original.clone(), bytes.clone());
         // Both end before a device is detached, even if one fails.
         let (original, copy) = futures_util::future::join(original, copy).await;
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         Ok(Reading { bytes, original: original?, copy: copy? })
     }
 }

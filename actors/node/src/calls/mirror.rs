@@ -199,7 +199,7 @@ impl CallHandler for DiskAwaitSync {
                 }
                 if last.replace(missing) != Some(missing) {
                     since = Instant::now();
-                    gantry_host::progress::made();
+                    gantry_host::stall::made();
                 }
                 let is_hopeless = trouble.is_some_and(|it| it != ReplicaTrouble::Disconnected);
                 if is_hopeless || since.elapsed() >= SYNC_STILL_MAX {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_host::{Command, CommandError, Device, progress};
+use gantry_host::{Command, CommandError, Device, stall};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
 use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
@@ -235,7 +235,7 @@ async fn run(
     let Some((code, failure)) = failure else {
         show_output(call, env, &mut n_shown, true).await;
         if call.secret.names().next().is_some() {
-            env.on_path(USE_LOG, &log, gantry_host::durable::remove).await?;
+            env.on_path(USE_LOG, &log, gantry_host::fs::durable::remove).await?;
         }
         return Ok(());
     };
@@ -303,7 +303,7 @@ async fn watch(
             return (FaultCode::EnvironmentError, why);
         }
         if now != before {
-            progress::made();
+            stall::made();
             show_output(call, env, n_shown, false).await;
         }
         before = now;
@@ -340,7 +340,7 @@ fn make_room(log: &Path) -> io::Result<()> {
     let mut all: Vec<_> = std::fs::read_dir(dir)?.flatten().filter_map(dated).collect();
     all.sort();
     let old = all.iter().rev().skip(LOGS_KEPT - 1).map(|(_, path)| path.as_path());
-    old.chain([log]).try_for_each(gantry_host::durable::remove)
+    old.chain([log]).try_for_each(gantry_host::fs::durable::remove)
 }
 
 fn tail(log: &Path, from: u64) -> io::Result<(u64, Vec<u8>)> {

@@ -146,7 +146,7 @@ pub(super) async fn next_batch(
     while n_bytes < BATCH_BYTES {
         let Some(next) = stream.reader.read().await? else { return Ok(true) };
         // Zeros fill a batch very slowly.
-        gantry_host::progress::made();
+        gantry_host::stall::made();
         n_bytes += next.len();
         batch.push(next);
     }

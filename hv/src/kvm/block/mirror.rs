@@ -299,7 +299,7 @@ impl KvmHypervisor {
         // QEMU may run as a user that cannot make a socket there.
         let listen = |dir: &crate::kvm::RunDir| {
             let path = dir.exports();
-            let bound = gantry_host::durable::remove(&path)
+            let bound = gantry_host::fs::durable::remove(&path)
                 .and_then(|()| std::os::unix::net::UnixListener::bind(&path));
             bound.map(OwnedFd::from).map_err(io_error("listen at", &path))
         };

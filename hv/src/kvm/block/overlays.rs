@@ -136,7 +136,7 @@ impl Overlays for KvmHypervisor {
             let listen = move |dir: &RunDir| {
                 let bind = || {
                     std::fs::create_dir_all(dir.jail())?;
-                    gantry_host::durable::remove(&path)?;
+                    gantry_host::fs::durable::remove(&path)?;
                     let listener = UnixListener::bind(&path)?;
                     std::os::unix::fs::lchown(&path, Some(user), None).map(|()| listener)
                 };

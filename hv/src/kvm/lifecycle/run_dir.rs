@@ -20,9 +20,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use gantry_host::{
-    ProcessIdentity, durable, find_by_arguments, values_of_argument, was_started_with,
-};
+use gantry_host::fs::durable;
+use gantry_host::{ProcessIdentity, find_by_arguments, values_of_argument, was_started_with};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HypervisorKind, RebootBehavior};

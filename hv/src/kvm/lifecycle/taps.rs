@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use gantry_host::netlink::Netlink;
+use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, may_execute, may_make_taps};
 use gantry_model::objects::{GuestSpec, Nic};
 use gantry_model::params::{KvmParams, NicType};

@@ -1,4 +1,4 @@
-//! Writes large amounts of data to a file or block device, and reports [progress](crate::progress).
+//! Writes large amounts of data to a file or block device, and reports [progress](crate::stall).
 //!
 //! These calls block their thread. The caller does the last flush.
 
@@ -8,8 +8,9 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::progress::{self, Stalled};
-use crate::sparse;
+use crate::fs::sparse;
+use crate::stall;
+use crate::stall::Stalled;
 
 /// Most bytes between two reports, and between two flushes. Without flushes, the page cache of a
 /// large node takes gigabytes at once, and writing them out looks like a stall. Lower costs more
@@ -110,7 +111,7 @@ impl<'a> BulkWriter<'a> {
     }
 
     fn piece(&self, length: u64, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        if progress::is_given_up() {
+        if stall::is_given_up() {
             return Err(io::Error::other(Stalled));
         }
         if self.is_new {
@@ -121,7 +122,7 @@ impl<'a> BulkWriter<'a> {
             self.unflushed_bytes.store(0, Ordering::Relaxed);
             self.file.sync_data()?;
         }
-        progress::made();
+        stall::made();
         Ok(())
     }
 }

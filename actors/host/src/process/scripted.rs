@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 
-use crate::command::{Command, CommandError, Output};
 use crate::process::ProcessIdentity;
-use crate::runner::CommandRunner;
+use crate::process::command::{Command, CommandError, Output};
+use crate::process::runner::CommandRunner;
 
 enum Answer {
     Run(Result<Output, CommandError>),

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::path_list::{PathList, listed};
+use crate::fs::path_list::{PathList, listed};
 
 /// Where images may be if the node has no list.
 const USUAL: [&str; 4] = ["/srv", "/boot", "/usr/share", "/var/lib/gantry-images"];

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::announce::announce;
+use crate::net::announce::announce;
 use crate::{Command, CommandError, CommandRunner};
 
 /// Places of iproute2.

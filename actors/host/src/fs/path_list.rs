@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use crate::durable;
+use crate::fs::durable;
 
 /// A list in a file, which is read at every use: a change counts at once.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,8 +27,8 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::accounts::own_uid;
-use crate::command::{Command, CommandError, ExitStatus, tail};
-use crate::runner::cannot_start;
+use crate::process::command::{Command, CommandError, ExitStatus, tail};
+use crate::process::runner::cannot_start;
 
 /// User and group of these programs. Debian and systemd both keep this number free, so nothing else
 /// runs as this user and no file belongs to it.

@@ -13,8 +13,8 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Child;
 
-use crate::command::{Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, tail};
 use crate::process::ProcessIdentity;
+use crate::process::command::{Command, CommandError, ExitStatus, OUTPUT_BYTES_MAX, Output, tail};
 
 /// How long we read on after a program has ended, when a child of it holds its outputs open. Lower
 /// may cut the output of a pipeline; higher delays every command that leaves a child behind.

@@ -110,7 +110,7 @@ impl Cgroup {
 
     /// Empty if the group does not exist.
     fn read(&self, file: &str) -> io::Result<String> {
-        let bytes = crate::durable::read(&self.0.join(file))?;
+        let bytes = crate::fs::durable::read(&self.0.join(file))?;
         Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
     }
 }
