@@ -6,10 +6,10 @@
 //! [`rename_tests!`](crate::rename_tests), [`snapshot_tests!`](crate::snapshot_tests).
 
 pub mod growth;
-pub mod kept;
 pub mod mirror;
 pub mod rename;
 pub mod snapshot;
+pub mod user_snapshots;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};

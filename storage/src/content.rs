@@ -3,6 +3,12 @@
 //!
 //! The caller makes sure that no guest uses the disk.
 
+pub(crate) mod checksums;
+pub(crate) mod direct_io;
+pub(crate) mod discard;
+pub(crate) mod dump;
+pub(crate) mod transfer;
+
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;

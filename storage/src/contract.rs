@@ -9,6 +9,15 @@
 //!
 //! What is written onto a disk does not depend on its storage: see [`Content`](crate::Content).
 
+pub(crate) mod checkpoints;
+pub(crate) mod fence;
+pub(crate) mod grow;
+pub(crate) mod mirror;
+pub(crate) mod rename;
+pub(crate) mod snapshot;
+pub(crate) mod user_snapshots;
+pub(crate) mod volume_groups;
+
 use std::path::Path;
 
 use futures_util::future::BoxFuture;
@@ -24,14 +33,14 @@ use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, Examination};
 
+use crate::contract::grow::Grow;
+use crate::contract::mirror::Mirror;
+use crate::contract::rename::Rename;
+use crate::contract::snapshot::Snapshot;
+use crate::contract::user_snapshots::KeptSnapshots;
+use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
-use crate::groups::VolumeGroups;
-use crate::grow::Grow;
 use crate::image::ImageFormat;
-use crate::kept::KeptSnapshots;
-use crate::mirror::Mirror;
-use crate::rename::Rename;
-use crate::snapshot::Snapshot;
 
 /// Space of a pool on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -22,15 +22,15 @@ use gantry_wire::ErrorChain;
 use tokio::sync::Mutex;
 
 use crate::blockdev::find_device;
+use crate::contract::grow::Grow;
+use crate::contract::rename::Rename;
+use crate::contract::snapshot::Snapshot;
 use crate::contract::{
     Allocated, Capabilities, DiskIntent, Found, Providers, Room, Storage, check_holds,
     recover_by_finding,
 };
 use crate::error::StorageError;
-use crate::grow::Grow;
 use crate::lvm::OWNER_TAG;
-use crate::rename::Rename;
-use crate::snapshot::Snapshot;
 
 const REQUIRED: [&str; 8] =
     ["attach", "create", "detach", "grow", "remove", "setinfo", "verify", "parameters.list"];

@@ -5,8 +5,10 @@
 //! what has the final name is whole. Nothing outside the directory is touched, symbolic links
 //! included.
 
+pub(crate) mod allowed_paths;
 mod directory;
 mod fence;
+pub(crate) mod shared_marker;
 mod snapshots;
 
 use std::fs::{File, OpenOptions};
@@ -26,13 +28,13 @@ use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, Examination};
 
 use self::directory::Directory;
-use crate::allowed_paths::AllowedPaths;
 use crate::busy::Busy;
+use crate::contract::grow::Grow;
+use crate::contract::rename::Rename;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
-use crate::grow::Grow;
-use crate::rename::Rename;
-use crate::shared_mark::SharedMark;
+use crate::file::allowed_paths::AllowedPaths;
+use crate::file::shared_marker::SharedMark;
 
 const MIB_BYTES: u64 = 1024 * 1024;
 

@@ -15,13 +15,13 @@ use gantry_model::node_calls::{DiskCreate, Recovery};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 use tokio::sync::Mutex;
 
-use crate::allowed_paths::AllowedPaths;
+use crate::contract::grow::Grow;
 use crate::contract::{
     Allocated, Capabilities, DiskIntent, Found, Room, Storage, recover_by_finding,
 };
 use crate::error::StorageError;
 use crate::file::FileStorage;
-use crate::grow::Grow;
+use crate::file::allowed_paths::AllowedPaths;
 
 const GLUSTERFS: &str = "/usr/sbin/glusterfs";
 

@@ -19,8 +19,8 @@ use nix::libc;
 
 use super::resource::{self, DRBDSETUP, LIST_TIME, MODULE, is_9, of_module, unusable};
 use super::status::{Connection, Status};
+use crate::contract::mirror::{ObservedReplica, Suspension};
 use crate::error::StorageError;
-use crate::mirror::{ObservedReplica, Suspension};
 
 pub(super) const FENCING_ON: &str = "--fencing=resource-and-stonith";
 const FENCING_OFF: &str = "--fencing=dont-care";

@@ -26,12 +26,12 @@ use gantry_model::verify::{Checkup, Examination};
 
 use self::resource::Resource;
 use self::status::DiskState;
+use crate::contract::grow::Grow;
+use crate::contract::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
+use crate::contract::rename::Rename;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
-use crate::grow::Grow;
 use crate::lvm::{LvmStorage, OWNER_TAG};
-use crate::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
-use crate::rename::Rename;
 
 /// How long a replica waits for the other one before it is used alone. DRBD tries to connect every
 /// ten seconds, so with less an outdated replica could be used although the current one is there.

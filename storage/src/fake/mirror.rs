@@ -12,7 +12,7 @@ use gantry_model::replicas::{DataState, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};
-use crate::mirror::{ObservedReplica, Suspension};
+use crate::contract::mirror::{ObservedReplica, Suspension};
 
 /// The link between the replicas of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,14 +11,14 @@ use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, Re
 use gantry_model::objects::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
 
+use crate::contract::grow::Grow;
+use crate::contract::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
+use crate::contract::rename::Rename;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Records, Room, Storage};
 use crate::error::{StorageError, check_part};
 use crate::fake::mirror::FakeReplica;
 use crate::fake::world::{FakeDisk, FakeStore, FakeStoreEffect, View};
-use crate::grow::Grow;
 use crate::image::{ImageFile, ImageFormat};
-use crate::mirror::{Arbiter, ArbiterSlot, Mirror, ObservedReplica, Suspension};
-use crate::rename::Rename;
 
 /// The storage of one node in a [`FakeStore`]: of disks that are there alone, or of replicas.
 pub struct FakeStorage {

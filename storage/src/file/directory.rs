@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
 
 use super::{NAME_BYTES_MAX, PATH_BYTES_MAX, Place, io_error, is_plain};
-use crate::allowed_paths::AllowedPaths;
 use crate::error::StorageError;
+use crate::file::allowed_paths::AllowedPaths;
 
 #[derive(Clone)]
 pub(super) struct Directory {

@@ -8,8 +8,8 @@ use gantry_model::objects::Volume;
 use tokio::time::Instant;
 
 use super::{FileStorage, io_error};
+use crate::contract::fence::Fence;
 use crate::error::StorageError;
-use crate::fence::Fence;
 
 /// An NFS 4 server keeps them for its lease, by default 90 s, and may take as long again to notice.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(200);

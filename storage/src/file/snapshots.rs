@@ -17,8 +17,8 @@ use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::{FileStorage, MIB_BYTES, Place, io_error, room_at};
+use crate::contract::user_snapshots::KeptSnapshots;
 use crate::error::StorageError;
-use crate::kept::KeptSnapshots;
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 

@@ -8,8 +8,8 @@ use gantry_model::units::MiB;
 
 use super::LvmStorage;
 use super::report::{LogicalVolume, PhysicalVolume};
+use crate::contract::volume_groups::VolumeGroups;
 use crate::error::StorageError;
-use crate::groups::VolumeGroups;
 
 impl VolumeGroups for LvmStorage {
     fn scanned(

@@ -31,11 +31,11 @@ use self::report::LogicalVolume;
 pub use self::strap::{create_group, machine_disks};
 pub use self::thin::ThinStorage;
 use self::tools::{Name, Tools};
+use crate::contract::grow::Grow;
+use crate::contract::rename::Rename;
+use crate::contract::volume_groups::VolumeGroups;
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;
-use crate::groups::VolumeGroups;
-use crate::grow::Grow;
-use crate::rename::Rename;
 
 /// How old the space of groups may be in the reports of a node, if only others change it. To ask
 /// costs LVM some 50 ms of a processor: lower than this is felt on idle nodes, higher keeps a group

@@ -6,8 +6,8 @@ use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::{LvmStorage, name_of};
+use crate::contract::snapshot::Snapshot;
 use crate::error::StorageError;
-use crate::snapshot::Snapshot;
 
 impl Snapshot for LvmStorage {
     fn snapshot<'a>(

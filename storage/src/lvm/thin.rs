@@ -16,14 +16,14 @@ use gantry_model::units::MiB;
 use super::report::LogicalVolume;
 use super::tools::Name;
 use super::{LvmStorage, OWNER_TAG, name_of};
+use crate::content::discard::discard;
+use crate::contract::checkpoints::{MARK_PREFIX, Marks};
+use crate::contract::grow::Grow;
+use crate::contract::user_snapshots::KeptSnapshots;
 use crate::contract::{
     Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds, recover_by_finding,
 };
-use crate::discard::discard;
 use crate::error::StorageError;
-use crate::grow::Grow;
-use crate::kept::KeptSnapshots;
-use crate::marks::{MARK_PREFIX, Marks};
 
 type Done<'a, T = ()> = BoxFuture<'a, Result<T, StorageError>>;
 

@@ -11,8 +11,8 @@ use gantry_model::objects::Volume;
 use serde::Deserialize;
 
 use super::{Done, Image, NOT_FOUND, RbdStorage, status};
+use crate::contract::fence::Fence;
 use crate::error::StorageError;
-use crate::fence::Fence;
 
 const CEPH: &str = "/usr/bin/ceph";
 const CEPH_TIMEOUT: Duration = Duration::from_secs(120);

@@ -21,7 +21,7 @@ use gantry_host::{BulkWriter, stall};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-use crate::direct_io::{AlignedBuffer, DirectFile};
+use crate::content::direct_io::{AlignedBuffer, DirectFile};
 
 /// Most bytes of a piece. Lower costs a change of threads more often; higher finds fewer zeros.
 const PIECE_BYTES: u64 = 1 << 20;

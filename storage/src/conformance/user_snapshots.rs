@@ -6,7 +6,7 @@ use gantry_model::objects::Volume;
 
 use super::{Bench, LARGER, SIZE, content, exists, fill, made, new_disk};
 use crate::contract::Storage;
-use crate::kept::KeptSnapshots;
+use crate::contract::user_snapshots::KeptSnapshots;
 
 /// Makes one test per case, as [`conformance_tests!`](crate::conformance_tests) does.
 #[macro_export]
