@@ -19,7 +19,7 @@ use gantry_model::units::Timestamp;
 use gantry_model::verify::{Checkup, Problem};
 use gantry_storage::{Content, StorageRegistry};
 
-use crate::crash::CrashPoints;
+use crate::failpoints::CrashPoints;
 use crate::journal::Medium;
 use crate::master_ip::MachineAddress;
 use crate::scripts::{ScriptDirectories, Scripts};
@@ -144,7 +144,7 @@ impl Machine for ThisMachine {
     }
 
     fn problems(&self, checkup: &Checkup, state_dir: &Path) -> Vec<Problem> {
-        crate::checkup::machine::problems(checkup, state_dir)
+        crate::health_check::machine::problems(checkup, state_dir)
     }
 }
 

@@ -19,14 +19,14 @@ use gantry_storage::{Content, StorageRegistry};
 use tokio::sync::{Notify, watch};
 
 use crate::actors::{InstanceActor, NodeActor};
-use crate::arrivals::Arrivals;
 use crate::config::{Machine, MasterAddress, Membership, NodeConfig};
-use crate::crash::CrashPoints;
 use crate::delays::DelaySockets;
-use crate::departures::Departures;
+use crate::failpoints::CrashPoints;
 use crate::journal::{Journal, JournalError};
 use crate::scripts::Scripts;
 use crate::stops::Stops;
+use crate::transfer::incoming::Arrivals;
+use crate::transfer::outgoing::Departures;
 
 /// How long a node call waits for a place on the disk pool. A flush takes milliseconds and several
 /// share one, so this is passed only by a disk that hangs. Lower fails jobs when a disk hiccups;
@@ -59,8 +59,8 @@ pub(crate) struct NodeEnv {
     pub(crate) resources_changed: Notify,
     /// Sockets at which delays wait.
     pub(crate) delays: DelaySockets,
-    pub(crate) remarks: crate::remarks::Remarks,
-    pub(crate) replicas: crate::replicas::ReplicaReports,
+    pub(crate) remarks: crate::call_output::Remarks,
+    pub(crate) replicas: crate::storage::replicas::ReplicaReports,
     /// Held while a checkup looks at the storage.
     pub(crate) checkup_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a `RunOnce` is looked at or started.

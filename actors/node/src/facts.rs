@@ -86,7 +86,7 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
         }
         FactQuery::Checkup(checkup) => {
             // In a box, because every question would otherwise be as large as this rare one.
-            let found = Box::pin(crate::checkup::examine(&env, checkup)).await;
+            let found = Box::pin(crate::health_check::examine(&env, checkup)).await;
             Ok(Fact::Examination(Box::new(found)))
         }
         FactQuery::StorageUnits(kind) => storage_units(&env, *kind).await,
@@ -123,11 +123,12 @@ async fn answer(env: Arc<NodeEnv>, query: FactQuery, here: Guests) -> Fact {
         }
         FactQuery::Hooks { hook } => crate::calls::hooks_there(&env, hook).await.map(Fact::Hooks),
         FactQuery::HasAllocator { program } => {
-            let found = crate::allocator::find(&env, program, "look for an iallocator").await;
+            let found =
+                crate::scripts::allocator::find(&env, program, "look for an iallocator").await;
             found.map(|_| Fact::HasAllocator)
         }
         FactQuery::Allocator { program, options, request } => {
-            crate::allocator::ask(&env, program, options, request).await
+            crate::scripts::allocator::ask(&env, program, options, request).await
         }
         FactQuery::NewAuthority => Ok(no("only the leader creates authorities")),
     };

@@ -9,37 +9,30 @@
 //! hypervisors and storages themselves, sockets, and the leader's side of anything.
 
 mod actors;
-mod allocator;
-mod arrivals;
+mod agent;
+mod call_output;
 mod calls;
-mod checkup;
 mod config;
 mod console;
-mod crash;
 mod delays;
-mod departures;
-mod disk_links;
 mod env;
-mod exports;
 mod facts;
+mod failpoints;
 pub mod feed;
-mod images;
+mod health_check;
 pub mod journal;
 mod master_ip;
 mod metadata;
-mod os_definitions;
-mod remarks;
-mod replicas;
 mod scripts;
-mod side;
 mod stops;
-mod tunnel;
+mod storage;
+mod transfer;
 mod usage;
 
+pub use agent::{ADOPT_DEADLINE, NodeSide, PlatformBlocking, StartError};
 pub use config::{
     FixedMachine, JOURNAL_FILE, Machine, MasterAddress, Membership, NodeConfig, ThisMachine,
 };
 pub use console::{CONSOLE_RING_BYTES, ConsoleRing};
-pub use crash::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
+pub use failpoints::{CrashAt, CrashPoints, CrashSpec, CrashSpecError};
 pub use scripts::{FakeScripts, RestrictedCommandError, Script, ScriptDirectories, Scripts};
-pub use side::{ADOPT_DEADLINE, NodeSide, PlatformBlocking, StartError};

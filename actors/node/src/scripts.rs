@@ -3,6 +3,9 @@
 //!
 //! Deliberately absent: what they are told, what their failure means, and when they run.
 
+pub(crate) mod allocator;
+pub(crate) mod os_definitions;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -142,7 +145,7 @@ impl Scripts for ScriptDirectories {
     }
 
     fn os_definitions(&self) -> Vec<OsDefinition> {
-        crate::os_definitions::read_all(&self.systems)
+        crate::scripts::os_definitions::read_all(&self.systems)
     }
 
     fn run(&self, script: Command) -> BoxFuture<'_, Result<Output, CommandError>> {

@@ -1,5 +1,9 @@
 //! `/instance/<uuid>`: one guest.
 
+pub(crate) mod display;
+pub(crate) mod guest_requests;
+pub(crate) mod stopping;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +17,11 @@ use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
 use gantry_model::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
+use stopping::LocalStop;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::node::NodeActor;
-use super::stopping::LocalStop;
 use crate::calls::{
     Answer, CallActor, CallCallQueue, PastMaster, act_past_master, find_guest, guest_fault,
     hold_calls, release_calls, take_call,
@@ -46,7 +50,7 @@ pub(crate) struct InstanceActor {
     pub(super) queue: CallCallQueue,
     pub(super) local_stops: Vec<LocalStop>,
     console: Console,
-    pub(super) lines: super::display::Lines,
+    pub(super) lines: display::Lines,
     guest: Option<Followed>,
     n_readers: usize,
     /// Whether its agent is being asked.

@@ -15,8 +15,8 @@ use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
 use gantry_wire::{ErrorChain, Message};
 
 use super::activate::activate;
-use super::guests::{AllGuests, list_all};
 use super::instance::InstanceActor;
+use super::node::guests::{AllGuests, list_all};
 use crate::calls::PastMaster;
 use crate::env::NodeEnv;
 use crate::journal::LastStart;

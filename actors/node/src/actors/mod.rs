@@ -7,21 +7,10 @@
 
 mod activate;
 mod disk;
-mod display;
-mod guest_questions;
-mod guests;
-mod inspect;
 mod instance;
 mod local;
 mod master_ip;
-mod monitoring;
-mod moving;
-mod node;
-mod reports;
-mod run_once;
-pub(crate) mod shell;
-mod stand_down;
-mod stopping;
+pub(crate) mod node;
 
 pub(crate) use activate::{activate, activator};
 pub(crate) use instance::InstanceActor;

@@ -1,5 +1,14 @@
 //! `/node/<uuid>`: the node itself.
 
+pub(crate) mod guests;
+pub(crate) mod inspect;
+pub(crate) mod merge;
+pub(crate) mod monitoring;
+pub(crate) mod reports;
+pub(crate) mod run_once;
+pub(crate) mod self_fence;
+pub(crate) mod shell;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,10 +27,10 @@ use gantry_model::params::HypervisorKind;
 use gantry_model::report::NodeInfo;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Actor, ActorInfo, Context, Handler, Protocol, Reply, TimerHandle};
+use guests::{AllGuests, GuestLooks, list_all};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
-use super::guests::{AllGuests, GuestLooks, list_all};
 use crate::calls::{Answer, CALLS_WAITING_MAX, CallActor, CallCallQueue, take_call};
 use crate::env::NodeEnv;
 use crate::facts;
@@ -118,7 +127,7 @@ impl NodeActor {
             self.measure(ctx);
         }
         self.relist_later(ctx);
-        self.meter_later(super::monitoring::INTERVAL_FIRST, ctx);
+        self.meter_later(monitoring::INTERVAL_FIRST, ctx);
         self.report_local_later(ctx);
         self.readiness.send_replace(Readiness::Ready);
     }

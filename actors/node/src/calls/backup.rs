@@ -1,5 +1,9 @@
 //! The call for work on a repository. Between two calls the work rests in memory.
 
+pub(crate) mod checkpoints;
+pub(crate) mod live_restore;
+pub(crate) mod sources;
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,14 +20,14 @@ use gantry_model::node_calls::{
     Answered, BackupAction, BackupSource, CallOutcome, LiveStage, NodeBackup, Recovery,
 };
 use gantry_wire::ErrorChain;
+use sources::{check_scratch, open_disk, release, uses_scratch};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::backup_sources::{self, check_scratch, open_disk, release, uses_scratch};
+use super::CallHandler;
+use super::disk::transfer::Failure;
 use super::disk::{again, refuse_in_use};
-use super::dump::{Canceled, DUMP_TIME, failed};
-use super::transfer::Failure;
-use super::{CallHandler, live_restore};
+use super::exports::dump::{Canceled, DUMP_TIME, failed};
 use crate::env::NodeEnv;
 
 /// By [`place`], with the id of the work.
@@ -91,7 +95,7 @@ async fn begin(
             return Ok(None);
         }
         BackupAction::Create(new) => {
-            return backup_sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
+            return sources::begin(env, open().await?, &new, &mut outcome.warnings).await;
         }
         BackupAction::Restore { instance, id, from, disk, is_blank } => {
             let (archive, target) = (open().await?, open_disk(env, &disk, true).await?);

@@ -1,5 +1,10 @@
 //! Calls to disks.
 
+pub(crate) mod grow;
+pub(crate) mod mirror;
+pub(crate) mod storage;
+pub(crate) mod transfer;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +26,8 @@ use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
 
 use super::{CallHandler, instance};
-use crate::disk_links;
 use crate::env::NodeEnv;
+use crate::storage::disk_links;
 
 /// The fault of a storage error.
 pub(crate) fn fault(error: &StorageError, attempted: &str) -> Fault {
@@ -276,7 +281,7 @@ impl CallHandler for DiskWriteImage {
                 let write =
                     async |raw: PathBuf| Ok(env.content.write_raw(&*storage, disk, raw).await?);
                 let written = super::images::with_raw(env, image, disk.instance, write).await;
-                written.map_err(|error| super::dump::failed(&error, &attempted))?;
+                written.map_err(|error| super::exports::dump::failed(&error, &attempted))?;
                 return Ok(CallOutcome::default());
             }
             let written =

@@ -1,5 +1,9 @@
 //! The node that keeps an export: its calls, and which other node may read or write its dumps.
 
+pub(crate) mod capture;
+pub(crate) mod cross_cluster;
+pub(crate) mod dump;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -18,9 +22,9 @@ use serde::{Deserialize, Serialize};
 
 use super::CallHandler;
 use super::disk::again;
-use super::transfer::{Failure, on_thread};
+use super::disk::transfer::{Failure, on_thread};
 use crate::env::{NodeEnv, pool_fault};
-use crate::exports::Exports;
+use crate::storage::exports::Exports;
 
 /// Which dump a stream carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

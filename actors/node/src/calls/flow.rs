@@ -17,8 +17,8 @@ use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
 use gantry_model::steps::StepResult;
 
 use super::handler;
-use crate::crash::CrashAt;
 use crate::env::{JournalUse, NodeEnv};
+use crate::failpoints::CrashAt;
 use crate::journal::{Begin, JournalError};
 
 /// How often a result is offered to a disk that refuses it. With the wait between them that is

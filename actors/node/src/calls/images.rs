@@ -2,6 +2,8 @@
 //!
 //! Every node may read every copy, because it may have to install an instance from it.
 
+pub(crate) mod download;
+
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -23,13 +25,15 @@ use gantry_runtime::BulkKind;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};
 use gantry_wire::{Access, ErrorChain};
 
+use super::CallHandler;
+use super::disk::transfer::{Failure, connect, device_of, on_thread};
 use super::disk::{again, await_closed, refuse_in_use, storage_of};
-use super::dump::{Canceled, DUMP_TIME, Oversight, Sink, Source, carry, failed, hear, say};
+use super::exports::dump::{
+    Canceled, DUMP_TIME, Oversight, Sink, Source, carry, failed, hear, say,
+};
 use super::instance::detach_all;
-use super::transfer::{Failure, connect, device_of, on_thread};
-use super::{CallHandler, download};
 use crate::env::NodeEnv;
-use crate::images::ImageFiles;
+use crate::storage::images::ImageFiles;
 
 /// The file that becomes the first copy of an image.
 const NEW: &str = "new";
@@ -138,7 +142,7 @@ async fn make_raw(
     let source = ImageSource { image: place.to_owned(), checksum, checksums, signature, keyring };
     let mut patience = env.stops.patience(instance, DUMP_TIME);
     let make = async {
-        let mut reporter = crate::remarks::Reporter::new(&env.remarks, instance);
+        let mut reporter = crate::call_output::Reporter::new(&env.remarks, instance);
         while let Some(progress) = download::wait(env, image, &source, SPACE_PAUSE).await? {
             reporter.report(progress);
             if patience.left() == gantry_hv::Left::GivenUp {

@@ -1,5 +1,13 @@
 //! Calls to guests.
 
+pub(crate) mod helper_guest;
+pub(crate) mod hotplug;
+pub(crate) mod live_copy;
+pub(crate) mod live_verify;
+pub(crate) mod local_override;
+pub(crate) mod migration;
+pub(crate) mod snapshot;
+
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -19,8 +27,8 @@ use gantry_model::report::GuestReport;
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};
-use crate::disk_links;
 use crate::env::{NodeEnv, pool_fault};
+use crate::storage::disk_links;
 
 /// The fault of a hypervisor error.
 pub(crate) fn fault(error: &HvError, attempted: &str) -> Fault {

@@ -1,5 +1,9 @@
 //! Calls to the node itself.
 
+pub(crate) mod hooks;
+pub(crate) mod machine;
+pub(crate) mod oob;
+
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};

@@ -1,0 +1,179 @@
+//! Carries connections to the VNC server of a guest in messages. It does not look inside them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_hv::Hypervisor;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{
+    ConnectDisplay, ConsoleChunk, DisplayLine, OpenedDisplay, ReadDisplay, WAIT_MAX, WriteDisplay,
+};
+use gantry_model::names::InstanceName;
+use gantry_model::params::ParamRef;
+use gantry_runtime::{Context, Handler, Reply, TimerHandle};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::InstanceActor;
+use super::guest_requests::ask;
+use crate::calls::find_guest;
+
+/// Viewers of one guest. Each makes the hypervisor encode the screen again.
+const LINES_MAX: usize = 8;
+
+/// A connection that nobody reads for this long has lost its viewer. Must be above [`WAIT_MAX`].
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// How long the server may take to accept a connection or input.
+const SERVER_TIME: Duration = Duration::from_secs(5);
+
+/// Most bytes of one answer. Lower needs more round trips for a screen; higher delays other
+/// messages on the same link.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+struct Socket {
+    reader: Mutex<Box<dyn AsyncRead + Send + Unpin>>,
+    writer: Mutex<Box<dyn AsyncWrite + Send + Unpin>>,
+}
+
+/// The open connections, each with the timer that closes it.
+#[derive(Default)]
+pub(crate) struct Lines(BTreeMap<u64, (Arc<Socket>, TimerHandle)>);
+
+fn refused(text: impl Into<String>) -> Fault {
+    Fault::new(FaultCode::WrongState, text)
+}
+
+fn broken(error: impl std::error::Error + 'static) -> Fault {
+    Fault::from_error(FaultCode::EnvironmentError, "talk to the VNC server", &error)
+}
+
+async fn connect(opened: &OpenedDisplay, name: &InstanceName) -> Result<Socket, Fault> {
+    fn socket<S: AsyncRead + AsyncWrite + Send + 'static>(stream: S) -> Socket {
+        let (reader, writer) = tokio::io::split(stream);
+        Socket { reader: Mutex::new(Box::new(reader)), writer: Mutex::new(Box::new(writer)) }
+    }
+    if let Some(path) = &opened.private_socket {
+        return UnixStream::connect(path).await.map(socket).map_err(broken);
+    }
+    let bind = match opened.hvparams.get("vnc_bind_address") {
+        Some(ParamRef::Text(bind)) if !bind.is_empty() => bind,
+        _ => return Err(refused("the guest has no VNC display; set vnc_bind_address, and reboot")),
+    };
+    if opened.hvparams.get("vnc_tls") == Some(ParamRef::Flag(true)) {
+        return Err(refused("the guest's display needs a viewer with TLS, because of vnc_tls"));
+    }
+    if bind.starts_with('/') {
+        return UnixStream::connect(format!("{bind}/{name}.vnc")).await.map(socket).map_err(broken);
+    }
+    let address = match bind.parse().ok().or_else(|| address_of_interface(bind)) {
+        Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.into(),
+        Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Ipv6Addr::LOCALHOST.into(),
+        Some(address) => address,
+        None => return Err(refused(format!("interface {bind} has no address"))),
+    };
+    let port = opened.port.ok_or_else(|| refused("the guest's display has no port"))?;
+    let stream = TcpStream::connect((address, port)).await.map_err(broken)?;
+    stream.set_nodelay(true).map_err(broken)?;
+    Ok(socket(stream))
+}
+
+/// Its first address, preferably of IPv4.
+fn address_of_interface(name: &str) -> Option<IpAddr> {
+    let own = nix::ifaddrs::getifaddrs().ok()?.filter(|it| it.interface_name == name);
+    let address = |it: nix::sys::socket::SockaddrStorage| {
+        let v4 = it.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+        v4.or(it.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+    };
+    own.filter_map(|it| address(it.address?)).min_by_key(IpAddr::is_ipv6)
+}
+
+impl InstanceActor {
+    fn keep_line(&mut self, line: u64, socket: Arc<Socket>, ctx: &mut Context<Self>) {
+        let timer = ctx.after(IDLE_MAX, move |actor, _| drop(actor.lines.0.remove(&line)));
+        self.lines.0.insert(line, (socket, timer));
+    }
+
+    fn line(&self, line: u64) -> Result<Arc<Socket>, Fault> {
+        let socket = self.lines.0.get(&line).map(|(socket, _)| Arc::clone(socket));
+        socket.ok_or_else(|| refused("the connection to the display was closed"))
+    }
+}
+
+impl Handler<ConnectDisplay> for InstanceActor {
+    fn handle(
+        &mut self,
+        _: ConnectDisplay,
+        reply: Reply<Result<DisplayLine, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (env, instance) = (Arc::clone(&self.env), self.instance);
+        let connecting = async move {
+            let guest = find_guest(&env, instance).await?;
+            let name = guest.ok_or_else(|| refused("the guest is not running"))?.name;
+            let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
+            let opened = ask(env, instance, "open the display", question).await?;
+            let socket = timeout(SERVER_TIME, connect(&opened, &name)).await.map_err(broken)??;
+            Ok((socket, opened.ticket))
+        };
+        ctx.spawn_then(connecting, |actor, connected: Result<_, Fault>, ctx| {
+            reply.send(connected.and_then(|(socket, ticket)| {
+                if actor.lines.0.len() >= LINES_MAX {
+                    return Err(refused(format!("the display already has {LINES_MAX} viewers")));
+                }
+                let line = ctx.system().platform().random_u64();
+                actor.keep_line(line, Arc::new(socket), ctx);
+                Ok(DisplayLine { line, ticket })
+            }));
+        });
+    }
+}
+
+impl Handler<ReadDisplay> for InstanceActor {
+    fn handle(
+        &mut self,
+        ReadDisplay { line, wait }: ReadDisplay,
+        reply: Reply<Result<ConsoleChunk, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let socket = match self.line(line) {
+            Ok(socket) => socket,
+            Err(fault) => return reply.send(Err(fault)),
+        };
+        self.keep_line(line, Arc::clone(&socket), ctx);
+        let reading = async move {
+            let mut bytes = Vec::with_capacity(CHUNK_BYTES);
+            let read = async { socket.reader.lock().await.read_buf(&mut bytes).await };
+            let n_read = timeout(WAIT_MAX.min(wait.into()), read).await.ok().transpose();
+            Ok(ConsoleChunk { offset: 0, closed: n_read.map_err(broken)? == Some(0), bytes })
+        };
+        ctx.spawn_then(reading, |_, chunk, _| reply.send(chunk));
+    }
+}
+
+impl Handler<WriteDisplay> for InstanceActor {
+    fn handle(
+        &mut self,
+        WriteDisplay { line, bytes }: WriteDisplay,
+        reply: Reply<Result<(), Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let socket = self.line(line);
+        if bytes.is_empty() {
+            self.lines.0.remove(&line);
+        }
+        let writing = async move {
+            let socket = socket?;
+            let mut writer = socket.writer.lock().await;
+            // A read that is waiting keeps the socket until the server closes it too.
+            if bytes.is_empty() { writer.shutdown().await } else { writer.write_all(&bytes).await }
+                .map_err(broken)
+        };
+        let writing = async { timeout(SERVER_TIME, writing).await.map_err(broken)? };
+        ctx.spawn_then(writing, |_, written, _| reply.send(written));
+    }
+}

@@ -1,0 +1,62 @@
+//! What clients ask of a running guest without a job: a password for its display, its addresses.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use gantry_hv::{HvError, Hypervisor};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
+use gantry_runtime::{Context, Handler, Reply};
+
+use super::InstanceActor;
+use crate::calls::{find_guest, guest_fault};
+use crate::env::NodeEnv;
+
+pub(crate) async fn ask<T>(
+    env: Arc<NodeEnv>,
+    instance: InstanceUuid,
+    attempted: &str,
+    question: impl AsyncFnOnce(Arc<dyn Hypervisor>) -> Result<T, HvError>,
+) -> Result<T, Fault> {
+    let refused = |error| guest_fault(&error, attempted);
+    let guest = find_guest(&env, instance).await?;
+    let guest = guest.ok_or(HvError::NotRunning { instance }).map_err(refused)?;
+    question(env.hypervisors.get(guest.hypervisor).map_err(refused)?).await.map_err(refused)
+}
+
+impl Handler<OpenDisplay> for InstanceActor {
+    fn handle(
+        &mut self,
+        _: OpenDisplay,
+        reply: Reply<Result<OpenedDisplay, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let instance = self.instance;
+        let question = async move |it: Arc<dyn Hypervisor>| it.display()?.open(instance).await;
+        let asked = ask(Arc::clone(&self.env), instance, "open the display", question);
+        ctx.spawn_then(asked, |_, answer, _| reply.send(answer));
+    }
+}
+
+impl Handler<QueryGuestAddresses> for InstanceActor {
+    fn handle(
+        &mut self,
+        _: QueryGuestAddresses,
+        reply: Reply<Result<Vec<IpAddr>, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        // The agent serves one client at a time, and a snapshot must not wait behind readers.
+        if std::mem::replace(&mut self.asks_agent, true) {
+            let text = "the guest agent is busy with another client";
+            return reply.send(Err(Fault::new(FaultCode::TempInsufficientResources, text)));
+        }
+        let instance = self.instance;
+        let question = async move |it: Arc<dyn Hypervisor>| it.agent()?.addresses(instance).await;
+        let asked = ask(Arc::clone(&self.env), instance, "ask the guest agent", question);
+        ctx.spawn_then(asked, |actor, answer, _| {
+            actor.asks_agent = false;
+            reply.send(answer);
+        });
+    }
+}

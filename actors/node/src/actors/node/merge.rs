@@ -1,0 +1,18 @@
+//! A node whose cluster is merged into another one. The daemon does the joining.
+
+use gantry_model::errors::Fault;
+use gantry_model::messages::MoveToCluster;
+use gantry_runtime::{Context, Handler, Reply};
+
+use crate::actors::NodeActor;
+
+impl Handler<MoveToCluster> for NodeActor {
+    fn handle(
+        &mut self,
+        asked: MoveToCluster,
+        reply: Reply<Result<(), Fault>>,
+        _ctx: &mut Context<Self>,
+    ) {
+        reply.send(self.env.membership.move_to(&asked.token));
+    }
+}

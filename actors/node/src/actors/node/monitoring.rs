@@ -1,0 +1,123 @@
+//! Measures what the machine and its guests use, and answers those who monitor it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_host::Meter;
+use gantry_model::errors::Fault;
+use gantry_model::ids::NodeUuid;
+use gantry_model::messages::{
+    NodeUsage, QueryThisNode, QueryUsage, QueryUsageHistory, QueryVolumeDetails, UsagePoint,
+};
+use gantry_model::names::NodeName;
+use gantry_model::objects::DiskTemplate;
+use gantry_model::storage_units::VolumeDetails;
+use gantry_runtime::{Context, Handler, Reply};
+
+use crate::actors::{LocalActor, NodeActor};
+use crate::calls::disk_fault;
+
+/// Between two measurements. Each reads about 50 files for a guest; higher blurs the graphs.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The first interval, which doubles: a rate needs two measurements.
+pub(crate) const INTERVAL_FIRST: Duration = Duration::from_secs(1);
+
+const VOLUME_FIELDS: &str = "lv_uuid,lv_name,lv_attr,lv_major,lv_minor,lv_kernel_major,\
+    lv_kernel_minor,lv_size,seg_count,lv_tags,lv_modules,vg_uuid,vg_name,segtype,seg_start,\
+    seg_start_pe,seg_size,seg_tags,seg_pe_ranges,devices";
+
+impl NodeActor {
+    /// Measures after `pause`, and from then on as long as this actor lives.
+    pub(crate) fn meter_later(&self, pause: Duration, ctx: &mut Context<Self>) {
+        if !self.env.machine.has_meters() {
+            return;
+        }
+        ctx.after(pause, move |actor, ctx| {
+            let (env, guests) = (Arc::clone(&actor.env), actor.guests());
+            let measuring = async move {
+                let mut meters = BTreeMap::new();
+                for hypervisor in env.hypervisors.iter() {
+                    meters.extend(hypervisor.meters().await);
+                }
+                let read = move || {
+                    let guests = guests.iter().filter_map(|guest| {
+                        let meter =
+                            meters.remove(&guest.instance).or(guest.pid.map(Meter::Process));
+                        Some((guest.instance, (guest.name.clone(), meter?.read()?)))
+                    });
+                    (Meter::Machine.read(), guests.collect())
+                };
+                env.quick("measure the usage", read).await
+            };
+            ctx.spawn_then(measuring, move |actor, measured, ctx| {
+                if let Ok((machine, guests)) = measured {
+                    actor.usage.add(actor.env.now(), machine, guests);
+                }
+                actor.meter_later((pause * 2).min(INTERVAL), ctx);
+            });
+        })
+        .detach();
+    }
+}
+
+impl Handler<QueryUsage> for NodeActor {
+    fn handle(
+        &mut self,
+        _: QueryUsage,
+        reply: Reply<Result<NodeUsage, Fault>>,
+        _: &mut Context<Self>,
+    ) {
+        reply.send(Ok(self.usage.latest()));
+    }
+}
+
+impl Handler<QueryUsageHistory> for NodeActor {
+    fn handle(
+        &mut self,
+        message: QueryUsageHistory,
+        reply: Reply<Result<Vec<UsagePoint>, Fault>>,
+        _: &mut Context<Self>,
+    ) {
+        reply.send(Ok(self.usage.history(&message)));
+    }
+}
+
+impl Handler<QueryThisNode> for LocalActor {
+    fn handle(
+        &mut self,
+        _: QueryThisNode,
+        reply: Reply<Result<(NodeUuid, NodeName), Fault>>,
+        _: &mut Context<Self>,
+    ) {
+        reply.send(Ok((self.env.node, self.env.name.clone())));
+    }
+}
+
+impl Handler<QueryVolumeDetails> for LocalActor {
+    fn handle(
+        &mut self,
+        _: QueryVolumeDetails,
+        reply: Reply<Result<Vec<VolumeDetails>, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        // Readers must not keep LVM busy, nor fill this actor, which operators need in an outage.
+        if std::mem::replace(&mut self.lists_volumes, true) {
+            let code = gantry_model::errors::FaultCode::TempInsufficientResources;
+            return reply.send(Err(Fault::new(code, "LVM is busy with another client")));
+        }
+        let env = Arc::clone(&self.env);
+        let listing = async move {
+            let storage = env.storage.get(DiskTemplate::Plain)?;
+            match storage.capabilities().groups {
+                Some(groups) => groups.details(VOLUME_FIELDS).await,
+                None => Ok(Vec::new()),
+            }
+        };
+        ctx.spawn_then(listing, |actor, listed, _| {
+            actor.lists_volumes = false;
+            reply.send(listed.map_err(|error| disk_fault(&error, "list volumes")));
+        });
+    }
+}

@@ -1,0 +1,227 @@
+//! Driving the feed: measures, sends reports to the leader, waits for it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use gantry_link::PeerEvent;
+use gantry_model::errors::Fault;
+use gantry_model::messages::{LocalReported, Report, ReportAck, ReportLocal, cluster_path};
+use gantry_model::report::{GuestReport, ReportEvent};
+use gantry_runtime::Context;
+use gantry_wire::Role;
+use tokio::sync::broadcast;
+
+use super::NodeActor;
+use crate::calls::ends_of_open;
+use crate::facts;
+use crate::feed::{FeedEffect, FeedEvent};
+use crate::journal::Journal;
+
+/// How often the node is measured without a cause. The report that follows also finds a new leader,
+/// which otherwise hears of this node at its next event. Lower costs a small message per node and
+/// look; higher leaves free memory and disk in lists older than that.
+const INFO_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long effects are collected before the node is measured because of them. Lower measures for
+/// each disk of a new instance, higher shows old numbers longer.
+const INFO_DELAY: Duration = Duration::from_millis(500);
+
+/// How long the leader has to take a report. It takes one in milliseconds; longer than a change of
+/// leader, so that a report that arrives just then is not sent twice for nothing.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the master is asked which instances have left this node. Lower costs a message for
+/// each node and look; higher offers guests to whoever acts past the master that are gone for good.
+const LOCAL_INTERVAL: Duration = Duration::from_secs(600);
+
+impl NodeActor {
+    /// Begins to report. The first effect of the feed is a full report.
+    pub(crate) fn begin_reports(&mut self, ctx: &mut Context<Self>) {
+        self.follow_peers(ctx.system().watch_nodes(), ctx);
+        self.follow_effects(ctx);
+        self.measure_later(ctx);
+        ctx.spawn_then(crate::storage::replicas::watch(Arc::clone(&self.env)), |_, (), _| {});
+        self.feed(FeedEvent::Reconnected, ctx);
+    }
+
+    /// Tells the feed, and does what it wants.
+    pub(crate) fn feed(&mut self, event: FeedEvent, ctx: &mut Context<Self>) {
+        let Some(feed) = &mut self.feed else { return };
+        let effects = feed.step(event);
+        self.env.feed_next.store(feed.next(), Ordering::Relaxed);
+        for effect in effects {
+            match effect {
+                FeedEffect::Send { attempt, first, events } => {
+                    let boot = ctx.system().boot();
+                    let report = Report { node: self.env.node, boot, first, events };
+                    self.report(attempt, report, ctx);
+                }
+                FeedEffect::Wake { timer, after } => {
+                    ctx.after(after, move |actor, ctx| {
+                        actor.feed(FeedEvent::Woke { timer }, ctx);
+                    })
+                    .detach();
+                }
+            }
+        }
+    }
+
+    fn report(&self, attempt: u64, report: Report, ctx: &mut Context<Self>) {
+        // A leader that wants everything knows nothing of what was done here past the master.
+        let is_full = matches!(report.events.first(), Some(ReportEvent::Full { .. }));
+        let cluster = ctx.system().actor_ref::<Report>(cluster_path());
+        let asked = cluster.ask(report, REPORT_TIMEOUT);
+        ctx.spawn_then(asked, move |actor, answer, ctx| {
+            let event = match answer {
+                Ok(Ok(ack)) => {
+                    match ack {
+                        ReportAck::NotAMember => {
+                            tracing::warn!("the leader says that this node is not in the cluster");
+                        }
+                        ReportAck::Next(_) => {
+                            actor.env.reported.send_replace(true);
+                            if is_full {
+                                actor.report_local(ctx);
+                            }
+                        }
+                        ReportAck::Full => {}
+                    }
+                    FeedEvent::Answered { attempt, ack }
+                }
+                Ok(Err(fault)) => {
+                    let why = fault.one_line();
+                    tracing::debug!(why, "the leader refused a report");
+                    FeedEvent::Failed { attempt }
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a report was not answered");
+                    FeedEvent::Failed { attempt }
+                }
+            };
+            actor.feed(event, ctx);
+        });
+    }
+
+    /// Tells the master what was done here past it, and hears which instances have left. Where that
+    /// fails the next full report brings it again.
+    pub(crate) fn report_local(&self, ctx: &mut Context<Self>) {
+        let env = Arc::clone(&self.env);
+        let cluster = ctx.system().actor_ref::<ReportLocal>(cluster_path());
+        let telling = async move {
+            let read = env.journal("read the local records", |journal| {
+                Ok((journal.local_acts()?, journal.last_starts()?))
+            });
+            let (acts, starts) =
+                read.await.map_err(|error| error.fault("read what was done without the master"))?;
+            if acts.is_empty() && starts.is_empty() {
+                return Ok(());
+            }
+            let known = starts.iter().map(|start| (start.spec.instance, start.spec.epoch));
+            let report = ReportLocal { node: env.node, acts, known: known.collect() };
+            let answer = cluster.ask(report, REPORT_TIMEOUT).await;
+            let LocalReported { reign, left } =
+                answer.map_err(|error| Fault::from_ask(&error))??;
+            if left.is_empty() {
+                return Ok(());
+            }
+            let forget = move |journal: &Journal| journal.forget_starts(reign, left);
+            let forgotten = env.journal("forget instances that have left", forget).await;
+            forgotten.map_err(|error| error.fault("forget instances that have left"))
+        };
+        ctx.spawn_then(telling, |_, told: Result<(), Fault>, _| {
+            if let Err(fault) = told {
+                tracing::debug!(
+                    why = fault.one_line(),
+                    "could not report local events to the master"
+                );
+            }
+        });
+    }
+
+    /// The same once in a while: an instance without disks leaves without a word.
+    pub(crate) fn report_local_later(&mut self, ctx: &mut Context<Self>) {
+        self.local_tick = Some(ctx.after(LOCAL_INTERVAL, |actor, ctx| {
+            actor.report_local(ctx);
+            actor.report_local_later(ctx);
+        }));
+    }
+
+    /// Finds out how acts past the master ended that an earlier run did not see to their end.
+    pub(crate) fn settle_local_acts(&self, guests: &[GuestReport], ctx: &mut Context<Self>) {
+        let (env, guests) = (Arc::clone(&self.env), guests.to_vec());
+        let settling = async move {
+            let settle = move |journal: &Journal| {
+                for (number, end) in ends_of_open(&journal.local_acts()?, &guests) {
+                    journal.end_local(number, end)?;
+                }
+                Ok(())
+            };
+            env.journal("settle local actions", settle).await
+        };
+        ctx.spawn_then(settling, |_, settled, _| {
+            if let Err(error) = settled {
+                let why = error.fault("find out how local actions ended").one_line();
+                tracing::warn!(why, "the outcome of some local actions is still unknown");
+            }
+        });
+    }
+
+    /// A candidate that connects may be a leader that knows nothing of us.
+    fn follow_peers(&self, mut peers: broadcast::Receiver<PeerEvent>, ctx: &mut Context<Self>) {
+        let next = async move {
+            let event = peers.recv().await;
+            (peers, event)
+        };
+        ctx.spawn_then(next, |actor, (peers, event), ctx| {
+            let reconnected = match event {
+                Ok(PeerEvent::Up(peer)) => peer.role == Role::Candidate,
+                Ok(PeerEvent::Down { .. }) => false,
+                Err(broadcast::error::RecvError::Lagged(_)) => true,
+                Err(broadcast::error::RecvError::Closed) => return,
+            };
+            if reconnected {
+                actor.feed(FeedEvent::Reconnected, ctx);
+            }
+            actor.follow_peers(peers, ctx);
+        });
+    }
+
+    /// Measures when effects have changed what is left.
+    fn follow_effects(&self, ctx: &mut Context<Self>) {
+        let env = Arc::clone(&self.env);
+        let changed = async move {
+            env.resources_changed.notified().await;
+            tokio::time::sleep(INFO_DELAY).await;
+        };
+        ctx.spawn_then(changed, |actor, (), ctx| {
+            actor.measure(ctx);
+            actor.follow_effects(ctx);
+        });
+    }
+
+    fn measure_later(&mut self, ctx: &mut Context<Self>) {
+        self.tick = Some(ctx.after(INFO_INTERVAL, |actor, ctx| {
+            actor.measure(ctx);
+            actor.measure_later(ctx);
+        }));
+    }
+
+    pub(crate) fn measure(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.measuring, true) {
+            return;
+        }
+        let (env, guests) = (Arc::clone(&self.env), self.guests());
+        let measure = async move { facts::node_info(&env, guests, facts::WHOLE_ANSWER).await };
+        ctx.spawn_then(measure, |actor, measured, ctx| {
+            actor.measuring = false;
+            match measured {
+                Ok(info) => actor.feed(FeedEvent::Info(info), ctx),
+                Err(fault) => {
+                    let why = fault.one_line();
+                    tracing::warn!(why, "could not measure the node's resources");
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,186 @@
+//! Commands of a maintenance, which may restart the daemon or the machine that runs them.
+//!
+//! Each run has a directory. It exists on disk before the command starts, so no run starts twice.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_host::ProcessIdentity;
+use gantry_host::fs::durable;
+use gantry_model::errors::Fault;
+use gantry_model::messages::{RunOnce, RunProgress, RunState};
+use gantry_model::node_calls::Ran;
+use gantry_runtime::{Context, Handler, Reply};
+
+use super::shell::shell;
+use crate::actors::NodeActor;
+use crate::env::NodeEnv;
+
+const ATTEMPTED: &str = "run the command";
+
+const RUNS: &str = "runs";
+/// The boot in which the run began.
+const BOOT: &str = "boot";
+const PROCESS: &str = "process";
+const OUTPUT: &str = "output";
+const STATUS: &str = "status";
+
+/// Takes the command, its seconds and the file for its exit status. A reboot may follow at once.
+///
+/// It first waits for [`PROCESS`], for a minute at most. Otherwise a daemon that ends just
+/// then would leave a command running that its successor takes for interrupted.
+const WRAPPER: &str = r#"n=0
+until [ -e "${3%/*}/process" ]; do
+  [ $((n += 1)) -le 1200 ] && kill -0 "$GANTRY_PID" || exit
+  sleep 0.05
+done
+timeout -k 10 "$2" /bin/sh -c "$1"
+echo $? >"$3.new" && sync "$3.new" && mv "$3.new" "$3" && sync "${3%/*}""#;
+
+/// The end of the output is what explains a failure; the file has the rest.
+const OUTPUT_BYTES_MAX: u64 = 16 * 1024;
+
+/// Longer than a maintenance is left unfinished.
+const KEPT: Duration = Duration::from_secs(31 * 24 * 3600);
+
+impl Handler<RunOnce> for NodeActor {
+    fn handle(
+        &mut self,
+        asked: RunOnce,
+        reply: Reply<Result<RunProgress, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let env = Arc::clone(&self.env);
+        ctx.spawn_then(async move { run_once(&env, asked).await }, |_, it, _| reply.send(it));
+    }
+}
+
+async fn run_once(env: &NodeEnv, asked: RunOnce) -> Result<RunProgress, Fault> {
+    let _turn = env.run_turn.lock().await;
+    let dir = env.state_dir.join(RUNS).join(asked.run.to_string());
+    if let Some(wanted) = asked.shell
+        && env.on_path(ATTEMPTED, &dir, begin).await?
+    {
+        tracing::info!(command = wanted.command, "starting a command for an administrator");
+        let seconds = wanted.timeout.0.div_ceil(1000).max(1).to_string();
+        let words = ["-c", WRAPPER, "sh", &wanted.command, &seconds];
+        let command = shell(env).args(words).arg(dir.join(STATUS));
+        // One that has ended at once has left its status; otherwise the run counts as interrupted.
+        match env.programs.spawn_daemon(command, &dir.join(OUTPUT)).await {
+            Ok(process) => {
+                let record = move |dir: &Path| {
+                    durable::write(&dir.join(PROCESS), &serde_json::to_vec(&process)?)
+                };
+                env.on_path(ATTEMPTED, &dir, record).await?;
+            }
+            Err(error) => tracing::info!(%error, "the command is not running"),
+        }
+    }
+    env.on_path(ATTEMPTED, &dir, progress).await
+}
+
+fn this_boot() -> io::Result<String> {
+    let daemon = ProcessIdentity::of(std::process::id()).map_err(io::Error::other)?;
+    Ok(daemon.map(|daemon| daemon.boot_id).unwrap_or_default())
+}
+
+/// Records the run; false if it has begun before.
+fn begin(dir: &Path) -> io::Result<bool> {
+    if dir.join(BOOT).try_exists()? {
+        return Ok(false);
+    }
+    durable::create_dir(dir)?;
+    let now = dir.metadata()?.modified()?;
+    let all = std::fs::read_dir(dir.parent().unwrap_or(dir))?;
+    for other in all.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()? {
+        if is_running(&other)? && !other.join(STATUS).try_exists()? {
+            let text = format!("an earlier command is still running; see {}", other.display());
+            return Err(io::Error::other(text));
+        }
+        if now.duration_since(other.metadata()?.modified()?).is_ok_and(|age| age > KEPT) {
+            std::fs::remove_dir_all(other)?;
+        }
+    }
+    durable::write(&dir.join(BOOT), this_boot()?.as_bytes())?;
+    Ok(true)
+}
+
+fn is_running(dir: &Path) -> io::Result<bool> {
+    let Some(record) = durable::read(&dir.join(PROCESS))? else { return Ok(false) };
+    serde_json::from_slice::<ProcessIdentity>(&record)?.is_alive().map_err(io::Error::other)
+}
+
+fn progress(dir: &Path) -> io::Result<RunProgress> {
+    let Some(boot) = durable::read(&dir.join(BOOT))? else {
+        return Ok(RunProgress { state: RunState::NotStarted, has_rebooted: false });
+    };
+    let has_rebooted = boot != this_boot()?.as_bytes();
+    // In this order, because the status is written before the process ends.
+    let is_running = is_running(dir)?;
+    let status = durable::read(&dir.join(STATUS))?;
+    let state = match status.and_then(|it| str::from_utf8(&it).ok()?.trim().parse().ok()) {
+        Some(status) => RunState::Ended(Ran { status, output: end_of(&dir.join(OUTPUT))? }),
+        None if is_running => RunState::Running,
+        None => RunState::Interrupted,
+    };
+    Ok(RunProgress { state, has_rebooted })
+}
+
+fn end_of(path: &Path) -> io::Result<String> {
+    let (mut file, mut end) = (File::open(path)?, Vec::new());
+    let skipped = file.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX);
+    file.seek(SeekFrom::Start(skipped))?;
+    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut end)?;
+    let end = String::from_utf8_lossy(&end);
+    Ok(match skipped {
+        0 => end.into_owned(),
+        _ => format!("[the beginning is in {}]\n{end}", path.display()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_that_a_reboot_has_cut_off_does_not_begin_again() {
+        let runs = tempfile::tempdir().expect("made");
+        let dir = runs.path().join("one");
+        assert!(begin(&dir).expect("recorded"));
+        std::fs::write(dir.join(BOOT), "an earlier boot").expect("written");
+        assert!(!begin(&dir).expect("read"));
+        let expected = RunProgress { state: RunState::Interrupted, has_rebooted: true };
+        assert_eq!(progress(&dir).expect("read"), expected);
+    }
+
+    #[tokio::test]
+    async fn a_command_starts_only_if_its_process_is_recorded() {
+        use gantry_host::{Command, CommandRunner as _, RealRunner};
+        let dir = tempfile::tempdir().expect("made");
+        let has_run = async || {
+            let words = ["-c", WRAPPER, "sh", "true", "60"];
+            let wrapper = Command::new("/bin/sh").args(words).arg(dir.path().join(STATUS));
+            let _fails = RealRunner.run(wrapper.env("GANTRY_PID", i32::MAX.to_string())).await;
+            dir.path().join(STATUS).exists()
+        };
+        assert!(!has_run().await);
+        std::fs::write(dir.path().join(PROCESS), "").expect("written");
+        assert!(has_run().await);
+    }
+
+    #[test]
+    fn no_run_begins_beside_another_one() {
+        let runs = tempfile::tempdir().expect("made");
+        let (first, second) = (runs.path().join("one"), runs.path().join("two"));
+        begin(&first).expect("recorded");
+        let alive = ProcessIdentity::of(std::process::id()).expect("read");
+        std::fs::write(first.join(PROCESS), serde_json::to_vec(&alive).expect("encoded"))
+            .expect("written");
+        begin(&second).expect_err("the first one runs");
+        std::fs::write(first.join(STATUS), "0\n").expect("written");
+        assert!(begin(&second).expect("the refusal has not used it up"));
+    }
+}

@@ -1,0 +1,53 @@
+//! What a node does when it hears that it is marked offline (`maintain_node_health`, row S181).
+//!
+//! No job calls an offline node, so this does not wait for the actors of the guests.
+
+use std::sync::Arc;
+
+use gantry_model::errors::Fault;
+use gantry_model::messages::StandDown;
+use gantry_runtime::{Context, Handler, Reply};
+
+use super::guests::list_all;
+use super::obey;
+use crate::actors::NodeActor;
+use crate::calls::kill_guest;
+use crate::env::NodeEnv;
+
+impl Handler<StandDown> for NodeActor {
+    fn handle(
+        &mut self,
+        order: StandDown,
+        reply: Reply<Result<Vec<String>, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        let env = Arc::clone(&self.env);
+        let stopping = async move {
+            // An order that had to wait could be carried out when the node is online again.
+            let Ok(_turn) = env.stand_down_turn.try_lock() else { return Ok(Vec::new()) };
+            obey(&env, order.reign).await?;
+            stop_all(&env).await
+        };
+        ctx.spawn_then(stopping, |_, stopped, _| reply.send(stopped));
+    }
+}
+
+/// One failure does not keep the others running.
+async fn stop_all(env: &NodeEnv) -> Result<Vec<String>, Fault> {
+    let (mut stopped, mut failure) = (Vec::new(), None);
+    for guest in list_all(env).await?.guests {
+        tracing::warn!(instance = %guest.name, "killing a guest, because this node is offline");
+        match kill_guest(env, &guest).await {
+            Ok(()) => stopped.push(format!("instance {}", guest.name)),
+            Err(fault) => failure = Some(fault),
+        }
+    }
+    for storage in env.storage.iter() {
+        let Some(mirror) = storage.capabilities().mirror else { continue };
+        match mirror.stop_all().await {
+            Ok(disks) => stopped.extend(disks.iter().map(|disk| format!("replica of {disk}"))),
+            Err(error) => failure = Some(Fault::from_error(error.code(), "stop a replica", &error)),
+        }
+    }
+    failure.map_or(Ok(stopped), Err)
+}

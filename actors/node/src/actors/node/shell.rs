@@ -1,0 +1,191 @@
+//! Commands and files that administrators send to this node.
+//!
+//! Deliberately absent: any check of what they do. The link has checked the sender's role, and an
+//! administrator is root on all nodes anyway (`docs/security.md`).
+
+use std::fs::{File, OpenOptions, Permissions};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gantry_host::fs::durable;
+use gantry_host::{Command, CommandError};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::messages::{PutFile, RunShell};
+use gantry_model::node_calls::Ran;
+use gantry_runtime::{Context, Handler, Reply};
+
+use crate::actors::NodeActor;
+use crate::env::{NodeEnv, pool_fault};
+
+/// Most bytes of output in an answer. Lower cuts long listings, higher may not fit a message.
+const OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Runs its arguments with one stream for both outputs, and ends that with the exit status.
+const WRAPPER: &str = r#""$@" 2>&1; printf '\n%d' $?"#;
+
+/// `/bin/sh` with the variables that `docs/maintenance.md` promises.
+pub(crate) fn shell(env: &NodeEnv) -> Command {
+    Command::new("/bin/sh")
+        .env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/root".into()))
+        .env("GANTRY_NODE", env.name.as_str())
+        .env("GANTRY_STATE_DIR", &env.state_dir)
+        .env("GANTRY_PROGRAM", gantry_host::process::own_program().unwrap_or_default())
+        .env("GANTRY_PID", std::process::id().to_string())
+}
+
+/// Runs a program and keeps its output, whatever its exit status.
+pub(crate) async fn run(env: &NodeEnv, words: &[&str], timeout: Duration) -> Result<Ran, Fault> {
+    let command = shell(env).args(["-c", WRAPPER, "sh"]).args(words).timeout(timeout);
+    let failed = |text: String| Fault::new(FaultCode::EnvironmentError, text);
+    let output = env.programs.run(command).await.map_err(|error| match error {
+        CommandError::TimedOut { stdout_tail, .. } => {
+            let seconds = timeout.as_secs();
+            failed(format!("the command was killed after {seconds} s; it said: {stdout_tail:?}"))
+        }
+        error => Fault::from_error(FaultCode::EnvironmentError, "run the command", &error),
+    })?;
+    ran(&output.text()).ok_or_else(|| failed("the exit status of the command is unknown".into()))
+}
+
+fn ran(text: &str) -> Option<Ran> {
+    let (output, status) = text.rsplit_once('\n')?;
+    let kept = &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)];
+    let cut = if kept.len() < output.len() { "\n[cut off]\n" } else { "" };
+    Some(Ran { status: status.parse().ok()?, output: format!("{kept}{cut}") })
+}
+
+impl Handler<RunShell> for NodeActor {
+    fn handle(
+        &mut self,
+        asked: RunShell,
+        reply: Reply<Result<Ran, Fault>>,
+        ctx: &mut Context<Self>,
+    ) {
+        tracing::info!(command = asked.command, "running a command for an administrator");
+        let env = Arc::clone(&self.env);
+        let running = async move {
+            run(&env, &["/bin/sh", "-c", &asked.command], asked.timeout.into()).await
+        };
+        ctx.spawn_then(running, |_, ran, _| reply.send(ran));
+    }
+}
+
+impl Handler<PutFile> for NodeActor {
+    fn handle(&mut self, piece: PutFile, reply: Reply<Result<(), Fault>>, ctx: &mut Context<Self>) {
+        let (env, attempted) = (Arc::clone(&self.env), format!("write {}", piece.path));
+        let writing = async move {
+            let written = env.on_disk("store a file", move || put(&piece)).await;
+            let written = written.map_err(|error| pool_fault(&error, &attempted))?;
+            written.map_err(|e| Fault::from_error(FaultCode::EnvironmentError, &attempted, &e))
+        };
+        ctx.spawn_then(writing, |_, written, _| reply.send(written));
+    }
+}
+
+fn put(piece: &PutFile) -> io::Result<()> {
+    // A symbolic link stays, and what it points to is replaced.
+    let path = std::fs::canonicalize(&piece.path).unwrap_or_else(|_| PathBuf::from(&piece.path));
+    let is_file = path.is_absolute() && (path.is_file() || !path.exists());
+    let Some((dir, name)) = path.parent().zip(path.file_name()).filter(|_| is_file) else {
+        return Err(io::Error::other("it is not the absolute path of a regular file"));
+    };
+    let prefix = format!(".{}.gantry-", name.to_string_lossy());
+    let partial = dir.join(format!("{prefix}{}", piece.transfer.simple()));
+    if piece.offset == 0 {
+        let entries = std::fs::read_dir(dir)?.flatten();
+        for left in entries.filter(|it| it.file_name().to_string_lossy().starts_with(&prefix)) {
+            durable::remove(&left.path())?;
+        }
+    }
+    append(piece, &partial, &path).inspect_err(|_| drop(std::fs::remove_file(&partial)))
+}
+
+fn append(piece: &PutFile, partial: &Path, path: &Path) -> io::Result<()> {
+    let mut file: File = OpenOptions::new()
+        .append(true)
+        .create_new(piece.offset == 0)
+        .mode(0o600)
+        .custom_flags(nix::libc::O_NOFOLLOW)
+        .open(partial)?;
+    if file.metadata()?.len() != piece.offset {
+        return Err(io::Error::other("a part of the file was lost on the way"));
+    }
+    file.write_all(&piece.bytes)?;
+    let Some(mode) = piece.mode else { return Ok(()) };
+    if let Ok(old) = path.metadata() {
+        // It may be the very file that is being copied.
+        let is_alike = old.len() == file.metadata()?.len() && (old.mode() ^ mode) & 0o777 == 0;
+        if is_alike && has_same_content(path, partial)? {
+            return durable::remove(partial);
+        }
+        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+    }
+    file.set_permissions(Permissions::from_mode(mode & 0o777))?;
+    file.sync_all()?;
+    durable::rename(partial, path)?;
+    tracing::info!(path = piece.path, "stored a file for an administrator");
+    Ok(())
+}
+
+/// Both have the same length.
+fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
+    let (mut one, mut other) = (BufReader::new(File::open(one)?), File::open(other)?);
+    loop {
+        let ours = one.fill_buf()?;
+        let mut theirs = vec![0; ours.len()];
+        other.read_exact(&mut theirs)?;
+        if ours.is_empty() || ours != theirs {
+            return Ok(ours.is_empty());
+        }
+        one.consume(theirs.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn piece(path: &Path, transfer: u128, offset: u64, mode: Option<u32>) -> PutFile {
+        let (path, transfer) = (path.display().to_string(), Uuid::from_u128(transfer));
+        PutFile { path, transfer, offset, bytes: b"ab".to_vec(), mode }
+    }
+
+    // covers: S164
+    #[test]
+    fn a_file_is_replaced_only_by_its_last_piece() {
+        let dir = tempfile::tempdir().expect("made");
+        let (path, link) = (dir.path().join("hosts"), dir.path().join("link"));
+        std::fs::write(&path, "old").expect("written");
+        std::os::unix::fs::symlink(&path, &link).expect("made");
+        put(&piece(&link, 1, 0, None)).expect("stored");
+        assert_eq!(std::fs::read(&path).expect("read"), b"old");
+        put(&piece(&link, 1, 2, Some(0o640))).expect("stored");
+        assert_eq!(std::fs::read(&path).expect("read"), b"abab");
+        assert_eq!(path.metadata().expect("there").mode() & 0o777, 0o640);
+        assert!(link.is_symlink());
+    }
+
+    #[test]
+    fn a_new_transfer_ends_an_unfinished_one_and_leaves_nothing_of_it() {
+        let dir = tempfile::tempdir().expect("made");
+        let path = dir.path().join("hosts");
+        put(&piece(&path, 1, 0, None)).expect("stored");
+        put(&piece(&path, 2, 0, Some(0o644))).expect("stored");
+        put(&piece(&path, 1, 2, Some(0o644))).expect_err("its beginning is gone");
+        assert_eq!(std::fs::read(&path).expect("read"), b"ab");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 1);
+    }
+
+    #[test]
+    fn only_regular_files_are_replaced() {
+        let dir = tempfile::tempdir().expect("made");
+        for path in [dir.path(), Path::new("relative")] {
+            put(&piece(path, 1, 0, Some(0o644))).expect_err("refused");
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! The node side as a whole: started and stopped by the daemon.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use gantry_host::{Blocking, BlockingLost};
+use gantry_link::{BulkError, BulkRefusal, Peer};
+use gantry_model::errors::Fault;
+use gantry_model::ids::Revision;
+use gantry_model::messages::{local_path, master_ip_path};
+use gantry_model::node_calls::node_path;
+use gantry_runtime::{
+    BlockingClass, Escalation, Platform, SpawnError, SpawnOptions, Supervision, System,
+};
+use gantry_wire::NotDelivered;
+use tokio::sync::watch;
+
+use crate::actors::{LocalActor, MasterIpActor, NodeActor, Readiness, activator};
+use crate::calls::{
+    ChecksumRequest, DiskPart, DumpFile, ImageCopy, receive_disk, send_checksums, send_part,
+    serve_dump, serve_image,
+};
+use crate::config::NodeConfig;
+use crate::env::NodeEnv;
+use crate::feed::FeedEvent;
+use crate::health_check::neighbors::Probe;
+use crate::journal::{Journal, JournalError, Medium};
+use crate::transfer::incoming::{Coming, GuestMemory, receive};
+
+/// How long the node may take to find its guests. A thousand of them are asked in some seconds.
+/// Lower fails the start of a busy node after a reboot; higher hides a hypervisor that hangs.
+pub const ADOPT_DEADLINE: Duration = Duration::from_secs(60);
+
+/// How long opening the journal may take: milliseconds, or seconds when it has to be repaired.
+const OPEN_DEADLINE: Duration = Duration::from_secs(60);
+
+/// How long blocking work of a backend waits for a thread. Copies of images occupy threads for
+/// minutes; lower fails a disk that would only have to wait, higher hides a storage that hangs.
+const BACKEND_WAIT: Duration = Duration::from_secs(30 * 60);
+
+/// Why the node side did not start. Nothing of it is left running.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The journal cannot be used.
+    #[error("could not open the intent journal")]
+    Journal(#[source] JournalError),
+    /// No thread for it.
+    #[error("could not open the intent journal at {0:?}: no thread is available")]
+    NoThread(Medium),
+    /// The node's actor was refused.
+    #[error("could not start the node's actor")]
+    Spawn(#[source] SpawnError),
+    /// Guests of an earlier run could not be looked for.
+    #[error("could not find the guests of an earlier run within {ADOPT_DEADLINE:?}")]
+    Adopt(#[source] Fault),
+    /// A hypervisor did not answer at all.
+    #[error("no answer within {ADOPT_DEADLINE:?} about the guests of an earlier run")]
+    AdoptHangs,
+}
+
+/// The running node side. Dropping it changes nothing: the actors belong to the system.
+pub struct NodeSide {
+    system: System,
+    env: Arc<NodeEnv>,
+}
+
+impl std::fmt::Debug for NodeSide {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeSide").field("node", &self.env.node).finish_non_exhaustive()
+    }
+}
+
+/// Decides about a bulk transfer with `check`, unless the node is shutting down.
+fn admit<T, E: std::error::Error>(
+    env: &Weak<NodeEnv>,
+    check: impl FnOnce(&NodeEnv) -> Result<T, E>,
+) -> Result<(), BulkRefusal> {
+    let Some(env) = env.upgrade() else {
+        return Err(BulkRefusal::Declined { reason: "the node is shutting down".to_owned() });
+    };
+    check(&env).map(drop).map_err(|error| BulkRefusal::declined(&error))
+}
+
+impl NodeSide {
+    /// Opens the journal that a node is to be started with.
+    ///
+    /// # Errors
+    /// When it cannot be used: a node that does not know what it did must not act.
+    pub async fn open_journal(system: &System, config: &NodeConfig) -> Result<Journal, StartError> {
+        let (platform, medium) = (system.platform(), config.journal.clone());
+        let (place, until) = (medium.clone(), platform.clock().now() + OPEN_DEADLINE);
+        let open = move || Journal::open_on(place);
+        let opened =
+            platform.blocking(BlockingClass::Disk, "open the journal", "node", until, open);
+        opened.await.map_err(|_| StartError::NoThread(medium))?.map_err(StartError::Journal)
+    }
+
+    /// Adopts the guests that run, and then takes calls.
+    ///
+    /// # Errors
+    /// When the guests cannot be found: a node that does not know what it runs must not act.
+    pub async fn start(
+        system: &System,
+        config: NodeConfig,
+        journal: Journal,
+    ) -> Result<Self, StartError> {
+        let env = NodeEnv::new(system, config, Arc::new(journal));
+        crate::storage::replicas::set_arbiters(&env);
+        crate::storage::disk_links::forget_earlier_boot(&env).await;
+        let (readiness, ready) = watch::channel(Readiness::Adopting);
+        let path = node_path(env.node);
+        let actor_env = Arc::clone(&env);
+        let make = move || NodeActor::new(Arc::clone(&actor_env), readiness.clone());
+        let actor = system.spawn(path.clone(), SpawnOptions::default(), make);
+        // Set once: the env is made here.
+        let _unset = env.node_actor.set(actor.map_err(StartError::Spawn)?);
+        if let Err(error) = until_ready(ready).await {
+            system.stop_and_wait(&path, OPEN_DEADLINE).await;
+            return Err(error);
+        }
+        system.set_activator("instance", activator(Arc::clone(&env)));
+        let desk_env = Arc::clone(&env);
+        // One that cannot live must not take the node down.
+        let supervision = Supervision { escalation: Escalation::Report, ..Supervision::default() };
+        let options =
+            || SpawnOptions { parent: Some(path.clone()), supervision, ..SpawnOptions::default() };
+        let queue = move || LocalActor::new(Arc::clone(&desk_env));
+        system.spawn(local_path(), options(), queue).map_err(StartError::Spawn)?;
+        let address_env = Arc::clone(&env);
+        let address = move || MasterIpActor::new(Arc::clone(&address_env));
+        let place = master_ip_path(env.node);
+        system.spawn(place, options(), address).map_err(StartError::Spawn)?;
+        crate::metadata::resume(&env).await;
+        Ok(Self { system: system.clone(), env })
+    }
+
+    /// Lets guests come from other nodes and go there, once the system has its link.
+    ///
+    /// # Errors
+    /// When it has none.
+    pub fn connect(&self) -> Result<(), BulkError> {
+        let take = Arc::downgrade(&self.env);
+        self.system.bulk().accept::<GuestMemory>(
+            self.admit_arrivals(),
+            move |_, coming, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let handed_on = actor
+                    .act(move |_, ctx| ctx.spawn_then(receive(env, coming, stream), |_, (), _| {}));
+                if let Err(why) = handed_on {
+                    tracing::warn!(
+                        instance = %coming.instance,
+                        %why,
+                        "cannot accept an incoming migration"
+                    );
+                }
+            },
+        )?;
+        self.offer_disks()?;
+        self.serve_dumps()?;
+        self.serve_images()?;
+        self.serve_abroad()?;
+        self.receive_disks()?;
+        self.serve_checksums()?;
+        self.receive_pages()?;
+        self.answer_probes()?;
+        if let Some(link) = self.system.link() {
+            // Set once: a node has one link as long as it runs.
+            let _known = self.env.link.set(Arc::downgrade(&link));
+        }
+        Ok(())
+    }
+
+    fn admit_arrivals(&self) -> impl Fn(&Peer, &Coming) -> Result<(), BulkRefusal> + use<> {
+        let env = Arc::downgrade(&self.env);
+        move |peer, coming| admit(&env, |env| env.arrivals.check(peer, coming))
+    }
+
+    fn receive_disks(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<crate::transfer::incoming::GuestDisk>(
+            move |peer, coming| admit(&check, |env| env.arrivals.disks(peer, coming)),
+            move |peer, coming, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Ok(disks) = env.arrivals.disks(peer, &coming) else { return };
+                receive_disk(&env, disks.endpoint, stream);
+            },
+        )
+    }
+
+    fn serve_checksums(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<ChecksumRequest>(
+            move |peer, request| admit(&check, |env| env.arrivals.device(peer, request)),
+            move |peer, request, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Ok(device) = env.arrivals.device(peer, &request) else { return };
+                let send = send_checksums(env, device, request, stream);
+                // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn receive_pages(&self) -> Result<(), BulkError> {
+        let take = Arc::downgrade(&self.env);
+        self.system.bulk().accept::<crate::transfer::incoming::GuestPages>(
+            self.admit_arrivals(),
+            move |_, coming, stream| {
+                let Some(env) = take.upgrade() else { return };
+                crate::transfer::incoming::receive_pages(&env, coming, stream);
+            },
+        )
+    }
+
+    fn serve_dumps(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<DumpFile>(
+            move |peer, dump| admit(&check, |env| env.grants.check(peer.node.into(), dump)),
+            move |peer, dump, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = serve_dump(env, peer.node.into(), dump, stream);
+                // The other node sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn serve_abroad(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<crate::calls::Wanted>(
+            move |_, wanted| admit(&check, |env| env.abroad.check(wanted)),
+            move |_, wanted, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = crate::calls::serve_abroad(env, wanted, stream);
+                // The other cluster sees its stream end, and its job fails.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn serve_images(&self) -> Result<(), BulkError> {
+        let take = Arc::downgrade(&self.env);
+        self.system.bulk().accept::<ImageCopy>(
+            |_, _| Ok(()),
+            move |_, image, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let serve = serve_image(env, image, stream);
+                // The other node sees its stream end, and asks the next one.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(serve, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn offer_disks(&self) -> Result<(), BulkError> {
+        let (check, take) = (Arc::downgrade(&self.env), Arc::downgrade(&self.env));
+        self.system.bulk().accept::<DiskPart>(
+            move |peer, part| admit(&check, |env| env.offers.device(peer, part)),
+            move |peer, part, stream| {
+                let Some(env) = take.upgrade() else { return };
+                let Some(actor) = env.node_actor.get().cloned() else { return };
+                let Ok(device) = env.offers.device(peer, &part) else { return };
+                let send = send_part(env, device, part, stream);
+                // The other node sees its stream end, and its job asks again.
+                let _refused = actor.act(move |_, ctx| ctx.spawn_then(send, |_, (), _| {}));
+            },
+        )
+    }
+
+    fn answer_probes(&self) -> Result<(), BulkError> {
+        let env = Arc::downgrade(&self.env);
+        let hold = move |_: &_, (), mut stream: gantry_link::BulkStream| {
+            let Some(actor) = env.upgrade().and_then(|it| it.node_actor.get().cloned()) else {
+                return;
+            };
+            // Dropping the stream now would reset it before the neighbor has read our reply.
+            let closed = async move { drop((stream.reader.read().await, stream)) };
+            let _refused = actor.act(move |_, ctx| ctx.spawn_then(closed, |_, (), _| {}));
+        };
+        self.system.bulk().accept::<Probe>(|_, _| Ok(()), hold)
+    }
+
+    /// Reports to the leader at once, whoever it is now, and waits at most `patience` until it has
+    /// taken a report; says whether it has. Before that, lists show the guests of this node as
+    /// those of one that does not answer.
+    pub async fn report(&self, patience: Duration) -> bool {
+        let mut reported = self.env.reported.subscribe();
+        let Some(actor) = self.env.node_actor.get() else { return false };
+        // Refused only by an actor that ends; then there is nothing to wait for.
+        let asked = actor.act(|node, ctx| node.feed(FeedEvent::Reconnected, ctx)).is_ok();
+        asked && tokio::time::timeout(patience, reported.wait_for(|done| *done)).await.is_ok()
+    }
+
+    /// Notes how far the log of the cluster has come, so that an older copy of it is told from it.
+    pub async fn note_revision(&self, revision: Revision) {
+        let note = move |journal: &Journal| journal.note_revision(revision);
+        if let Err(error) = self.env.journal("record the revision", note).await {
+            let fault = error.fault("record the log position");
+            tracing::warn!(
+                fault = fault.one_line(),
+                "an older copy of the log will not be noticed"
+            );
+        }
+    }
+
+    /// Begins no call any more, waits for those at work, at most `grace`, and stops the actors of
+    /// this node. Guests go on running. A call that is not over by then is an open intent.
+    pub async fn shutdown(self, grace: Duration) {
+        self.env.close();
+        self.system.set_activator("instance", |_, path| {
+            Err(NotDelivered::Stopped(format!("{path}: the node is shutting down")))
+        });
+        if tokio::time::timeout(grace, self.env.calls_over()).await.is_err() {
+            tracing::warn!(
+                "some calls are still running; their outcome will be checked at the next start"
+            );
+        }
+        // Its children end with it.
+        self.system.stop_and_wait(node_path(self.env.node), grace).await;
+    }
+}
+
+async fn until_ready(mut ready: watch::Receiver<Readiness>) -> Result<(), StartError> {
+    let is_ready = |readiness: &Readiness| matches!(readiness, Readiness::Ready);
+    let waited = tokio::time::timeout(ADOPT_DEADLINE, ready.wait_for(is_ready)).await;
+    if matches!(waited, Ok(Ok(_))) {
+        return Ok(());
+    }
+    drop(waited);
+    let last = ready.borrow().clone();
+    Err(match last {
+        Readiness::NotYet(fault) => StartError::Adopt(fault),
+        Readiness::Adopting | Readiness::Ready => StartError::AdoptHangs,
+    })
+}
+
+/// Blocking work of hypervisors and storages on the pools of the platform: threads on a real node,
+/// inline in a simulation.
+#[derive(Clone, Debug)]
+pub struct PlatformBlocking {
+    platform: Platform,
+}
+
+impl PlatformBlocking {
+    /// On the pools of this platform.
+    #[must_use]
+    pub fn new(platform: Platform) -> Self {
+        Self { platform }
+    }
+}
+
+impl Blocking for PlatformBlocking {
+    fn run(
+        &self,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> futures_util::future::BoxFuture<'static, Result<(), BlockingLost>> {
+        let platform = self.platform.clone();
+        Box::pin(async move {
+            let until = platform.clock().now() + BACKEND_WAIT;
+            let done = platform.blocking(BlockingClass::Command, "backend", "node", until, work);
+            done.await.map_err(|error| {
+                tracing::warn!(%error, "blocking work of a backend was lost");
+                BlockingLost
+            })
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Backups that read only what the storage reports as changed.
+//!
+//! A mark is named after its series and its backup. It is set before that backup exists and never
+//! afterwards, so it has the content of that backup.
+
+use std::fs::File;
+
+use gantry_backup::{Base, DiskSource, Parts, Source};
+use gantry_model::backups::BackupId;
+use gantry_model::ids::DiskUuid;
+use gantry_model::node_calls::{BackupSource, NewBackup};
+use gantry_model::objects::Volume;
+use gantry_storage::{Marks, Storage};
+use gantry_wire::ErrorChain;
+
+use super::sources::open_disk;
+use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::env::NodeEnv;
+
+fn prefix(series: u32) -> String {
+    format!("{series:08x}-")
+}
+
+fn name(new: &NewBackup, id: BackupId) -> String {
+    format!("{}{id}", prefix(new.series))
+}
+
+fn marks_of(storage: &dyn Storage) -> Result<&dyn Marks, Failure> {
+    Ok(storage.capabilities().marks.ok_or("this storage has no marks")?)
+}
+
+/// Removes the marks of this series except for `kept`, and those of repositories that are gone.
+/// Returns whether `kept` exists.
+async fn keep_only(
+    (marks, disk): (&dyn Marks, &Volume),
+    new: &NewBackup,
+    kept: Option<&str>,
+) -> Result<bool, Failure> {
+    let all = marks.marks(disk).await?;
+    let is_other = |mark: &str| new.other_series.iter().any(|it| mark.starts_with(&prefix(*it)));
+    for mark in all.iter().filter(|it| Some(it.as_str()) != kept && !is_other(it)) {
+        marks.unmark(disk, mark).await?;
+    }
+    Ok(all.iter().any(|it| Some(it.as_str()) == kept))
+}
+
+/// A disk with the mark of its previous backup, and the length that it had.
+pub(crate) struct Marked<'a> {
+    uuid: DiskUuid,
+    disk: &'a Volume,
+    since: Option<(String, u64)>,
+}
+
+impl<'a> Marked<'a> {
+    /// Removes the marks that are of no use.
+    pub(crate) async fn prepare(
+        env: &NodeEnv,
+        (new, base): (&NewBackup, &Base),
+        (uuid, disk): &'a (DiskUuid, Volume),
+    ) -> Result<Self, Failure> {
+        let storage = env.storage.get(disk.template())?;
+        let since = base.continues(*uuid).map(|(id, bytes)| (name(new, id), bytes));
+        let kept = since.as_ref().map(|(mark, _)| mark.as_str());
+        let exists = keep_only((marks_of(&*storage)?, disk), new, kept).await?;
+        Ok(Self { uuid: *uuid, disk, since: since.filter(|_| exists) })
+    }
+
+    pub(crate) async fn set(&self, env: &NodeEnv, new: &NewBackup) -> Result<(), Failure> {
+        let storage = env.storage.get(self.disk.template())?;
+        Ok(marks_of(&*storage)?.mark(self.disk, &name(new, new.id)).await?)
+    }
+
+    /// The disk of a stopped guest is read itself, and that of a running one from its new mark.
+    pub(crate) async fn open(
+        self,
+        env: &NodeEnv,
+        new: &NewBackup,
+        warnings: &mut Vec<String>,
+    ) -> Result<DiskSource, Failure> {
+        let (Self { uuid, disk, since }, mark) = (self, name(new, new.id));
+        let storage = env.storage.get(disk.template())?;
+        let marks = marks_of(&*storage)?;
+        let mut file = if new.reads == BackupSource::Disks {
+            open_disk(env, disk, false).await?
+        } else {
+            let device = marks.open_mark(disk, &mark).await?;
+            on_thread(env, move || File::open(device)).await?
+        };
+        let length = file.length()?;
+        let Some((old, _)) = since.filter(|(_, bytes)| *bytes == length) else {
+            return Ok(DiskSource { uuid, source: Box::new(file), is_incremental: false });
+        };
+        let (source, is_incremental): (Box<dyn Source>, _) =
+            match marks.changes(disk, [&old, &mark]).await {
+                Ok(parts) => (Box::new(Parts(file, parts.into())), true),
+                Err(error) => {
+                    let (index, why) = (disk.index, ErrorChain(&error));
+                    warnings.push(format!("All of disk {index} is read: {why}"));
+                    (Box::new(file), false)
+                }
+            };
+        Ok(DiskSource { uuid, source, is_incremental })
+    }
+}
+
+/// Only the mark of the latest backup stays.
+pub(crate) async fn release(
+    env: &NodeEnv,
+    (new, disk): (&NewBackup, &Volume),
+    is_complete: bool,
+) -> Result<(), Failure> {
+    let (storage, mark) = (env.storage.get(disk.template())?, name(new, new.id));
+    let Some(marks) = storage.capabilities().marks else { return Ok(()) };
+    if !is_complete {
+        if marks.marks(disk).await?.contains(&mark) {
+            marks.unmark(disk, &mark).await?;
+        }
+    } else if keep_only((marks, disk), new, Some(&mark)).await? {
+        marks.close_mark(disk, &mark).await?;
+    }
+    Ok(())
+}

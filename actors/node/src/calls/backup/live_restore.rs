@@ -1,0 +1,101 @@
+//! A restore during which the guest runs. The daemon lends it the backup, and restores the disks
+//! below its overlays in the usual way.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use gantry_backup::{Archive, Lender};
+use gantry_hv::{Left, Progress};
+use gantry_model::backups::Repository;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::node_calls::LiveRestore;
+use gantry_model::progress::{self, Activity};
+use tokio::time::Instant;
+
+use super::sources::{check_scratch, scratch_files};
+use crate::calls::backup;
+use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::exports::dump::{Canceled, DUMP_TIME};
+use crate::calls::instance::migration::as_progress;
+use crate::env::NodeEnv;
+
+/// How often the hypervisor is asked how far a merge is.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// They end with the daemon. The guest then waits until the job repeats its step.
+#[derive(Default)]
+pub(crate) struct Loans(Mutex<BTreeMap<InstanceUuid, Vec<Lender>>>);
+
+impl Loans {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Vec<Lender>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn end(&self, instance: InstanceUuid) {
+        self.all().remove(&instance);
+    }
+}
+
+/// Serves the backup, unless that is done already. Fails if the guest is gone.
+pub(crate) async fn lend(
+    env: &NodeEnv,
+    repository: &Repository,
+    live: &LiveRestore,
+) -> Result<(), Failure> {
+    let hypervisor = env.hypervisors.get(live.hypervisor)?;
+    if hypervisor.query(live.instance).await?.is_none_or(|guest| guest.state.is_over()) {
+        return Err("the guest has ended before its restore, so what it wrote is lost".into());
+    }
+    if env.loans.all().contains_key(&live.instance) {
+        return Ok(());
+    }
+    let mut lenders = Vec::new();
+    for (from, disk) in &live.disks {
+        let listener = hypervisor.overlays()?.listen(live.instance, disk.uuid).await?;
+        let (repository, name, id, from) =
+            (repository.clone(), live.name.clone(), live.id, from.clone());
+        let start =
+            move || Lender::start(Archive::open(&repository)?, (&name, id, &from), listener);
+        lenders.push(backup::on_thread(env, start).await?);
+    }
+    env.loans.all().insert(live.instance, lenders);
+    Ok(())
+}
+
+pub(crate) async fn cover(env: &NodeEnv, live: &LiveRestore) -> Result<(), Failure> {
+    let (hypervisor, files) =
+        (env.hypervisors.get(live.hypervisor)?, scratch_files(env, live.instance.0));
+    let scratch = files.path("scratch");
+    on_thread(env, move || files.create("scratch")).await?;
+    check_scratch(env).await?;
+    for (_, disk) in &live.disks {
+        hypervisor.overlays()?.cover(live.instance, disk.uuid, &scratch).await?;
+    }
+    Ok(())
+}
+
+/// Returns how far it is, unless it has ended in this time.
+pub(crate) async fn merge(
+    env: &NodeEnv,
+    live: &LiveRestore,
+    time: Duration,
+) -> Result<Option<progress::Progress>, Failure> {
+    let (hypervisor, begun) = (env.hypervisors.get(live.hypervisor)?, Instant::now());
+    let (mut patience, mut last) =
+        (env.stops.patience(live.instance, DUMP_TIME), Progress::default());
+    for (_, disk) in &live.disks {
+        while let Some(progress) = hypervisor.overlays()?.merge(live.instance, disk.uuid).await? {
+            if std::mem::replace(&mut last, progress) != progress {
+                gantry_host::stall::made();
+            }
+            if patience.left() == Left::GivenUp {
+                return Err(Canceled.into());
+            } else if begun.elapsed() >= time {
+                return Ok(Some(as_progress(Activity::Restore, progress)));
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+    Ok(None)
+}

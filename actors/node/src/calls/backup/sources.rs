@@ -1,0 +1,246 @@
+//! The disks that a backup reads or a restore writes: how they are opened, and closed again.
+
+use std::fs::File;
+use std::io::Read;
+
+use gantry_backup::{Archive, Base, Create, DiskSource, Head, NbdSource, Source, Work};
+use gantry_hv::{Freeze, HeldFor, Hypervisor, OpenViews, ViewRequest, ViewedDisk};
+use gantry_model::errors::Fault;
+use gantry_model::ids::ImageUuid;
+use gantry_model::node_calls::{BackupAction, BackupSource, NewBackup};
+use gantry_model::objects::{Capture, Volume};
+use gantry_wire::ErrorChain;
+
+use super::checkpoints;
+use super::checkpoints::Marked;
+use crate::calls::backup;
+use crate::calls::disk::transfer::{Failure, device_of, on_thread};
+use crate::calls::disk::{await_closed, used_by};
+use crate::calls::instance::live_copy::let_go;
+use crate::calls::instance::{detach_all, hypervisor};
+use crate::env::NodeEnv;
+use crate::storage::images::ImageFiles;
+
+const ATTEMPTED: &str = "reach the guest";
+
+/// The disks of the firmware are read into memory. They have a few MiB.
+const FIRMWARE_BYTES_MAX: u64 = 64 << 20;
+
+fn plain(fault: Fault) -> Failure {
+    fault.one_line().into()
+}
+
+/// Scratch files are beside the images, because the journal's file system must not fill up.
+pub(crate) fn scratch_files(env: &NodeEnv, id: uuid::Uuid) -> ImageFiles {
+    ImageFiles::of(&env.state_dir, ImageUuid(id))
+}
+
+pub(crate) fn uses_scratch(action: &BackupAction) -> bool {
+    reads_guest(action) || matches!(action, BackupAction::Live(_))
+}
+
+fn reads_guest(action: &BackupAction) -> bool {
+    matches!(action, BackupAction::Create(new) if matches!(new.reads, BackupSource::Guest(_)))
+}
+
+pub(crate) async fn check_scratch(env: &NodeEnv) -> Result<(), Failure> {
+    let files = scratch_files(env, uuid::Uuid::nil());
+    let checked = on_thread(env, move || files.check_reserve()).await;
+    checked.map_err(|why| format!("there is no room for what the guest overwrites: {why}").into())
+}
+
+pub(crate) async fn open_disk(env: &NodeEnv, disk: &Volume, writes: bool) -> Result<File, Failure> {
+    let device = device_of(&*env.storage.get(disk.template())?, disk).await?;
+    let open = move || {
+        let file = File::options().read(true).write(writes).open(device)?;
+        // Another node may have written to it since this one has read it.
+        gantry_host::fs::sparse::drop_cache(&file).map(|()| file)
+    };
+    on_thread(env, open).await
+}
+
+/// Pauses the guest while the views are opened and the firmware's disks are read. The caller lets
+/// it go after a failure.
+async fn capture(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    new: &NewBackup,
+    request: &ViewRequest<'_>,
+    firmware: Vec<File>,
+) -> Result<(Freeze, OpenViews, Vec<Vec<u8>>), Failure> {
+    let frozen = hypervisor.holds()?.hold(new.instance, HeldFor::Snapshot).await?;
+    let views = hypervisor.views()?.open(new.instance, request).await?;
+    let read = |file: File| {
+        let mut content = Vec::new();
+        gantry_host::fs::sparse::drop_cache(&file)?;
+        file.take(FIRMWARE_BYTES_MAX).read_to_end(&mut content).map(|_| content)
+    };
+    let reading = env.on_disk("read the firmware's disks", move || {
+        firmware.into_iter().map(read).collect::<std::io::Result<_>>()
+    });
+    let contents = reading.await??;
+    hypervisor.holds()?.release(new.instance).await?;
+    Ok((frozen, views, contents))
+}
+
+async fn of_guest(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    new: &NewBackup,
+    (series, base): (&str, &Base),
+) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    // An earlier attempt may have left the guest paused, and views of another moment.
+    let_go(hypervisor, new.instance, &[]).await?;
+    let (mut viewed, mut firmware, mut sources) = (Vec::new(), Vec::new(), Vec::new());
+    let whole = |uuid, source: Box<dyn Source>| DiskSource { uuid, source, is_incremental: false };
+    for (uuid, disk) in &new.disks {
+        if disk.firmware.is_some() {
+            firmware.push((*uuid, open_disk(env, disk, false).await?));
+        } else if used_by(env, disk, ATTEMPTED).await.map_err(plain)?.is_some() {
+            let since = base.continues(*uuid).map(|(id, bytes)| (id.to_string(), bytes));
+            viewed.push(ViewedDisk { disk: *uuid, since });
+        } else {
+            // It was added without hotplug.
+            sources.push(whole(*uuid, Box::new(open_disk(env, disk, false).await?)));
+        }
+    }
+    let files = scratch_files(env, new.instance.0);
+    let (scratch, mark) = (files.path("scratch"), new.id.to_string());
+    on_thread(env, move || files.create("scratch")).await?;
+    let request = ViewRequest { series, mark: &mark, scratch: &scratch, disks: &viewed };
+    let (ids, firmware): (Vec<_>, _) = firmware.into_iter().unzip();
+    let (frozen, views, contents) = capture((env, hypervisor), new, &request, firmware).await?;
+    sources.extend(ids.into_iter().zip(contents).map(|(id, it)| whole(id, Box::new(it))));
+    for (ViewedDisk { disk, .. }, bitmap) in viewed.into_iter().zip(views.bitmaps) {
+        let (socket, is_incremental) = (views.socket.clone(), bitmap.is_some());
+        let connect = move || NbdSource::connect(&socket, &disk.to_string(), bitmap.as_deref());
+        let source = Box::new(on_thread(env, connect).await?.in_pieces(views.piece_bytes));
+        sources.push(DiskSource { uuid: disk, source, is_incremental });
+    }
+    sources.sort_by_key(|source| new.disks.iter().position(|(uuid, _)| *uuid == source.uuid));
+    Ok((frozen, sources))
+}
+
+/// Marks the disks of a running guest, at one moment if its hypervisor can hold it.
+async fn of_marks(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    (new, base): (&NewBackup, &Base),
+    warnings: &mut Vec<String>,
+) -> Result<(Freeze, Vec<DiskSource>), Failure> {
+    let_go(hypervisor, new.instance, &[]).await?;
+    let (mut all, mut sources, mut frozen) = (Vec::new(), Vec::new(), Freeze::NotTried);
+    for disk in &new.disks {
+        all.push(Marked::prepare(env, (new, base), disk).await?);
+    }
+    match hypervisor.holds() {
+        Ok(holds) => frozen = holds.hold(new.instance, HeldFor::Snapshot).await?,
+        Err(_) if all.len() > 1 => warnings.push(format!(
+            "The disks are captured at different moments, because {} cannot hold a guest",
+            hypervisor.kind()
+        )),
+        Err(_) => {}
+    }
+    for disk in &all {
+        disk.set(env, new).await?;
+    }
+    let_go(hypervisor, new.instance, &[]).await?;
+    for disk in all {
+        sources.push(disk.open(env, new, warnings).await?);
+    }
+    Ok((frozen, sources))
+}
+
+/// A disk that nothing writes to. A mark is only an aid here: a full pool must not fail a backup.
+async fn of_disk(
+    env: &NodeEnv,
+    (new, base): (&NewBackup, &Base),
+    pair @ (uuid, disk): &(gantry_model::ids::DiskUuid, Volume),
+    warnings: &mut Vec<String>,
+) -> Result<DiskSource, Failure> {
+    let has_marks = env.storage.get(disk.template())?.capabilities().marks.is_some();
+    if has_marks && new.reads == BackupSource::Disks {
+        let marked = Marked::prepare(env, (new, base), pair).await?;
+        let Err(error) = marked.set(env, new).await else {
+            return marked.open(env, new, warnings).await;
+        };
+        warnings.push(format!("All of disk {} is read: {}", disk.index, ErrorChain(&*error)));
+    }
+    let length_max = if new.has_padding { disk.size.bytes() } else { u64::MAX };
+    let source = Box::new(Head(open_disk(env, disk, false).await?, length_max));
+    Ok(DiskSource { uuid: *uuid, source, is_incremental: false })
+}
+
+/// `None` if an earlier attempt has completed the backup.
+pub(crate) async fn begin(
+    env: &NodeEnv,
+    archive: Archive,
+    new: &NewBackup,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Box<dyn Work>>, Failure> {
+    let (name, id, full) = (new.name.clone(), new.id, new.full);
+    let find = move || {
+        let base = (!archive.has(&name, id)?).then(|| Base::of(&archive, (&name, id), full));
+        Ok(base.transpose()?.map(|base| (archive, base)))
+    };
+    let Some((archive, base)) = backup::on_thread(env, find).await? else { return Ok(None) };
+    warnings.extend(base.warning.clone());
+    let (mut capture, mut sources) = (new.reads.capture(), Vec::new());
+    if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
+        let hypervisor = hypervisor(env, kind, ATTEMPTED).map_err(plain)?;
+        let node = (env, &*hypervisor);
+        let frozen;
+        (frozen, sources) = match new.reads {
+            BackupSource::Marks(_) => of_marks(node, (new, &base), warnings).await?,
+            _ => of_guest(node, new, (&archive.id().to_string(), &base)).await?,
+        };
+        match frozen {
+            Freeze::Frozen => capture = Capture::Frozen,
+            Freeze::Failed(why) => {
+                warnings.push(format!("The file systems were not frozen: {why}"));
+            }
+            Freeze::NotTried => {}
+        }
+    } else {
+        for disk in &new.disks {
+            sources.push(of_disk(env, (new, &base), disk, warnings).await?);
+        }
+    }
+    let (name, config) = ((new.instance, new.name.clone(), id, capture), new.config.clone());
+    let create = move || Create::new(archive, base, name, config, sources);
+    Ok(Some(Box::new(backup::on_thread(env, create).await?)))
+}
+
+/// Closes the views, and detaches the disks that no guest uses. Returns warnings.
+pub(crate) async fn release(env: &NodeEnv, action: &BackupAction, is_done: bool) -> Vec<String> {
+    let (mut warnings, mut are_snapshots) = (Vec::new(), false);
+    let disks = match action {
+        BackupAction::Create(new) => {
+            are_snapshots = new.reads == BackupSource::Snapshots;
+            if let BackupSource::Guest(kind) | BackupSource::Marks(kind) = new.reads {
+                let files = scratch_files(env, new.instance.0);
+                let close = async {
+                    let_go(&*env.hypervisors.get(kind)?, new.instance, &[]).await?;
+                    on_thread(env, move || files.remove(true)).await
+                };
+                warnings.extend(close.await.err().map(|error| ErrorChain(&*error).to_string()));
+            }
+            for (_, disk) in new.disks.iter().filter(|_| !are_snapshots) {
+                let released = checkpoints::release(env, (new, disk), is_done).await;
+                warnings.extend(released.err().map(|error| ErrorChain(&*error).to_string()));
+            }
+            let is_opened = !matches!(new.reads, BackupSource::Marks(_));
+            new.disks.iter().filter(|_| is_opened).map(|(_, disk)| disk).collect()
+        }
+        BackupAction::Restore { disk, .. } => vec![&**disk],
+        _ => Vec::new(),
+    };
+    let runs = reads_guest(action);
+    for disk in disks.into_iter().filter(|disk| !(runs && disk.firmware.is_some())) {
+        if are_snapshots || matches!(used_by(env, disk, ATTEMPTED).await, Ok(None)) {
+            if let Ok(storage) = env.storage.get(disk.template()) {
+                // If it stays open, detaching says so.
+                let _open = await_closed(&*storage, disk).await;
+            }
+            warnings.extend(detach_all(env, std::slice::from_ref(disk)).await);
+        }
+    }
+    warnings
+}

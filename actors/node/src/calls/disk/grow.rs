@@ -1,0 +1,103 @@
+//! Calls that make disks larger, and that tell guests about it.
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::HvError;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::facts::{DiskRoom, Fact};
+use gantry_model::node_calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
+use gantry_model::objects::Volume;
+use gantry_model::units::MiB;
+use gantry_storage::{DiskIntent, Found, Storage, StorageError};
+
+use super::{fault, name_of, storage_of};
+use crate::calls::{CallHandler, instance};
+use crate::env::NodeEnv;
+
+/// A disk, which must exist.
+async fn existing(storage: &dyn Storage, disk: &Volume) -> Result<Found, StorageError> {
+    let place = || disk.location.to_string();
+    let missing = || StorageError::NotFound { disk: disk.uuid, place: place() };
+    storage.find(disk).await?.ok_or_else(missing)
+}
+
+/// How large a disk is on this node, and how much it could grow.
+pub(crate) async fn room(env: &NodeEnv, disk: &Volume) -> Result<Fact, Fault> {
+    let attempted = format!("look at {}", disk.location);
+    let refused = |error| fault(&error, &attempted);
+    let storage = storage_of(env, disk, &attempted)?;
+
+    let found = storage.find(disk).await.map_err(refused)?;
+    let free = storage.room(disk.location.pool()).await.map_err(refused)?.free;
+    let mut size = found.map(|found| MiB::whole(found.size_bytes));
+    let has_fraction = found.is_some_and(|found| found.size_bytes % MiB(1).bytes() != 0);
+    if let Some(mirror) = storage.capabilities().mirror
+        && size > Some(disk.size)
+        && mirror.state(disk).await.map_err(refused)?.role.is_none()
+    {
+        // That was the volume under the replica. No guest has seen its padding.
+        size = Some(disk.size);
+    }
+    let in_use = found.is_some_and(|found| found.in_use);
+    Ok(Fact::DiskRoom(DiskRoom { size, has_fraction, free, in_use }))
+}
+
+impl CallHandler for DiskGrow {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("grow {} to {}", name_of(&self.disk), self.disk.size);
+            let storage = storage_of(env, &self.disk, &attempted)?;
+            let Some(grow) = storage.capabilities().grow else {
+                return Err(fault(&StorageError::CannotGrow(self.disk.template()), &attempted));
+            };
+            let size = async || storage.find(&self.disk).await.map(|found| Some(found?.size_bytes));
+            let old_size = size().await.map_err(|error| fault(&error, &attempted))?;
+            let grown = grow.grow(&self.disk).await;
+            env.resources_changed.notify_one();
+            let failure = match grown {
+                Ok(allocated) => return Ok(allocated.outcome()),
+                Err(error) => fault(&error, &attempted),
+            };
+            if size().await.is_ok_and(|size| size == old_size) {
+                return Err(failure);
+            }
+            // A tool can fail after it has added space. The job must not roll back then, because
+            // nothing would remember that this space is not wiped.
+            Err(Fault { code: FaultCode::OutcomeUnknown, ..failure })
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        super::recover(env, &self.disk, DiskIntent::Grow(self)).boxed()
+    }
+}
+
+impl CallHandler for InstanceResizeDisk {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let disk = &self.disk;
+            let attempted = format!("tell the guest the new size of {}", name_of(disk));
+            let refused = |error| instance::fault(&error, &attempted);
+            let hypervisor = instance::hypervisor(env, self.hypervisor, &attempted)?;
+            if hypervisor.query(disk.instance).await.map_err(refused)?.is_none() {
+                return Ok(CallOutcome::default());
+            }
+            let Some(resize) = hypervisor.capabilities().disk_resize else {
+                let what = "notify a running guest of the new size of a disk";
+                return Err(refused(HvError::Unsupported { kind: self.hypervisor, what }));
+            };
+            let storage = storage_of(env, disk, &attempted)?;
+            let found = existing(storage.as_ref(), disk).await;
+            let found = found.map_err(|error| fault(&error, &attempted))?;
+            resize.resize_disk(disk, found.size_bytes).await.map_err(refused)?;
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    /// To tell it again is as quick as to ask whether it knows.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
+    }
+}

@@ -1,0 +1,223 @@
+//! Calls to replicas of disks.
+
+use std::mem::replace;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{
+    Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
+    Recovery, ReplicaChange,
+};
+use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::units::MiB;
+use gantry_storage::StorageError;
+use tokio::time::Instant;
+
+use super::{again, fault, name_of, storage_of};
+use crate::calls::CallHandler;
+use crate::env::NodeEnv;
+use crate::storage::replicas;
+
+/// How often it is looked whether the replicas are the same. Lower asks the storage more often than
+/// it has news; higher holds a migration up for that long after a sync that was quick.
+const SYNC_LOOK: Duration = Duration::from_millis(500);
+
+/// How long a replica may get nothing of what it lacks before whoever waits for it is told so.
+/// Lower gives up while the other node's daemon starts again; higher keeps the locks of a job that
+/// has nothing to wait for.
+const SYNC_STILL_MAX: Duration = Duration::from_secs(60);
+
+/// How a replica stands on this node.
+pub(crate) async fn state(
+    env: &NodeEnv,
+    disk: &Volume,
+    attempted: &str,
+) -> Result<MirrorState, Fault> {
+    let storage = storage_of(env, disk, attempted)?;
+    let Some(mirror) = storage.capabilities().mirror else {
+        return Err(fault(&StorageError::NotMirrored(disk.template()), attempted));
+    };
+    mirror.state(disk).await.map_err(|error| fault(&error, attempted))
+}
+
+impl CallHandler for DiskSetRole {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("make {} {}", name_of(&self.disk), self.role.as_str());
+            let storage = storage_of(env, &self.disk, &attempted)?;
+            let Some(mirror) = storage.capabilities().mirror else {
+                return Err(fault(&StorageError::NotMirrored(self.disk.template()), &attempted));
+            };
+            let done = mirror.set_role(&self.disk, self.role, self.force).await;
+            done.map_err(|error| fault(&error, &attempted))?;
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    /// Its role says it, unless something was to be forced: whether that was can only be found out
+    /// by forcing it again, which is absolute.
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async move {
+            let attempted = format!("find out the role of {}", name_of(&self.disk));
+            match state(env, &self.disk, &attempted).await {
+                Ok(state) if state.role == Some(self.role) && !self.force => {
+                    Recovery::Done(CallOutcome::default())
+                }
+                Ok(_) => Recovery::NotStarted,
+                Err(fault) => Recovery::Unknown(fault.one_line()),
+            }
+        }
+        .boxed()
+    }
+}
+
+async fn change(
+    env: &NodeEnv,
+    disk: &Volume,
+    change: &ReplicaChange,
+    attempted: &str,
+) -> Result<(), Fault> {
+    let storage = storage_of(env, disk, attempted)?;
+    let Some(mirror) = storage.capabilities().mirror else {
+        return Err(fault(&StorageError::NotMirrored(disk.template()), attempted));
+    };
+    mirror.change(disk, change).await.map_err(|error| fault(&error, attempted))
+}
+
+impl CallHandler for DiskChangeReplica {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let verb = match self.change {
+                ReplicaChange::Connect => "connect",
+                ReplicaChange::Verify => "check",
+                ReplicaChange::Confirm => "confirm the replication of",
+                ReplicaChange::Outdate => "mark as outdated",
+                ReplicaChange::Renew { .. } => "replace the storage of",
+                ReplicaChange::Discard => "discard the changes of",
+                ReplicaChange::DetachStorage => "detach the storage of",
+                ReplicaChange::DropOld => "remove the old storage of",
+                ReplicaChange::Adopt { .. } => "start replicating",
+                ReplicaChange::Release => "stop replicating",
+            };
+            let attempted = format!("{verb} {}", name_of(&self.disk));
+            if self.change == ReplicaChange::Confirm {
+                // Without storage of its own it has written to the other replica only.
+                let trouble = state(env, &self.disk, &attempted).await?.trouble;
+                let Some(trouble) = trouble.filter(|it| *it != ReplicaTrouble::StorageFailed)
+                else {
+                    return report(env).await;
+                };
+                let error = StorageError::ReplicaInTrouble { disk: self.disk.uuid, trouble };
+                return Err(fault(&error, &attempted));
+            }
+            let changed = change(env, &self.disk, &self.change, &attempted).await;
+            env.resources_changed.notify_one();
+            env.replicas.changed.notify_one();
+            changed?;
+            if self.change != ReplicaChange::Verify {
+                return Ok(CallOutcome::default());
+            }
+            let disk = self.disk.uuid;
+            let error = match state(env, &self.disk, &attempted).await? {
+                MirrorState { in_sync: true, .. } => {
+                    replicas::permit(env, disk).await.map_err(|fault| fault.within(attempted))?;
+                    return Ok(CallOutcome::default());
+                }
+                MirrorState { trouble: Some(trouble @ ReplicaTrouble::StorageFailed), .. } => {
+                    StorageError::ReplicaInTrouble { disk, trouble }
+                }
+                MirrorState { .. } => StorageError::Outdated { disk },
+            };
+            Err(fault(&error, &attempted))
+        }
+        .boxed()
+    }
+
+    /// Each change continues where it was interrupted.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// The next step may rely on the log to know that a replica has caught up.
+async fn report(env: &NodeEnv) -> Result<CallOutcome, Fault> {
+    replicas::report(env).await.map(|()| CallOutcome::default())
+}
+
+impl CallHandler for NodeReportReplicas {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        report(env).boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// The answer to a wait that ends before the sync, with Ganeti's line.
+fn progress(disk: &Volume, (before, missing): (MiB, MiB), took: Duration) -> CallOutcome {
+    let done = MiB(disk.size.0.saturating_sub(missing.0));
+    let copied = MiB(before.0.saturating_sub(missing.0).max(1));
+    let progress =
+        Progress::new(Activity::Resync { disk: disk.index }, done.bytes(), disk.size.bytes())
+            .with_rate(copied.bytes(), took);
+    DiskAwaitSync::outcome(progress.done).with_progress(progress)
+}
+
+impl CallHandler for DiskAwaitSync {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (disk, begun) = (&self.disk, Instant::now());
+            let attempted = format!("wait until {} is in sync", name_of(disk));
+            let (mut most, mut last, mut since) = (MiB(0), None, begun);
+            let mut reconnected = false;
+            loop {
+                let MirrorState { role, in_sync, missing, trouble, .. } =
+                    state(env, disk, &attempted).await?;
+                // Without a connection it cannot know what it lacks.
+                if in_sync && trouble.is_none() {
+                    return report(env).await;
+                }
+                // Its peer may have refused it before a step of this job gave both the same
+                // options. Or its machine has booted since that step.
+                let is_idle = role.is_none() && trouble != Some(ReplicaTrouble::StorageFailed);
+                if (is_idle || trouble == Some(ReplicaTrouble::StandAlone))
+                    && !replace(&mut reconnected, true)
+                {
+                    change(env, disk, &ReplicaChange::Connect, &attempted).await?;
+                    continue;
+                }
+                most = most.max(missing);
+                let is_due =
+                    self.report_after.is_some_and(|it| begun.elapsed() >= Duration::from(it));
+                if is_due && missing < most && trouble.is_none() {
+                    return Ok(progress(disk, (most, missing), begun.elapsed()));
+                }
+                if last.replace(missing) != Some(missing) {
+                    since = Instant::now();
+                    gantry_host::stall::made();
+                }
+                let is_hopeless = trouble.is_some_and(|it| it != ReplicaTrouble::Disconnected);
+                if is_hopeless || since.elapsed() >= SYNC_STILL_MAX {
+                    let (disk, waited_s) = (disk.uuid, SYNC_STILL_MAX.as_secs());
+                    let error = match trouble {
+                        Some(trouble) => StorageError::ReplicaInTrouble { disk, trouble },
+                        None => StorageError::NotSyncing { disk, missing, waited_s },
+                    };
+                    return Err(fault(&error, &attempted));
+                }
+                tokio::time::sleep(SYNC_LOOK).await;
+            }
+        }
+        .boxed()
+    }
+
+    /// Waiting leaves nothing behind. One that has come to its end is over at once.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
+    }
+}

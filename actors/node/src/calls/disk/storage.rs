@@ -1,0 +1,101 @@
+//! Calls on the storage of the node: lists of it, and changes that concern no single disk.
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_model::disks::DiskTemplate;
+use gantry_model::errors::Fault;
+use gantry_model::facts::Fact;
+use gantry_model::node_calls::{CallOutcome, Recovery, StorageModify, StorageRepair};
+use gantry_model::storage_units::{StorageKind, StorageUnit};
+use gantry_model::units::MiB;
+use gantry_storage::{Room, Storage, StorageError, VolumeGroups};
+
+use super::fault;
+use crate::calls::CallHandler;
+use crate::env::NodeEnv;
+
+fn groups(storage: &dyn Storage) -> Result<&dyn VolumeGroups, StorageError> {
+    storage.capabilities().groups.ok_or(StorageError::NotRegistered(DiskTemplate::Plain))
+}
+
+async fn units_of(env: &NodeEnv, kind: StorageKind) -> Result<Vec<StorageUnit>, StorageError> {
+    let storage = env.storage.get(kind.template())?;
+    match kind {
+        StorageKind::LvmPv => groups(&*storage)?.devices().await,
+        StorageKind::LvmVg => groups(&*storage)?.groups().await,
+        StorageKind::File | StorageKind::SharedFile => {
+            let unit = |(name, Room { total, free, .. }): (String, Room)| {
+                let used = MiB(total.0.saturating_sub(free.0));
+                StorageUnit { name, size: total, used, free, allocatable: true }
+            };
+            Ok(storage.pools().await?.into_iter().map(unit).collect())
+        }
+    }
+}
+
+/// The storage units of one kind.
+pub(crate) async fn units(env: &NodeEnv, kind: StorageKind) -> Result<Fact, Fault> {
+    let units = units_of(env, kind).await;
+    units.map(Fact::StorageUnits).map_err(|error| fault(&error, "list storage units"))
+}
+
+/// All external storage providers.
+pub(crate) async fn providers(env: &NodeEnv) -> Result<Fact, Fault> {
+    let refused = |error| fault(&error, "list storage providers");
+    let storage = env.storage.get(DiskTemplate::Ext).map_err(refused)?;
+    let able =
+        storage.capabilities().providers.ok_or(StorageError::NotRegistered(DiskTemplate::Ext));
+    able.map_err(refused)?.providers().await.map(Fact::Providers).map_err(refused)
+}
+
+/// All logical volumes.
+pub(crate) async fn volumes(env: &NodeEnv) -> Result<Fact, Fault> {
+    let refused = |error| fault(&error, "list volumes");
+    let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
+    let volumes = groups(&*storage).map_err(refused)?.volumes().await;
+    volumes.map(Fact::Volumes).map_err(refused)
+}
+
+/// Both calls are absolute and quick: to make them again is simpler than to find out what became of
+/// them.
+fn again() -> BoxFuture<'static, Recovery> {
+    async { Recovery::NotStarted }.boxed()
+}
+
+impl CallHandler for StorageModify {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("change device {}", self.name);
+            let refused = |error| fault(&error, &attempted);
+            let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
+            let groups = groups(&*storage).map_err(refused)?;
+            groups.set_allocatable(&self.name, self.allocatable).await.map_err(refused)?;
+            env.resources_changed.notify_one();
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+impl CallHandler for StorageRepair {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("repair volume group {}", self.group);
+            let refused = |error| fault(&error, &attempted);
+            let storage = env.storage.get(DiskTemplate::Plain).map_err(refused)?;
+            let groups = groups(&*storage).map_err(refused)?;
+            groups.remove_missing(&self.group, self.remove_volumes).await.map_err(refused)?;
+            env.resources_changed.notify_one();
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

@@ -1,0 +1,213 @@
+//! Copying a disk from another node: one bulk stream for each part (row D121).
+//!
+//! The node that gets the copy asks for it, so every write is a fenced step of a job. The other
+//! node sends only a disk that the master has told it to offer, and only to the node that it named.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::Device;
+use gantry_link::{BulkOpen, BulkStream, Peer};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, NodeUuid};
+use gantry_model::node_calls::{Answered, CallOutcome, DiskFetch, DiskOffer, Recovery};
+use gantry_model::objects::Volume;
+use gantry_model::progress::{Activity, Progress};
+use gantry_runtime::BulkKind;
+use gantry_storage::{PartReader, PartWriter, Storage, StorageError};
+use gantry_wire::{Access, ErrorChain};
+use serde::{Deserialize, Serialize};
+
+use super::{again, fault, name_of, refuse_in_use, storage_of};
+use crate::calls::CallHandler;
+use crate::env::NodeEnv;
+
+/// How many bytes are collected for one turn of the thread that writes. Lower costs more turns;
+/// higher stalls the stream for longer meanwhile.
+const BATCH_BYTES: usize = 1 << 20;
+
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+/// Which bytes of which disk are wanted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DiskPart {
+    disk: DiskUuid,
+    bytes: Range<u64>,
+    compression: u8,
+}
+
+impl BulkKind for DiskPart {
+    const KIND: &'static str = "disk-part";
+    const ACCESS: Access = Access::Peer;
+    type Header = Self;
+}
+
+/// A peer asks for a disk that it may not read.
+#[derive(Debug, thiserror::Error)]
+#[error("disk {disk} is not offered to that node")]
+pub(crate) struct NotOffered {
+    disk: DiskUuid,
+}
+
+/// For each disk that is offered: to whom, and its device.
+#[derive(Default)]
+pub(crate) struct Offers(Mutex<BTreeMap<DiskUuid, (NodeUuid, PathBuf)>>);
+
+impl Offers {
+    /// The device that this peer may read.
+    pub(crate) fn device(&self, peer: &Peer, part: &DiskPart) -> Result<PathBuf, NotOffered> {
+        match self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&part.disk) {
+            Some((to, device)) if peer.node == (*to).into() => Ok(device.clone()),
+            _ => Err(NotOffered { disk: part.disk }),
+        }
+    }
+
+    fn set(&self, disk: DiskUuid, offer: Option<(NodeUuid, PathBuf)>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.remove(&disk);
+        all.extend(offer.map(|offer| (disk, offer)));
+    }
+}
+
+pub(crate) async fn device_of(
+    storage: &dyn Storage,
+    disk: &Volume,
+) -> Result<PathBuf, StorageError> {
+    match storage.attach(disk).await? {
+        Device::Path(path) => Ok(path),
+        Device::Record | Device::Rbd(_) => Err(StorageError::NoData(disk.template())),
+    }
+}
+
+pub(crate) async fn on_thread<T: Send + 'static>(
+    env: &NodeEnv,
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
+    Ok(env.content.work("copy a disk", move || Ok(work())).await??)
+}
+
+impl CallHandler for DiskOffer {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("offer {} to another node", name_of(&self.disk));
+            env.offers.set(self.disk.uuid, None);
+            if let Some(to) = self.to {
+                refuse_in_use(env, &self.disk, &attempted).await?;
+                let storage = storage_of(env, &self.disk, &attempted)?;
+                let device = device_of(&*storage, &self.disk).await;
+                env.offers
+                    .set(self.disk.uuid, Some((to, device.map_err(|it| fault(&it, &attempted))?)));
+            }
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}
+
+/// Sends a part. If that fails, the stream lacks its last frame, which the other node notices.
+pub(crate) async fn send_part(
+    env: Arc<NodeEnv>,
+    device: PathBuf,
+    part: DiskPart,
+    mut stream: BulkStream,
+) {
+    let send = async {
+        let mut reader =
+            on_thread(&env, move || PartReader::open(&device, part.bytes, part.compression))
+                .await?;
+        loop {
+            let (back, frame) =
+                on_thread(&env, move || reader.frame().map(|it| (reader, it))).await?;
+            let Some(frame) = frame else { return Ok::<_, Failure>(stream.writer.finish().await?) };
+            stream.writer.write(frame).await?;
+            reader = back;
+        }
+    };
+    if let Err(error) = send.await {
+        tracing::warn!(disk = %part.disk, error = %ErrorChain(&*error), "could not send a disk");
+    }
+}
+
+/// Reads enough for one turn of the thread that writes. Returns whether the stream has ended.
+pub(crate) async fn next_batch(
+    stream: &mut BulkStream,
+    batch: &mut Vec<bytes::Bytes>,
+) -> Result<bool, Failure> {
+    let mut n_bytes = 0;
+    while n_bytes < BATCH_BYTES {
+        let Some(next) = stream.reader.read().await? else { return Ok(true) };
+        // Zeros fill a batch very slowly.
+        gantry_host::stall::made();
+        n_bytes += next.len();
+        batch.push(next);
+    }
+    Ok(false)
+}
+
+/// Opens a transfer to a node whose daemon listens at `host:port`.
+pub(crate) async fn connect<Kind: BulkKind>(
+    env: &NodeEnv,
+    (node, address): (NodeUuid, &str),
+    header: &Kind::Header,
+) -> Result<BulkStream, Failure> {
+    let link = env.link.get().and_then(Weak::upgrade).ok_or("this node has no link")?;
+    // A node that does not hold the log knows only the master.
+    link.know(node.into(), tokio::net::lookup_host(address).await?.collect());
+    let open = BulkOpen { kind: Kind::KIND.into(), header: gantry_wire::encode(header)?.into() };
+    Ok(link.open_bulk(node.into(), open).await?)
+}
+
+async fn fetch(env: &NodeEnv, call: &DiskFetch, device: PathBuf) -> Result<u64, Failure> {
+    let end = call.offset.0.checked_add(call.size.0).filter(|end| *end <= call.disk.size.0);
+    let bytes = call.offset.bytes()..end.ok_or("the part is not inside the disk")? << 20;
+    let part = DiskPart { disk: call.from, bytes: bytes.clone(), compression: call.compression };
+    let mut stream = connect::<DiskPart>(env, (call.source, &call.source_address), &part).await?;
+    let is_blank = call.is_blank;
+    let mut writer = on_thread(env, move || PartWriter::open(&device, bytes, is_blank)).await?;
+    let mut has_ended = false;
+    while !has_ended {
+        let mut batch = Vec::new();
+        has_ended = next_batch(&mut stream, &mut batch).await?;
+        let write = move || batch.iter().try_for_each(|bytes| writer.write(bytes)).map(|()| writer);
+        writer = on_thread(env, write).await?;
+    }
+    on_thread(env, move || writer.finish()).await
+}
+
+impl CallHandler for DiskFetch {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("copy {} from offset {}", name_of(&self.disk), self.offset);
+            refuse_in_use(env, &self.disk, &attempted).await?;
+            let storage = storage_of(env, &self.disk, &attempted)?;
+            let device =
+                device_of(&*storage, &self.disk).await.map_err(|it| fault(&it, &attempted))?;
+            let begun = tokio::time::Instant::now();
+            let sent = fetch(env, self, device).await.map_err(|error| {
+                Fault::new(FaultCode::EnvironmentError, ErrorChain(&*error).to_string())
+                    .within(&*attempted)
+            })?;
+            let elapsed = begun.elapsed();
+            let activity = Activity::Copy { disk: self.disk.index };
+            let done_bytes = self.offset.bytes() + self.size.bytes();
+            let progress = Progress::new(activity, done_bytes, self.disk.size.bytes())
+                .with_rate(self.size.bytes(), elapsed);
+            let is_reported = super::is_worth_reporting(self.offset, elapsed);
+            Ok(Self::outcome(sent).with_progress(is_reported.then_some(progress)))
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

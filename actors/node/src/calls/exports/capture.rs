@@ -1,0 +1,81 @@
+//! The temporary snapshots from which an export reads while the guest runs (D122).
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{Freeze, HeldFor, Hypervisor};
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{CallOutcome, InstanceCapture, Recovery};
+use gantry_storage::StorageError;
+
+use crate::calls::disk::{again, await_closed, name_of, storage_of};
+use crate::calls::instance::live_copy::let_go;
+use crate::calls::instance::{fault, hypervisor};
+use crate::calls::{CallHandler, disk};
+use crate::env::NodeEnv;
+
+const CAPTURE: &str = "capture the disks";
+
+/// Returns a warning. The caller lets the guest go, whatever happens here.
+async fn take(
+    env: &NodeEnv,
+    call: &InstanceCapture,
+    hypervisor: &dyn Hypervisor,
+) -> Result<Option<String>, Fault> {
+    let refused = |error| fault(&error, CAPTURE);
+    let report = hypervisor.query(call.instance).await.map_err(refused)?;
+    let runs = report.is_some_and(|report| !report.state.is_over());
+    let warning = match hypervisor.holds() {
+        Ok(holds) if runs => match holds.hold(call.instance, HeldFor::Snapshot).await {
+            Ok(Freeze::Failed(why)) => Some(format!("The file systems were not frozen: {why}")),
+            held => held.map(|_| None).map_err(refused)?,
+        },
+        _ => (runs && call.disks.len() > 1).then(|| {
+            let kind = call.hypervisor;
+            format!(
+                "The disks are captured at different moments, because {kind} cannot hold a guest"
+            )
+        }),
+    };
+    for (origin, snapshot) in &call.disks {
+        let attempted = format!("take a snapshot of {}", name_of(origin));
+        let storage = storage_of(env, origin, &attempted)?;
+        let taken = match storage.capabilities().snapshot {
+            Some(able) => able.snapshot(origin, snapshot.uuid).await,
+            None => Err(StorageError::NoSnapshots(origin.template())),
+        };
+        taken.map_err(|error| disk::fault(&error, &attempted))?;
+    }
+    Ok(warning)
+}
+
+async fn act(env: &NodeEnv, call: &InstanceCapture) -> Result<CallOutcome, Fault> {
+    let hypervisor = &*hypervisor(env, call.hypervisor, CAPTURE)?;
+    let release = async || {
+        let_go(hypervisor, call.instance, &[]).await.map_err(|it| fault(&it, "resume the guest"))
+    };
+    // An earlier attempt may have left the guest paused, and snapshots of another moment.
+    release().await?;
+    for (_, snapshot) in &call.disks {
+        let attempted = format!("remove the snapshot of {}", name_of(snapshot));
+        let storage = storage_of(env, snapshot, &attempted)?;
+        // If it stays open, removing says so.
+        let _open = await_closed(&*storage, snapshot).await;
+        storage.remove(snapshot).await.map_err(|error| disk::fault(&error, &attempted))?;
+    }
+    if !call.take {
+        return Ok(CallOutcome::default());
+    }
+    let (taken, released) = (take(env, call, hypervisor).await, release().await);
+    let warnings = Vec::from_iter(taken?);
+    released.map(|()| CallOutcome { warnings, ..CallOutcome::default() })
+}
+
+impl CallHandler for InstanceCapture {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

@@ -1,0 +1,193 @@
+//! Both ends of a move between clusters (X206).
+//!
+//! The node of the new cluster connects without a certificate, as a machine does that joins. It
+//! trusts the authority that the handshake names, and proves itself with the secret of the offer.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use gantry_link::identity::{Fingerprint, JoinToken};
+use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
+use gantry_link::{BulkOpen, BulkStream, Link};
+use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE, SECRET};
+use gantry_model::facts::Fact;
+use gantry_model::ids::InstanceUuid;
+use gantry_model::objects::Volume;
+use gantry_model::params::PrivateParams;
+use gantry_model::units::MiB;
+use gantry_runtime::BulkKind;
+use gantry_storage::DumpReader;
+use gantry_wire::{Access, BootId, ErrorChain, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::dump::{Oversight, Sink, Source, carry, hear, say};
+use crate::calls::backup::sources::open_disk;
+use crate::calls::disk::refuse_in_use;
+use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::env::NodeEnv;
+
+/// What a stream carries.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Wanted {
+    secret: String,
+    /// The name of a dump; `None` is the text of `config.ini`.
+    file: Option<String>,
+    compression: u8,
+}
+
+impl BulkKind for Wanted {
+    const KIND: &'static str = "abroad";
+    const ACCESS: Access = Access::Join;
+    type Header = Self;
+}
+
+pub(crate) struct Offer {
+    secret_hash: [u8; 32],
+    config: ExportConfig,
+    disks: Vec<Volume>,
+}
+
+/// The secret of a request matches no offer.
+#[derive(Debug, thiserror::Error)]
+#[error("no instance is offered with this secret; its daemon may have restarted")]
+pub(crate) struct UnknownSecret;
+
+/// They end with the daemon; the move then fails.
+#[derive(Default)]
+pub(crate) struct OffersAbroad(Mutex<BTreeMap<InstanceUuid, Arc<Offer>>>);
+
+impl OffersAbroad {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<InstanceUuid, Arc<Offer>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn add(
+        &self,
+        instance: InstanceUuid,
+        secret: &PrivateParams,
+        (config, disks): (ExportConfig, Vec<Volume>),
+    ) {
+        let offer = secret.reveal(SECRET).map(|secret| {
+            Arc::new(Offer { secret_hash: Fingerprint::of(secret.as_bytes()).0, config, disks })
+        });
+        self.all().extend(offer.map(|offer| (instance, offer)));
+    }
+
+    pub(crate) fn withdraw(&self, instance: InstanceUuid) {
+        self.all().remove(&instance);
+    }
+
+    pub(crate) fn check(&self, wanted: &Wanted) -> Result<Arc<Offer>, UnknownSecret> {
+        let fits =
+            |it: &&Arc<Offer>| JoinToken::secret_matches(wanted.secret.as_bytes(), &it.secret_hash);
+        self.all().values().find(fits).cloned().ok_or(UnknownSecret)
+    }
+}
+
+/// With its length: a storage may have rounded the disk up, and the guest has used all of it.
+async fn open(env: &NodeEnv, disk: &Volume) -> Result<(File, u64), Failure> {
+    refuse_in_use(env, disk, "read a disk").await.map_err(|fault| fault.one_line())?;
+    let mut file = open_disk(env, disk, false).await?;
+    on_thread(env, move || {
+        let length = file.seek(SeekFrom::End(0))?;
+        file.rewind().map(|()| (file, length))
+    })
+    .await
+}
+
+enum Content {
+    Config(String),
+    Disk(File),
+}
+
+async fn content(env: &NodeEnv, wanted: &Wanted) -> Result<Content, Failure> {
+    let offer = env.abroad.check(wanted)?;
+    if let Some(file) = &wanted.file {
+        let disk = offer.disks.iter().find(|disk| disk.uuid.to_string() == *file);
+        return Ok(Content::Disk(open(env, disk.ok_or("there is no such disk")?).await?.0));
+    }
+    let mut config = offer.config.clone();
+    for (index, disk) in offer.disks.iter().enumerate() {
+        let bytes = open(env, disk).await?.1;
+        config.set("instance", format!("disk{index}_size"), bytes.div_ceil(MiB(1).bytes()));
+        config.set("instance", format!("disk{index}_dump_bytes"), bytes);
+    }
+    Ok(Content::Config(config.to_text()))
+}
+
+/// The part of the old cluster.
+pub(crate) async fn serve(env: Arc<NodeEnv>, wanted: Wanted, mut stream: BulkStream) {
+    let (env, stream) = (&*env, &mut stream);
+    let served = async {
+        let found = content(env, &wanted).await;
+        say(stream, found.as_ref().err()).await?;
+        match found {
+            Ok(Content::Disk(file)) => {
+                let reader = DumpReader::new(file, u64::MAX, wanted.compression.min(9));
+                return carry(env, Source::Here(reader), Sink::Stream(stream), Oversight::none())
+                    .await;
+            }
+            Ok(Content::Config(text)) => stream.writer.write(text.into()).await?,
+            Err(_) => {}
+        }
+        Ok(stream.writer.finish().await?)
+    };
+    if let Err(error) = served.await {
+        tracing::info!(error = %ErrorChain(&*error), "a move to another cluster was interrupted");
+    }
+}
+
+/// The stream ends with the link. It is no session, so the time limit of joiners does not apply.
+pub(crate) async fn connect(
+    handshake: &PrivateParams,
+    file: Option<String>,
+    compression: u8,
+) -> Result<(QuicLink, BulkStream), Failure> {
+    let [node, address, authority, secret] =
+        HANDSHAKE.map(|key| handshake.reveal(key).unwrap_or_default());
+    let (node, identity) =
+        (NodeId(node.parse()?), LinkIdentity::Joiner { authority: authority.parse()? });
+    let link = QuicLink::client(identity, BootId(uuid::Uuid::new_v4()), Arc::new(RefuseInbound))?;
+    link.know(node, tokio::net::lookup_host(address).await?.collect());
+    let header = gantry_wire::encode(&Wanted { secret: secret.to_owned(), file, compression })?;
+    let open = BulkOpen { kind: Wanted::KIND.into(), header: header.into() };
+    let stream = link.open_bulk(node, open).await?;
+    Ok((link, stream))
+}
+
+async fn describe(handshake: &PrivateParams) -> Result<FoundExport, Failure> {
+    let (_link, mut stream) = connect(handshake, None, 0).await?;
+    let mut text = hear(&mut stream).await??.to_vec();
+    while let Some(more) = stream.reader.read().await? {
+        text.extend_from_slice(&more);
+        if text.len() > CONFIG_BYTES_MAX {
+            return Err("its description is too long".into());
+        }
+    }
+    let config = ExportConfig::parse(std::str::from_utf8(&text)?)?;
+    let with_bytes = |(key, file): (&String, &String)| {
+        Some((file.clone(), config.get("instance", &format!("{key}_bytes"))?.parse().ok()?))
+    };
+    let dump_bytes = config.dumps().filter_map(with_bytes).collect();
+    let path = handshake.reveal("address").unwrap_or_default().to_owned();
+    Ok(FoundExport {
+        path,
+        stamp: 0,
+        dump_bytes,
+        config,
+        is_signed: false,
+        harmless_private: Vec::new(),
+    })
+}
+
+/// Asks the old cluster for the instance.
+pub(crate) async fn look(handshake: &PrivateParams) -> Fact {
+    match describe(handshake).await {
+        Ok(found) => Fact::Export(Some(Box::new(found))),
+        Err(error) => Fact::No {
+            reason: format!("cannot read from the other cluster: {}", ErrorChain(&*error)),
+        },
+    }
+}

@@ -1,0 +1,341 @@
+//! Moves the dump of a disk between its device or the script of its OS and the file of an export,
+//! which may be on another node. Nothing is stored on the way.
+//!
+//! The node of the export answers a stream that it receives with nothing, or with why it has
+//! failed. Before a dump that it sends, it says the same in one line.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_backup::BackupError;
+use gantry_hv::{Left, Patience};
+use gantry_link::BulkStream;
+use gantry_model::errors::{Fault, FaultCode, FaultDetail};
+use gantry_model::ids::NodeUuid;
+use gantry_model::node_calls::{
+    CallOutcome, DumpDirection, InstanceDump, InstanceRunOsScript, Recovery,
+};
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::units::MiB;
+use gantry_storage::{DumpReader, DumpTarget, DumpWriter};
+use gantry_wire::ErrorChain;
+
+use super::{DumpFile, open};
+use crate::call_output::Reporter;
+use crate::calls::disk::transfer::{Failure, connect, device_of, next_batch, on_thread};
+use crate::calls::disk::{again, await_closed, fault, name_of, refuse_in_use, storage_of};
+use crate::calls::instance::detach_all;
+use crate::calls::{CallHandler, os_script};
+use crate::env::NodeEnv;
+
+/// Longer than any dump. One that stalls is given up by the call's timeout.
+pub(crate) const DUMP_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// How long the other node may take to say why it has stopped reading.
+const VERDICT_TIME: Duration = Duration::from_secs(10);
+
+/// More than any reason for a failure.
+const VERDICT_BYTES_MAX: usize = 4096;
+
+/// Ends the verdict.
+const END: u8 = 0;
+
+pub(crate) enum Source<'a> {
+    Here(DumpReader),
+    Stream(&'a mut BulkStream, Option<Bytes>),
+}
+
+pub(crate) enum Sink<'a> {
+    Here(DumpWriter),
+    Stream(&'a mut BulkStream),
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("it was canceled")]
+pub(crate) struct Canceled;
+
+/// Only a script knows how long its dump will be.
+fn progress(call: &InstanceDump, n_bytes: u64) -> Progress {
+    Progress {
+        activity: Activity::Dump { disk: call.disk.index },
+        done: n_bytes,
+        total: call.script.is_none().then(|| call.size.bytes()),
+        seconds_left: None,
+    }
+}
+
+/// What limits a transfer, and for which call it reports its progress.
+pub(crate) struct Oversight<'a>(Patience, Option<&'a InstanceDump>);
+
+impl From<Patience> for Oversight<'_> {
+    fn from(patience: Patience) -> Self {
+        Self(patience, None)
+    }
+}
+
+impl<'a> Oversight<'a> {
+    /// For the side that has no call: it ends with the stream.
+    pub(crate) fn none() -> Self {
+        Self(DUMP_TIME.into(), None)
+    }
+
+    fn of(env: &NodeEnv, call: &'a InstanceDump) -> Self {
+        Self(env.stops.patience(call.disk.instance, DUMP_TIME), Some(call))
+    }
+}
+
+pub(crate) async fn carry(
+    env: &NodeEnv,
+    mut source: Source<'_>,
+    mut sink: Sink<'_>,
+    Oversight(mut patience, call): Oversight<'_>,
+) -> Result<(), Failure> {
+    let mut reporter = call.map(|call| (call, Reporter::new(&env.remarks, call.disk.instance)));
+    let mut has_ended = false;
+    while !has_ended {
+        if patience.left() == Left::GivenUp {
+            return Err(Canceled.into());
+        }
+        let mut batch = Vec::new();
+        source = match source {
+            Source::Here(mut reader) => {
+                let read = move || reader.frame().map(|frame| (reader, frame));
+                let (reader, frame) = on_thread(env, read).await?;
+                has_ended = frame.is_none();
+                batch.extend(frame);
+                Source::Here(reader)
+            }
+            Source::Stream(stream, first) => {
+                batch.extend(first);
+                has_ended = next_batch(stream, &mut batch).await?;
+                Source::Stream(stream, None)
+            }
+        };
+        sink = match sink {
+            Sink::Here(mut writer) => {
+                let write =
+                    move || batch.iter().try_for_each(|it| writer.write(it)).map(|()| writer);
+                Sink::Here(on_thread(env, write).await?)
+            }
+            Sink::Stream(stream) => {
+                for bytes in batch {
+                    stream.writer.write(bytes).await?;
+                }
+                Sink::Stream(stream)
+            }
+        };
+        let n_bytes = match (&source, &sink) {
+            (Source::Here(reader), _) => reader.n_bytes(),
+            (_, Sink::Here(writer)) => writer.n_bytes(),
+            _ => 0,
+        };
+        if let Some((call, reporter)) = &mut reporter {
+            reporter.report(progress(call, n_bytes));
+        }
+    }
+    match sink {
+        Sink::Here(writer) => on_thread(env, move || writer.finish().map(drop)).await,
+        Sink::Stream(stream) => Ok(stream.writer.finish().await?),
+    }
+}
+
+pub(crate) async fn say(stream: &mut BulkStream, why: Option<&Failure>) -> Result<(), Failure> {
+    let why = why.map(|error| ErrorChain(&**error).to_string()).unwrap_or_default();
+    let text = why.bytes().filter(|byte| *byte != END).take(VERDICT_BYTES_MAX).chain([END]);
+    Ok(stream.writer.write(text.collect()).await?)
+}
+
+/// Returns what has come behind the verdict, or the failure that it names.
+pub(crate) async fn hear(stream: &mut BulkStream) -> Result<Result<Bytes, Failure>, Failure> {
+    let mut why = Vec::new();
+    while why.len() <= VERDICT_BYTES_MAX {
+        let Some(bytes) = stream.reader.read().await? else { break };
+        let end = bytes.iter().position(|byte| *byte == END);
+        why.extend_from_slice(&bytes[..end.unwrap_or(bytes.len())]);
+        match end {
+            Some(end) if why.is_empty() => return Ok(Ok(bytes.slice(end + 1..))),
+            Some(_) => return Ok(Err(String::from_utf8_lossy(&why).into())),
+            None => {}
+        }
+    }
+    Err("the other node did not answer".into())
+}
+
+/// The part of the node that keeps the export.
+pub(crate) async fn serve(
+    env: Arc<NodeEnv>,
+    peer: NodeUuid,
+    dump: DumpFile,
+    mut stream: BulkStream,
+) {
+    let (env, stream) = (&*env, &mut stream);
+    let served = async {
+        let outcome = match open(env, peer, &dump).await {
+            Ok(file) if dump.is_written => {
+                let sink = Sink::Here(DumpWriter::new(file, DumpTarget::File));
+                carry(env, Source::Stream(stream, None), sink, Oversight::none()).await
+            }
+            Ok(file) => {
+                say(stream, None).await?;
+                let source = Source::Here(DumpReader::new(file, u64::MAX, dump.compression));
+                return carry(env, source, Sink::Stream(stream), Oversight::none()).await;
+            }
+            Err(error) => Err(error),
+        };
+        say(stream, outcome.as_ref().err()).await?;
+        Ok(stream.writer.finish().await?)
+    };
+    if let Err(error) = served.await {
+        tracing::info!(file = dump.file, error = %ErrorChain(&*error), "a dump was interrupted");
+    }
+}
+
+fn file_of(call: &InstanceDump, is_written: bool) -> DumpFile {
+    let (instance, file) = (call.disk.instance, call.file.clone());
+    DumpFile { instance, file, is_written, compression: call.compression }
+}
+
+async fn export(
+    env: &NodeEnv,
+    call: &InstanceDump,
+    from: File,
+    bytes_max: u64,
+) -> Result<(), Failure> {
+    let (dump, oversight) = (file_of(call, true), Oversight::of(env, call));
+    if call.keeper == env.node {
+        let sink = Sink::Here(DumpWriter::new(open(env, env.node, &dump).await?, DumpTarget::File));
+        return carry(env, Source::Here(DumpReader::new(from, bytes_max, 0)), sink, oversight)
+            .await;
+    }
+    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
+    let source = Source::Here(DumpReader::new(from, bytes_max, call.compression));
+    match carry(env, source, Sink::Stream(&mut stream), oversight).await {
+        Ok(()) => tokio::select! {
+            biased;
+            verdict = hear(&mut stream) => verdict?.map(drop),
+            () = allow_read_back(call.size) => Err("the other node did not finish".into()),
+        },
+        Err(error) if error.is::<Canceled>() || error.is::<io::Error>() => Err(error),
+        Err(error) => match tokio::time::timeout(VERDICT_TIME, hear(&mut stream)).await {
+            Ok(Ok(Err(why))) => Err(why),
+            _ => Err(error),
+        },
+    }
+}
+
+/// The other node is silent while it reads the dump back. This grants it a second for each MiB.
+async fn allow_read_back(size: MiB) {
+    for _ in 0..size.0.div_ceil(60) + 10 {
+        gantry_host::stall::made();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+}
+
+async fn import(env: &NodeEnv, call: &InstanceDump, to: DumpWriter) -> Result<(), Failure> {
+    let (dump, oversight) = (file_of(call, false), Oversight::of(env, call));
+    if let Some(handshake) = &call.foreign {
+        let (_link, mut stream) =
+            super::cross_cluster::connect(handshake, Some(dump.file), call.compression).await?;
+        let first = hear(&mut stream).await??;
+        return carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight)
+            .await;
+    }
+    if call.keeper == env.node {
+        let source = Source::Here(DumpReader::new(open(env, env.node, &dump).await?, u64::MAX, 0));
+        return carry(env, source, Sink::Here(to), oversight).await;
+    }
+    let mut stream = connect::<DumpFile>(env, (call.keeper, &call.keeper_address), &dump).await?;
+    let first = hear(&mut stream).await??;
+    carry(env, Source::Stream(&mut stream, Some(first)), Sink::Here(to), oversight).await
+}
+
+pub(crate) fn failed(error: &Failure, attempted: &str) -> Fault {
+    let code =
+        if error.is::<Canceled>() { FaultCode::Canceled } else { FaultCode::EnvironmentError };
+    let fault = Fault::new(code, ErrorChain(&**error).to_string()).within(attempted);
+    match error.downcast_ref() {
+        Some(BackupError::WrongKey(_)) => fault.with_detail(FaultDetail::WrongRepositoryKey),
+        _ => fault,
+    }
+}
+
+async fn raw(env: &NodeEnv, call: &InstanceDump, attempted: &str) -> Result<CallOutcome, Fault> {
+    let (storage, bytes) = (storage_of(env, &call.disk, attempted)?, call.size.bytes());
+    let device = device_of(&*storage, &call.disk).await.map_err(|it| fault(&it, attempted))?;
+    let moved = async {
+        let writes = matches!(call.direction, DumpDirection::Import { .. });
+        let file = on_thread(env, move || File::options().read(true).write(writes).open(device));
+        match call.direction {
+            DumpDirection::Import { is_blank } => {
+                let target = DumpTarget::Disk { bytes, is_blank };
+                import(env, call, DumpWriter::new(file.await?, target)).await
+            }
+            _ => export(env, call, file.await?, bytes).await,
+        }
+    };
+    let moved = moved.await;
+    // If it stays open, detaching says so.
+    let _open = await_closed(&*storage, &call.disk).await;
+    let warnings = detach_all(env, std::slice::from_ref(&call.disk)).await;
+    moved.map_err(|error| failed(&error, attempted))?;
+    Ok(CallOutcome { warnings, ..CallOutcome::default() })
+}
+
+async fn scripted(
+    env: &NodeEnv,
+    call: &InstanceDump,
+    script: &InstanceRunOsScript,
+    attempted: &str,
+) -> Result<CallOutcome, Fault> {
+    let (reader, writer) = io::pipe().map_err(|error| failed(&error.into(), attempted))?;
+    let [reader, writer] = [OwnedFd::from(reader), writer.into()].map(File::from);
+    let imports = matches!(call.direction, DumpDirection::Import { .. });
+    let (ours, theirs) = if imports { (writer, reader) } else { (reader, writer) };
+    let moving = async {
+        match imports {
+            true => import(env, call, DumpWriter::new(ours, DumpTarget::Pipe)).await,
+            false => export(env, call, ours, u64::MAX).await,
+        }
+    };
+    let pipe = os_script::Pipe { end: theirs, disk: call.disk.uuid };
+    let (ran, moved) = tokio::join!(os_script::run_on_disks(script, env, Some(pipe)), moving);
+    let Err(error) = moved else { return ran };
+    // Whichever of the two fails first makes the other one fail too.
+    match error.downcast_ref::<io::Error>().map(io::Error::kind) {
+        Some(io::ErrorKind::BrokenPipe) => {
+            ran.and(Err(failed(&"the script did not read the whole dump".into(), attempted)))
+        }
+        _ => Err(failed(&error, attempted)),
+    }
+}
+
+impl CallHandler for InstanceDump {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let imports = matches!(self.direction, DumpDirection::Import { .. });
+            let verb = if imports { "import" } else { "export" };
+            let attempted = format!("{verb} {}", name_of(&self.disk));
+            if self.direction != DumpDirection::ExportSnapshot {
+                refuse_in_use(env, &self.disk, &attempted).await?;
+            }
+            match &self.script {
+                Some(script) => scripted(env, self, script, &attempted).await,
+                None => raw(env, self, &attempted).await,
+            }
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        match &self.script {
+            Some(script) => script.recover(env),
+            None => again(),
+        }
+    }
+}

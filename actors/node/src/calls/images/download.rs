@@ -1,0 +1,219 @@
+//! Downloads a new image with curl, and verifies it before anything interprets it.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use gantry_host::{BulkWriter, Command, CommandError, ImagePathError, ImagePaths};
+use gantry_model::ids::ImageUuid;
+use gantry_model::images::{ImageSource, file_name, is_download, without_query};
+use gantry_model::progress::{Activity, Progress};
+use gantry_storage::{StorageError, check_checksum, listed_checksum};
+use gantry_wire::ErrorChain;
+
+use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::env::NodeEnv;
+use crate::storage::images::ImageFiles;
+
+/// Longer than any download. One that stalls is ended by curl.
+const DOWNLOAD_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// A signature of a large image takes minutes. Must be below the time in which a call stalls.
+const SIGNATURE_TIME: Duration = Duration::from_secs(9 * 60);
+
+/// More than any list of checksums, signature or header of a response.
+const TEXT_BYTES_MAX: u64 = 4 << 20;
+
+const PROXY_VARIABLES: [&str; 5] =
+    ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY"];
+
+const IMAGE: &str = "download";
+const CHECKSUMS: &str = "checksums";
+const SIGNATURE: &str = "signature";
+const HEADERS: &str = "headers";
+
+/// Why an image was not downloaded.
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("cannot store it")]
+    Storage(#[from] StorageError),
+    #[error("cannot store it")]
+    Io(#[from] io::Error),
+    #[error("{url}: {}", why(failure, "curl"))]
+    Curl {
+        /// Without its query, which may contain a token.
+        url: String,
+        failure: CommandError,
+    },
+}
+
+type Download = Shared<BoxFuture<'static, Result<(), Arc<DownloadError>>>>;
+
+/// A download outlasts the call that begins it, and ends when it is dropped. After a restart of
+/// the daemon it begins again.
+#[derive(Default)]
+pub(crate) struct Downloads(Mutex<BTreeMap<ImageUuid, Download>>);
+
+impl Downloads {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<ImageUuid, Download>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn end(&self, image: ImageUuid) {
+        self.all().remove(&image);
+    }
+}
+
+fn curl(url: &str, files: &ImageFiles, part: &str) -> Command {
+    let onward = if url.starts_with("https:") { "=https" } else { "=http,https" };
+    let mut command = Command::new("/usr/bin/curl")
+        .args(["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location"])
+        .args(["--proto-redir", onward, "--connect-timeout", "30", "--speed-time", "120"])
+        .arg("--output")
+        .arg(files.path(part))
+        .timeout(DOWNLOAD_TIME);
+    command = match part {
+        IMAGE => command.arg("--dump-header").arg(files.path(HEADERS)),
+        _ => command.args(["--max-filesize".to_owned(), TEXT_BYTES_MAX.to_string()]),
+    };
+    command.inherit_env(&PROXY_VARIABLES).args(["--url", url])
+}
+
+/// The program's own words, without its long command line.
+fn why(error: &CommandError, package: &str) -> String {
+    match error {
+        CommandError::Failed { stderr_tail, .. } if !stderr_tail.is_empty() => {
+            stderr_tail.lines().collect::<Vec<_>>().join("; ")
+        }
+        CommandError::NotFound { .. } => format!("install the package {package} on this node"),
+        other => ErrorChain(other).to_string(),
+    }
+}
+
+/// The small files first: a mistake in their names is noticed at once.
+fn begin(env: &NodeEnv, files: &ImageFiles, source: &ImageSource) -> Download {
+    let ImageSource { image, checksums, signature, .. } = source.clone();
+    let (programs, content, files) = (env.programs.clone(), env.content.clone(), files.clone());
+    let download = async move {
+        for (part, place) in [(SIGNATURE, signature), (CHECKSUMS, checksums), (IMAGE, Some(image))]
+        {
+            let Some(url) = place.filter(|place| is_download(place)) else { continue };
+            let (command, files) = (curl(&url, &files, part), files.clone());
+            let file = content.work("begin a download", move || Ok(files.create(part))).await??;
+            if let Err(failure) = programs.run(command).await {
+                return Err(DownloadError::Curl { url: without_query(&url).to_owned(), failure });
+            }
+            content.work("flush a download", move || Ok(file.sync_all())).await??;
+        }
+        Ok::<(), DownloadError>(())
+    };
+    download.map(|ended| ended.map_err(Arc::new)).boxed().shared()
+}
+
+fn read_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn progress(files: &ImageFiles) -> Progress {
+    let done = files.path(IMAGE).metadata().map_or(0, |file| file.len());
+    let headers = read_text(&files.path(HEADERS)).unwrap_or_default().to_lowercase();
+    // After redirections, the last response counts.
+    let mut last = headers.lines().rev().take_while(|line| !line.starts_with("http/"));
+    let total = last.find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+    Progress { activity: Activity::Download, done, total, seconds_left: None }
+}
+
+/// Returns the progress if the download has not ended after `time`.
+pub(crate) async fn wait(
+    env: &NodeEnv,
+    image: ImageUuid,
+    source: &ImageSource,
+    time: Duration,
+) -> Result<Option<Progress>, Failure> {
+    let files = ImageFiles::of(&env.state_dir, image);
+    let download =
+        env.downloads.all().entry(image).or_insert_with(|| begin(env, &files, source)).clone();
+    match tokio::time::timeout(time, download).await {
+        Ok(ended) => {
+            env.downloads.end(image);
+            Ok(ended.map(|()| None)?)
+        }
+        Err(_) => on_thread(env, move || Ok(Some(progress(&files)))).await,
+    }
+}
+
+/// The path is checked again once it is open, so that no link can be changed in between.
+pub(crate) fn open_allowed(path: &Path, allowed: &ImagePaths) -> io::Result<File> {
+    let refuse =
+        |accepted: &str| io::Error::other(format!("{} must be {accepted}", path.display()));
+    let not_allowed = |error: ImagePathError| refuse(&ErrorChain(&error).to_string());
+    allowed.check(path).map_err(not_allowed)?;
+    // Opening a pipe would wait.
+    if !path.is_file() {
+        return Err(refuse("a regular file"));
+    }
+    let file = File::open(path)?;
+    allowed
+        .check(Path::new(&format!("/proc/self/fd/{}", file.as_raw_fd())))
+        .map_err(not_allowed)?;
+    Ok(file)
+}
+
+/// A file of the node is copied among the downloads, so that it cannot change after the check.
+fn locate(
+    place: &str,
+    (files, part): (&ImageFiles, &str),
+    allowed: &ImagePaths,
+) -> io::Result<PathBuf> {
+    if !is_download(place) {
+        let file = open_allowed(Path::new(place), allowed)?;
+        BulkWriter::sparse(&files.create(part)?).copy(&file, file.metadata()?.len())?;
+    }
+    Ok(files.path(part))
+}
+
+/// Returns the file with the image, and lines for the job's log.
+pub(crate) async fn verify(
+    env: &NodeEnv,
+    files: &ImageFiles,
+    source: &ImageSource,
+) -> Result<(PathBuf, Vec<String>), Failure> {
+    let find = async |place: Option<&String>, part| {
+        let (place, files, allowed) = (place.cloned(), files.clone(), env.content.images().clone());
+        on_thread(env, move || place.map(|it| locate(&it, (&files, part), &allowed)).transpose())
+            .await
+    };
+    let image = find(Some(&source.image), IMAGE).await?.unwrap_or_default();
+    let (list, mut notes) = (find(source.checksums.as_ref(), CHECKSUMS).await?, Vec::new());
+    if let Some(signature) = find(source.signature.as_ref(), SIGNATURE).await? {
+        let keyring =
+            find(source.keyring.as_ref(), "keyring").await?.ok_or("no keyring is given")?;
+        let gpgv = Command::new("/usr/bin/gpgv").args(["--homedir", "/nonexistent", "--keyring"]);
+        let gpgv = gpgv.args([&keyring, &signature, list.as_ref().unwrap_or(&image)]);
+        let checked = env.programs.run(gpgv.timeout(SIGNATURE_TIME)).await;
+        checked.map_err(|it| format!("the signature was not accepted: {}", why(&it, "gpgv")))?;
+        gantry_host::stall::made();
+        notes.push("The signature is correct".to_owned());
+    }
+    let mut expected = Vec::from_iter(source.checksum.clone());
+    if let Some(list) = list {
+        let (list, name) =
+            (on_thread(env, move || read_text(&list)).await?, file_name(&source.image));
+        let missing = || format!("the list of checksums has no SHA-256 or SHA-512 of {name}");
+        expected.push(listed_checksum(&list, name).ok_or_else(missing)?.to_owned());
+    }
+    notes.extend(expected.first().map(|_| "The checksum is correct".to_owned()));
+    let path = image.clone();
+    let check =
+        move || expected.iter().try_for_each(|sum| check_checksum(&File::open(&path)?, sum));
+    on_thread(env, check).await?;
+    Ok((image, notes))
+}

@@ -1,0 +1,225 @@
+//! Helper guests, which run an untrusted `create` script or zero free space (D123, D124).
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::fs::durable::remove_dir;
+use gantry_host::{Command, Device};
+use gantry_hv::{GuestChange, HvEvent, Hypervisor, Left};
+use gantry_model::errors::Fault;
+use gantry_model::ids::{DiskUuid, ImageUuid};
+use gantry_model::node_calls::{CallOutcome, InstanceRunHelper, InstanceRunOsScript, Recovery};
+use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
+use gantry_model::os::usable;
+use gantry_model::params::{DiskType, HvParams, SecretParams};
+use gantry_model::units::MiB;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::Instant;
+
+use super::{attach_all, detach_all, hypervisor, refuse_second};
+use crate::calls::disk::transfer::{Failure, on_thread};
+use crate::calls::exports::dump::{Canceled, DUMP_TIME, failed};
+use crate::calls::{CallHandler, images, os_script};
+use crate::env::NodeEnv;
+use crate::metadata::{self, Answers};
+use crate::storage::images::ImageFiles;
+
+const ATTEMPTED: &str = "run the helper guest";
+
+/// Pause between two looks at the guest. Higher delays a cancel.
+const LOOK_PAUSE: Duration = Duration::from_millis(500);
+
+/// An OS definition has a few files.
+const PACK_TIME: Duration = Duration::from_secs(5 * 60);
+
+fn files_of(env: &NodeEnv, spec: &GuestSpec) -> ImageFiles {
+    ImageFiles::of(&env.state_dir, ImageUuid(spec.instance.0))
+}
+
+/// It has private parameters.
+fn package_dir(env: &NodeEnv, spec: &GuestSpec) -> PathBuf {
+    env.state_dir.join(format!("helper-{}", spec.instance))
+}
+
+/// As Linux names them. The first one is the helper's own.
+fn disk_paths(spec: &GuestSpec, n_disks: usize) -> Vec<PathBuf> {
+    let is_virtio =
+        matches!(&spec.hvparams, HvParams::Kvm(it) if it.disk_type == DiskType::Paravirtual);
+    let prefix = if is_virtio { "/dev/vd" } else { "/dev/sd" };
+    ('b'..='z').take(n_disks).map(|letter| format!("{prefix}{letter}").into()).collect()
+}
+
+/// Packs the definition as `os`, and its variables as `environment`. Secret parameters are left
+/// out, because this is a file; the guest can ask for them.
+async fn pack(
+    env: &NodeEnv,
+    spec: &GuestSpec,
+    script: &InstanceRunOsScript,
+) -> Result<PathBuf, Failure> {
+    let all = os_script::definitions(env).await.map_err(|fault| fault.one_line())?;
+    let definition = usable(&all, &script.os)?;
+    let script = InstanceRunOsScript { secret: SecretParams::default(), ..script.clone() };
+    let paths = disk_paths(spec, script.disks.len());
+    let mut variables = os_script::variables(&script, definition, (&paths, None));
+    variables.insert("OS_SCRIPT".into(), "create_untrusted".into());
+    let text: String = variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+    let place = package_dir(env, spec);
+    let (dir, target) = (place.clone(), definition.path.clone());
+    let fill = move || {
+        remove_dir(&dir)?;
+        std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
+        std::os::unix::fs::symlink(target, dir.join("os"))?;
+        std::fs::write(dir.join("environment"), text)
+    };
+    on_thread(env, fill).await?;
+    let package = files_of(env, spec).path("package");
+    let tar = Command::new("/bin/tar").args(["--dereference", "-czf"]).arg(&package);
+    let tar = tar.args(["./environment", "./os"]).env("PATH", "/usr/bin:/bin").cwd(&place);
+    env.programs.run(tar.timeout(PACK_TIME)).await?;
+    Ok(package)
+}
+
+fn with_boot_disk(spec: &GuestSpec, image: &Path) -> GuestSpec {
+    let own = Volume {
+        uuid: DiskUuid(spec.instance.0),
+        instance: spec.instance,
+        index: 0,
+        size: MiB(1),
+        mode: DiskMode::Rw,
+        replica: None,
+        firmware: None,
+        location: DiskLocation::File { path: image.display().to_string() },
+    };
+    let others = spec.disks.iter().map(|disk| Volume { index: disk.index + 1, ..disk.clone() });
+    GuestSpec { disks: [own].into_iter().chain(others).collect(), ..spec.clone() }
+}
+
+/// Returns when the guest has shut itself down.
+async fn await_end(
+    (env, call): (&NodeEnv, &InstanceRunHelper),
+    mut events: Receiver<HvEvent>,
+    answers: Option<&Answers>,
+) -> Result<(), Failure> {
+    let (begun, spec) = (Instant::now(), &call.spec);
+    let mut patience = env.stops.patience(spec.instance, DUMP_TIME);
+    let has_asked = || answers.is_none_or(Answers::was_asked);
+    loop {
+        match tokio::time::timeout(LOOK_PAUSE, events.recv()).await {
+            Ok(Ok(event)) if (event.instance, event.epoch) == (spec.instance, spec.epoch) => {
+                match event.change {
+                    GuestChange::Shutdown { guest: true, requested: false } if has_asked() => {
+                        return Ok(());
+                    }
+                    GuestChange::Shutdown { guest: true, requested: false } => {
+                        return Err("it shut down without asking the metadata service".into());
+                    }
+                    GuestChange::Exited { .. } => return Err("it crashed or was stopped".into()),
+                    _ => {}
+                }
+            }
+            Ok(Err(RecvError::Closed)) => return Err("its hypervisor is gone".into()),
+            _ => {}
+        }
+        gantry_host::stall::made();
+        let startup = call.script.as_ref().map(|(_, time)| *time).filter(|_| !has_asked());
+        if patience.left() == Left::GivenUp {
+            return Err(Canceled.into());
+        } else if let Some(time) = startup.filter(|it| begun.elapsed() > Duration::from(*it)) {
+            let time = time.seconds();
+            return Err(format!("it did not ask the metadata service within {time} s").into());
+        } else if begun.elapsed() > Duration::from(call.timeout) {
+            return Err(format!("it did not shut down within {} s", call.timeout.seconds()).into());
+        }
+    }
+}
+
+async fn boot(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    call: &InstanceRunHelper,
+    image: PathBuf,
+) -> Result<(), Failure> {
+    let (spec, mut answers) = (with_boot_disk(&call.spec, &image), None);
+    if let Some((script, _)) = &call.script {
+        let package = pack(env, &spec, script).await?;
+        answers = Some(Arc::new(Answers::for_helper(&spec, &script.secret, package)));
+    }
+    let disks = attach_all(env, &call.spec).await.map_err(|fault| fault.one_line())?;
+    let disks: Vec<_> = [Device::Path(image)].into_iter().chain(disks).collect();
+    let events = hypervisor.events();
+    hypervisor.start(&spec, &disks).await?;
+    for warning in crate::calls::disk::note_clients(env, &call.spec.disks).await {
+        tracing::warn!(instance = %spec.instance, warning, "a helper guest cannot be fenced");
+    }
+    if let Some(answers) = &answers {
+        metadata::serve(env, &spec, Arc::clone(answers)).await?;
+    }
+    await_end((env, call), events, answers.as_deref()).await
+}
+
+/// The last lines of its console, unless it was told something that it could have printed.
+async fn last_words(hypervisor: &dyn Hypervisor, call: &InstanceRunHelper) -> Vec<String> {
+    let has_hidden =
+        call.script.as_ref().is_some_and(|(it, _)| os_script::hidden(it).names().next().is_some());
+    let Some(console) = hypervisor.capabilities().console.filter(|_| !has_hidden) else {
+        return Vec::new();
+    };
+    let output = console.last_output(call.spec.instance).await;
+    let lines = os_script::last_lines(&String::from_utf8_lossy(&output));
+    lines.iter().map(|line| format!("helper: {line}")).collect()
+}
+
+/// Kills the guest, and gives up its disks. Returns warnings.
+async fn end(env: &NodeEnv, spec: &GuestSpec) -> Result<Vec<String>, Failure> {
+    let hypervisor = env.hypervisors.get(spec.hvparams.kind())?;
+    if hypervisor.query(spec.instance).await?.is_some_and(|it| it.epoch == spec.epoch) {
+        hypervisor.kill(spec.instance).await?;
+    }
+    env.resources_changed.notify_one();
+    let (files, dir) = (files_of(env, spec), package_dir(env, spec));
+    on_thread(env, move || remove_dir(&dir).and_then(|()| files.remove(true))).await?;
+    Ok(detach_all(env, &spec.disks).await)
+}
+
+async fn act(env: &NodeEnv, call: &InstanceRunHelper) -> Result<CallOutcome, Fault> {
+    let (spec, mut has_booted) = (&call.spec, false);
+    let hypervisor = &*hypervisor(env, spec.hvparams.kind(), ATTEMPTED)?;
+    refuse_second(env, spec, ATTEMPTED).await?;
+    let image = (ImageUuid(spec.instance.0), call.image.as_str());
+    let run = async |image| {
+        has_booted = true;
+        boot((env, hypervisor), call, image).await
+    };
+    let (ran, ended) =
+        (images::with_raw(env, image, spec.instance, run).await, end(env, spec).await);
+    let notes = if has_booted { last_words(hypervisor, call).await } else { Vec::new() };
+    match ran.and(ended) {
+        Ok(warnings) => Ok(CallOutcome { warnings, ..CallOutcome::with_notes(notes) }),
+        Err(error) => {
+            let code = failed(&error, ATTEMPTED).code;
+            let message = [vec![gantry_wire::ErrorChain(&*error).to_string()], notes].concat();
+            Err(Fault::new(code, message.join("\n")).within(ATTEMPTED))
+        }
+    }
+}
+
+impl CallHandler for InstanceRunHelper {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        act(env, self).boxed()
+    }
+
+    /// The rollback must not begin while the guest runs, and nothing else would end it.
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async move {
+            Recovery::Unknown(match end(env, &self.spec).await {
+                Ok(_) => "the helper guest was interrupted by a restart of the daemon".to_owned(),
+                Err(error) => failed(&error, "stop the interrupted helper guest").one_line(),
+            })
+        }
+        .boxed()
+    }
+}

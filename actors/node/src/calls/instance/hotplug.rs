@@ -1,0 +1,67 @@
+//! The call that changes the devices, CPUs or memory of a running guest.
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{DeviceId, NewDevice};
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
+
+use super::{attach, detach_all, fault, hypervisor};
+use crate::calls::{CallHandler, disk};
+use crate::env::NodeEnv;
+
+impl CallHandler for InstanceHotplug {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (instance, attempted) = (self.instance, "change the running guest");
+            let refused = |error| fault(&error, attempted);
+            let hypervisor = hypervisor(env, self.hypervisor, attempted)?;
+            let Some(guest) = hypervisor.query(instance).await.map_err(refused)? else {
+                return Ok(CallOutcome::default());
+            };
+            let hotplug = || hypervisor.hotplug().map_err(refused);
+            let mut notes = Vec::new();
+            let changed = match &self.change {
+                Hotplug::AddDisk(volume) => {
+                    let hotplug = hotplug()?;
+                    // It stays attached after a failure, until the guest stops or it is removed.
+                    let device = attach(env, volume, Some(&guest.name)).await;
+                    let device = device.map_err(|error| disk::fault(&error, attempted))?;
+                    let plugged =
+                        hotplug.plug(instance, NewDevice::Disk(volume.clone(), device)).await;
+                    notes = disk::note_clients(env, std::slice::from_ref(volume)).await;
+                    plugged
+                }
+                Hotplug::RemoveDisk(volume) => {
+                    hotplug()?
+                        .unplug(instance, DeviceId::Disk(volume.uuid))
+                        .await
+                        .map_err(refused)?;
+                    notes = detach_all(env, std::slice::from_ref(volume)).await;
+                    Ok(())
+                }
+                Hotplug::AddNic { nic, variables, .. } => {
+                    hotplug()?.plug(instance, NewDevice::Nic(nic.clone(), variables.clone())).await
+                }
+                Hotplug::RemoveNic(nic) => hotplug()?.unplug(instance, DeviceId::Nic(*nic)).await,
+                Hotplug::Vcpus(vcpus) => {
+                    hypervisor.enlarge().map_err(refused)?.add_vcpus(instance, *vcpus).await
+                }
+                Hotplug::Memory(memory) => {
+                    hypervisor.enlarge().map_err(refused)?.add_memory(instance, *memory).await
+                }
+                Hotplug::Balloon(memory) => {
+                    hypervisor.balloon().map_err(refused)?.set_memory(instance, *memory).await
+                }
+            };
+            env.resources_changed.notify_one();
+            changed.map(|()| CallOutcome::with_notes(notes)).map_err(refused)
+        }
+        .boxed()
+    }
+
+    /// A repetition finishes what is half done, and changes nothing else.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
+    }
+}

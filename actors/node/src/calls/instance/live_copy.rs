@@ -1,0 +1,228 @@
+//! The call that copies the disks of a running guest, here or to another node.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{
+    CopyTarget, DiskCopy, Endpoint, HeldFor, HvError, Hypervisor, Left, Passage, Patience, Progress,
+};
+use gantry_link::BulkStream;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::node_calls::{
+    Answered, CallOutcome, CopyStage, InstanceCopyDisks, Receiver, Recovery,
+};
+use gantry_model::progress::{self, Activity};
+use gantry_wire::ErrorChain;
+use tokio::net::UnixStream;
+
+use super::live_verify::Verifier;
+use super::migration::as_progress;
+use super::{attach, fault, hypervisor};
+use crate::calls::exports::dump;
+use crate::calls::{CallHandler, disk};
+use crate::env::NodeEnv;
+use crate::transfer::incoming::{Coming, GuestDisk};
+use crate::transfer::tunnel::{Failure, Tunnels, tunnel};
+
+/// How often the hypervisor is asked how far the copies are. Higher delays the end of every copy.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+const ATTEMPTED: &str = "copy the disks of the running guest";
+const VERIFY: &str = "read the disks and their copies";
+
+/// Connects a stream from the old node of a guest to the hypervisor that has accepted it.
+pub(crate) fn receive_disk(env: &NodeEnv, endpoint: Endpoint, stream: BulkStream) {
+    Tunnels::of(env).keep_open(async move { tunnel(endpoint.open().await?, stream).await });
+}
+
+/// The way to the disks on the other node.
+struct Tunnel<'a>(&'a NodeEnv, InstanceUuid, &'a Receiver);
+
+impl Passage for Tunnel<'_> {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        let Self(env, instance, to) = *self;
+        let coming = Coming { instance, epoch: to.epoch };
+        let open =
+            async move { Tunnels::of(env).open::<GuestDisk>((to.node, &to.address), coming).await };
+        let failed = |error: Failure| HvError::NotCopied { why: ErrorChain(&*error).to_string() };
+        open.map(move |opened| opened.map_err(failed)).boxed()
+    }
+}
+
+/// Waits until the copies are current, or returns their progress when the time is over.
+pub(crate) async fn await_copies(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    mut patience: Patience,
+) -> Result<Option<Progress>, Fault> {
+    let (refused, mut last) = (|error| fault(&error, ATTEMPTED), Progress::default());
+    let copies = hypervisor.copies().map_err(refused)?;
+    while let Some(progress) = copies.progress(instance).await.map_err(refused)? {
+        if std::mem::replace(&mut last, progress) != progress {
+            gantry_host::stall::made();
+        }
+        match patience.left() {
+            Left::Time(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            Left::Nothing => return Ok(Some(progress)),
+            Left::GivenUp => {
+                let text = "the copy was canceled; the guest keeps its disks";
+                return Err(Fault::new(FaultCode::Canceled, text));
+            }
+        }
+    }
+    Ok(None)
+}
+
+async fn begin(
+    (env, hypervisor): (&NodeEnv, &dyn Hypervisor),
+    call: &InstanceCopyDisks,
+    to: Option<&Receiver>,
+) -> Result<(), Fault> {
+    let refused = |error| fault(&error, ATTEMPTED);
+    let (copies, mut all) = (hypervisor.copies().map_err(refused)?, Vec::new());
+    let tunnel = to.map(|to| Tunnel(env, call.instance, to));
+    for (from, copy) in &call.disks {
+        let target = match &tunnel {
+            Some(tunnel) => CopyTarget::Remote(tunnel),
+            None => {
+                let device =
+                    attach(env, copy, None).await.map_err(|it| disk::fault(&it, ATTEMPTED))?;
+                CopyTarget::Disk(copy, device)
+            }
+        };
+        all.push(DiskCopy { from: *from, id: copy.uuid.0, target });
+    }
+    copies.begin(call.instance, &all).await.map_err(refused)
+}
+
+/// Ends whatever copies and views there are, and lets a guest continue that is held.
+pub(crate) async fn let_go(
+    hypervisor: &dyn Hypervisor,
+    instance: InstanceUuid,
+    unwanted: &[uuid::Uuid],
+) -> Result<(), HvError> {
+    let (Ok(copies), Ok(holds)) = (hypervisor.copies(), hypervisor.holds()) else { return Ok(()) };
+    let mut abandoned = copies.abandon(instance, unwanted).await;
+    if let Ok(views) = hypervisor.views() {
+        abandoned = abandoned.and(views.close(instance).await);
+    }
+    holds.release(instance).await.and(abandoned)
+}
+
+/// The configuration names the copies already, so the guest must not write to its old disks again.
+async fn switch(
+    hypervisor: &dyn Hypervisor,
+    call: &InstanceCopyDisks,
+) -> Result<CallOutcome, HvError> {
+    let error = match hypervisor.copies()?.switch(call.instance, &call.disks).await {
+        Ok(()) => {
+            return let_go(hypervisor, call.instance, &[]).await.map(|()| CallOutcome::default());
+        }
+        Err(error) => error,
+    };
+    hypervisor.kill(call.instance).await?;
+    let warning = format!(
+        "The guest is down, because it could not continue on the new disks ({}). They have all its \
+         data; the watcher or `gnt-instance startup` starts it from them",
+        ErrorChain(&error)
+    );
+    Ok(CallOutcome { warnings: vec![warning], ..CallOutcome::default() })
+}
+
+/// A hypervisor may have made holes in files whose space was reserved. Returns warnings.
+async fn reserve(env: &NodeEnv, call: &InstanceCopyDisks) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (_, copy) in call.disks.iter().filter(|(_, copy)| copy.template().is_files()) {
+        let reserve =
+            async { env.content.reserve(&*env.storage.get(copy.template())?, copy).await };
+        warnings.extend(reserve.await.err().map(|error| ErrorChain(&error).to_string()));
+    }
+    warnings
+}
+
+impl CallHandler for InstanceCopyDisks {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (instance, refused) = (self.instance, |error| fault(&error, ATTEMPTED));
+            let hypervisor = &*hypervisor(env, self.hypervisor, ATTEMPTED)?;
+            match &self.stage {
+                CopyStage::Run { to, report_after } => {
+                    begin((env, hypervisor), self, to.as_ref()).await?;
+                    let patience = env.stops.patience(instance, (*report_after).into());
+                    if let Some(sent) = await_copies(hypervisor, instance, patience).await? {
+                        let progress = as_progress(Activity::LiveCopy, sent);
+                        return Ok(Self::outcome(progress.done).with_progress(progress));
+                    }
+                    if to.is_none() {
+                        let copies = Vec::from_iter(self.disks.iter().map(|(_, to)| to.clone()));
+                        let warnings = disk::note_clients(env, &copies).await;
+                        return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+                    }
+                }
+                CopyStage::Verify { to, originals, offset, report_after } => {
+                    let verifier = Verifier { env, hypervisor, instance, to: to.as_ref() };
+                    let copies = self.disks.iter().map(|(_, copy)| copy);
+                    let disks: Vec<_> = originals.iter().zip(copies).collect();
+                    let patience = env.stops.patience(instance, (*report_after).into());
+                    let next = verifier.verify(&disks, *offset, patience).await;
+                    if let Some(next) = next.map_err(|error| dump::failed(&error, VERIFY))? {
+                        let total = self.disks.iter().map(|(_, copy)| copy.size.bytes()).sum();
+                        let progress = progress::Progress::new(Activity::Compare, next, total);
+                        return Ok(Self::outcome(next).with_progress(progress));
+                    }
+                }
+                CopyStage::Hold => {
+                    let holds = hypervisor.holds().map_err(refused)?;
+                    holds.hold(instance, HeldFor::Switch).await.map_err(refused)?;
+                }
+                CopyStage::Switch => {
+                    let mut outcome = switch(hypervisor, self).await.map_err(refused)?;
+                    outcome.warnings.extend(reserve(env, self).await);
+                    return Ok(outcome);
+                }
+                CopyStage::Abandon => {
+                    let unwanted: Vec<_> = self.disks.iter().map(|(_, to)| to.uuid.0).collect();
+                    let_go(hypervisor, instance, &unwanted).await.map_err(refused)?;
+                }
+                CopyStage::Arrive => {
+                    let arrived = async { hypervisor.copies()?.end_export(instance).await };
+                    arrived.await.map_err(|error| fault(&error, "take the guest over"))?;
+                    let warnings = reserve(env, self).await;
+                    return Ok(CallOutcome { warnings, ..CallOutcome::default() });
+                }
+            }
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        disk::again()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gantry_link::conformance::{Recorder, take_transfers};
+    use gantry_link::sim::{SimConfig, SimNetwork};
+    use gantry_link::{BulkOpen, Link};
+    use gantry_wire::{Access, BootId, NodeId, Role};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tunnel_outlasts_a_guest_that_writes_nothing() {
+        let network = SimNetwork::new(1, SimConfig::default());
+        let ids = [1, 2].map(|n| NodeId(uuid::Uuid::from_u128(n)));
+        let links = ids.map(|id| network.start(id, Role::Node, BootId(id.0), Recorder::new()));
+        links[0].know(ids[1], vec![network.addr(ids[1])]);
+        let _taken = take_transfers(&links[1], "disk", Access::Peer);
+        let open = BulkOpen { kind: "disk".into(), header: Vec::new().into() };
+        let stream = links[0].open_bulk(ids[1], open).await.expect("it is taken");
+        let (ours, _hypervisor) = UnixStream::pair().expect("sockets");
+        let an_hour = tokio::time::timeout(Duration::from_secs(3600), tunnel(ours, stream));
+        an_hour.await.expect_err("it is still open");
+    }
+}

@@ -1,0 +1,212 @@
+//! What somebody at the machine has done to a guest when no master can.
+//!
+//! The same effects as those of a job's calls, without its tokens: there is no reign, and no new
+//! run epoch, which only the log gives. So a guest is started under the epoch that this node began
+//! last: when the log has passed it meanwhile, every other start is the newer one, and this guest
+//! is known for what it is. Deliberately absent: who may ask for it, and the order among the calls
+//! of a guest (`actors/local`, `actors/instance`).
+
+use std::time::Duration;
+
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::InstanceUuid;
+use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
+use gantry_model::names::InstanceName;
+use gantry_model::node_calls::{CallOutcome, InstanceStart, InstanceStop};
+use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::units::Millis;
+
+use super::fault;
+use crate::calls::{CallHandler, find_guest};
+use crate::env::NodeEnv;
+use crate::journal::LastStart;
+
+/// How long a start may take. One that has to attach disks and make interfaces takes seconds; lower
+/// gives up on a busy machine, higher keeps somebody waiting at three in the morning.
+pub(crate) const LOCAL_START_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// What is to be done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PastMaster {
+    Start,
+    Stop {
+        timeout: Millis,
+        /// It has waited for another stop, which it gave no more time than this.
+        after_another: bool,
+    },
+}
+
+/// Does it, recorded before and after. Gives lines for whoever asked.
+pub(crate) async fn act_past_master(
+    env: &NodeEnv,
+    instance: InstanceUuid,
+    what: PastMaster,
+    forced: bool,
+) -> Result<Vec<String>, Fault> {
+    let guest = find_guest(env, instance).await?;
+    let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
+    let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
+    match what {
+        PastMaster::Start => start(env, instance, guest, last, forced).await,
+        PastMaster::Stop { after_another: true, .. } if guest.is_none() => {
+            let note = "it was already being stopped; your timeout was applied as an upper limit";
+            Ok(vec![note.to_owned()])
+        }
+        PastMaster::Stop { timeout, .. } => stop(env, guest, last, timeout, forced).await,
+    }
+}
+
+async fn start(
+    env: &NodeEnv,
+    instance: InstanceUuid,
+    guest: Option<GuestReport>,
+    last: Option<LastStart>,
+    forced: bool,
+) -> Result<Vec<String>, Fault> {
+    let refuse = |code, text| Err(Fault::new(code, text));
+    let Some(LastStart { spec, is_growing, is_switching, .. }) = last else {
+        let text =
+            format!("this node has no record of how to start a guest of instance {instance}");
+        return refuse(FaultCode::UnknownEntity, text);
+    };
+    let is = |state| guest.as_ref().filter(|guest| guest.state == state);
+    let ended = is(GuestState::Shutdown);
+    // One that was left before its first instruction begins now.
+    let is_paused = is(GuestState::Paused).is_some_and(|guest| guest.epoch == spec.epoch);
+    if is(GuestState::Moved).or(is(GuestState::Leaving)).is_some() {
+        let text = format!(
+            "instance {} has moved to another node, and may be running there; if you are sure \
+             that it is not, stop what is left of it here, and start it again",
+            spec.name
+        );
+        return refuse(FaultCode::WrongState, text);
+    }
+    if let (Some(guest), None, false) = (&guest, ended, is_paused) {
+        let text =
+            format!("instance {} is already running here (epoch {})", spec.name, guest.epoch);
+        return refuse(FaultCode::WrongState, text);
+    }
+    if is_switching || (is_growing && !is_paused) {
+        let why = match is_switching {
+            true => "is being replaced by a copy, and only the master knows which one counts",
+            false => "has not finished growing, and the master may still wipe its new space",
+        };
+        let text = format!(
+            "a disk of instance {} {why}; start the instance with `gnt-instance startup`",
+            spec.name
+        );
+        return refuse(FaultCode::WrongState, text);
+    }
+    let act = act_of(env, LocalActKind::Start, &spec.name, (instance, spec.epoch), forced);
+    recorded(env, act, async {
+        let attempted = format!("start instance {}", spec.name);
+        // Its hypervisor still holds what is left of the last run.
+        if let Some(ended) = ended {
+            stop_call(ended, None, Millis(0)).act(env).await?;
+        }
+        let hypervisor = env.hypervisors.get(spec.hvparams.kind());
+        let hypervisor = hypervisor.map_err(|error| fault(&error, &attempted))?;
+        if !is_paused {
+            let again = hypervisor.start_again(instance, spec.epoch).await;
+            again.map_err(|error| fault(&error, &attempted))?;
+        }
+        let start = InstanceStart { spec: spec.clone(), paused: false };
+        let started = tokio::time::timeout(LOCAL_START_TIME_MAX, start.act(env)).await;
+        started.unwrap_or_else(|_| {
+            let text = format!("{attempted} took longer than {LOCAL_START_TIME_MAX:?}");
+            Err(Fault::new(FaultCode::OutcomeUnknown, text))
+        })
+    })
+    .await
+}
+
+async fn stop(
+    env: &NodeEnv,
+    guest: Option<GuestReport>,
+    last: Option<LastStart>,
+    timeout: Millis,
+    forced: bool,
+) -> Result<Vec<String>, Fault> {
+    let Some(guest) = guest else {
+        return Err(Fault::new(FaultCode::WrongState, "it does not run here"));
+    };
+    let whose = (guest.instance, guest.epoch);
+    let act = act_of(env, LocalActKind::Stop, &guest.name, whose, forced);
+    recorded(env, act, stop_call(&guest, last, timeout).act(env)).await
+}
+
+/// Kills a guest and releases its disks, without a record that would keep the watcher from starting
+/// the instance later.
+pub(crate) async fn kill_guest(env: &NodeEnv, guest: &GuestReport) -> Result<(), Fault> {
+    let instance = guest.instance;
+    let last = env.journal("read a last start", move |journal| journal.last_start(instance)).await;
+    let last = last.map_err(|error| error.fault("find out how the guest was started last"))?;
+    stop_call(guest, last, Millis(0)).act(env).await.map(drop)
+}
+
+fn stop_call(guest: &GuestReport, last: Option<LastStart>, timeout: Millis) -> InstanceStop {
+    let of_this_run = last.filter(|last| last.spec.epoch == guest.epoch);
+    InstanceStop {
+        instance: guest.instance,
+        hypervisor: guest.hypervisor,
+        timeout,
+        epoch: Some(guest.epoch),
+        disks: of_this_run.map(|last| last.spec.disks).unwrap_or_default(),
+    }
+}
+
+fn act_of(
+    env: &NodeEnv,
+    kind: LocalActKind,
+    name: &InstanceName,
+    (instance, epoch): (InstanceUuid, gantry_model::ids::RunEpoch),
+    forced: bool,
+) -> LocalAct {
+    let (name, end) = (name.clone(), LocalActEnd::Open);
+    LocalAct { number: 0, at: env.now(), kind, instance, name, epoch, forced, end }
+}
+
+/// Has it on disk that this is done, then does it.
+async fn recorded(
+    env: &NodeEnv,
+    act: LocalAct,
+    effect: impl Future<Output = Result<CallOutcome, Fault>>,
+) -> Result<Vec<String>, Fault> {
+    let (kind, instance, epoch) = (act.kind, act.instance, act.epoch);
+    tracing::warn!(?kind, %instance, %epoch, "operating on a guest without the master");
+    let begun = env.journal("begin a local action", move |journal| journal.begin_local(&act)).await;
+    let number = begun.map_err(|error| error.fault("record the planned action"))?;
+    let done = effect.await;
+    let end = match &done {
+        Ok(_) => LocalActEnd::Done,
+        Err(fault) => LocalActEnd::Failed(fault.one_line()),
+    };
+    let ended =
+        env.journal("finish a local action", move |journal| journal.end_local(number, end)).await;
+    let mut notes = done?.notes;
+    if let Err(error) = ended {
+        let fault = error.fault("the action was carried out, but could not be recorded");
+        notes.push(fault.one_line());
+    }
+    Ok(notes)
+}
+
+/// What became of acts that an earlier run of the daemon did not see to their end: the guests tell.
+pub(crate) fn ends_of_open(acts: &[LocalAct], guests: &[GuestReport]) -> Vec<(u64, LocalActEnd)> {
+    let open = acts.iter().filter(|act| act.end == LocalActEnd::Open);
+    open.map(|act| {
+        let runs = |guest: &GuestReport| {
+            (guest.instance, guest.epoch) == (act.instance, act.epoch)
+                && guest.state != GuestState::Shutdown
+        };
+        let runs = guests.iter().any(runs);
+        let is_done = runs == (act.kind == LocalActKind::Start);
+        let why = if runs { "the guest still runs" } else { "the guest does not run" };
+        let end = match is_done {
+            true => LocalActEnd::Done,
+            false => LocalActEnd::Failed(format!("the daemon ended meanwhile, and {why}")),
+        };
+        (act.number, end)
+    })
+    .collect()
+}

@@ -1,0 +1,190 @@
+//! Calls to guests that move while they run.
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::Device;
+use gantry_hv::{HvError, Hypervisor, MigrationIntent};
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{
+    Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
+    Recovery, Sending,
+};
+use gantry_model::objects::{GuestSpec, MirrorRole};
+use gantry_model::params::HypervisorKind;
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::report::GuestState;
+use gantry_storage::StorageError;
+
+use super::{attach_all, detach_all, fault, hypervisor, refuse_second};
+use crate::calls::disk::mirror;
+use crate::calls::{CallHandler, disk};
+use crate::env::NodeEnv;
+use crate::transfer::incoming::{Arrival, IncomingDisks};
+use crate::transfer::tunnel::{Tunnels, post_copy};
+
+/// The fault of a hypervisor whose guests stay where they are.
+pub(crate) fn cannot_move(kind: HypervisorKind, attempted: &str) -> Fault {
+    fault(&HvError::Unsupported { kind, what: "move running guests" }, attempted)
+}
+
+async fn recover(env: &NodeEnv, kind: HypervisorKind, intent: MigrationIntent<'_>) -> Recovery {
+    let attempted = "check the outcome of a migration";
+    match hypervisor(env, kind, attempted) {
+        Ok(hypervisor) => match hypervisor.capabilities().live_migration {
+            Some(moves) => moves.recover(intent).await,
+            // It cannot have begun.
+            None => Recovery::NotStarted,
+        },
+        Err(fault) => Recovery::Unknown(fault.one_line()),
+    }
+}
+
+/// The guest still executes on the other node. A replica that is not shared any more, because its
+/// machine has started again since, must not be taken for this node alone.
+async fn check_shared(env: &NodeEnv, spec: &GuestSpec, attempted: &str) -> Result<(), Fault> {
+    for replica in spec.disks.iter().filter(|disk| disk.template().is_mirrored()) {
+        if mirror::state(env, replica, attempted).await?.role != Some(MirrorRole::Shared) {
+            return Err(disk::fault(&StorageError::NotShared { disk: replica.uuid }, attempted));
+        }
+    }
+    Ok(())
+}
+
+async fn export(
+    hypervisor: &dyn Hypervisor,
+    spec: &GuestSpec,
+    devices: Vec<Device>,
+) -> Result<IncomingDisks, HvError> {
+    let endpoint = hypervisor.copies()?.export(spec.instance).await?;
+    let paths = spec.disks.iter().zip(devices).filter_map(|(disk, device)| match device {
+        Device::Path(path) => Some((disk.uuid, path)),
+        Device::Rbd(_) | Device::Record => None,
+    });
+    Ok(IncomingDisks { endpoint, devices: paths.collect() })
+}
+
+impl CallHandler for InstanceAccept {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let spec = &self.spec;
+            let attempted = format!("accept instance {} from another node", spec.name);
+            let hypervisor = hypervisor(env, spec.hvparams.kind(), &attempted)?;
+            let Some(moves) = hypervisor.capabilities().live_migration else {
+                return Err(cannot_move(spec.hvparams.kind(), &attempted));
+            };
+            refuse_second(env, spec, &attempted).await?;
+            check_shared(env, spec, &attempted).await?;
+            let disks = attach_all(env, spec).await.map_err(|fault| fault.within(&*attempted))?;
+            let accepted = moves.accept(spec, &disks).await;
+            // If this fails, the rollback removes the guest.
+            let disks = match self.with_disks && accepted.is_ok() {
+                true => {
+                    let exported = export(&*hypervisor, spec, disks).await;
+                    Some(exported.map_err(|error| fault(&error, &attempted))?)
+                }
+                false => None,
+            };
+            env.resources_changed.notify_one();
+            match accepted {
+                Ok(endpoint) => {
+                    let (epoch, hypervisor) = (spec.epoch, spec.hvparams.kind());
+                    let endpoint = Some(endpoint);
+                    let arrival = Arrival { epoch, from: self.from, hypervisor, endpoint, disks };
+                    env.arrivals.expect(spec.instance, arrival);
+                    let mut warnings = crate::metadata::offer(env, spec).await;
+                    warnings.extend(crate::calls::disk::note_clients(env, &spec.disks).await);
+                    Ok(CallOutcome { warnings, ..CallOutcome::default() })
+                }
+                Err(error) => {
+                    let _logged = detach_all(env, &spec.disks).await;
+                    Err(fault(&error, &attempted))
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        recover(env, self.spec.hvparams.kind(), MigrationIntent::Accept(self)).boxed()
+    }
+}
+
+impl CallHandler for InstanceMigrate {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("move instance {} to another node", self.instance);
+            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            if self.stage == MigrationStage::Switch {
+                // First, because work that waits between two calls may hold the guest's lock.
+                env.departures.end(self.instance);
+                let switched = async { post_copy(&*hypervisor)?.switch(self.instance).await };
+                switched.await.map_err(|error| fault(&error, &attempted))?;
+                return Ok(CallOutcome::default());
+            }
+            let under_way = env.departures.send(self, hypervisor, Tunnels::of(env)).await?;
+            Ok(match under_way {
+                None => CallOutcome::default(),
+                Some(sent) => Self::outcome(Sending { is_behind: sent.is_behind })
+                    .with_progress(as_progress(Activity::Migration, sent)),
+            })
+        }
+        .boxed()
+    }
+
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        recover(env, self.hypervisor, MigrationIntent::Migrate(self)).boxed()
+    }
+}
+
+pub(crate) fn as_progress(activity: Activity, sent: gantry_hv::Progress) -> Progress {
+    Progress::new(activity, sent.sent_bytes, sent.total_bytes)
+}
+
+impl CallHandler for InstanceResume {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let attempted = format!("resume instance {} after its migration", self.instance);
+            let hypervisor = hypervisor(env, self.hypervisor, &attempted)?;
+            let Some(moves) = hypervisor.capabilities().live_migration else {
+                return Err(cannot_move(self.hypervisor, &attempted));
+            };
+            if let Some(from) = self.rest_from {
+                let (epoch, hypervisor) = (self.epoch, self.hypervisor);
+                let arrival = Arrival { epoch, from, hypervisor, endpoint: None, disks: None };
+                env.arrivals.expect(self.instance, arrival);
+            }
+            let resumed = moves.resume(self.instance, self.epoch).await;
+            env.resources_changed.notify_one();
+            resumed.map_err(|error| fault(&error, &attempted))?;
+            let Some(post_copy) = self.rest_from.and(moves.post_copy()) else {
+                return Ok(CallOutcome::default());
+            };
+            // The guest runs, so this call has succeeded. Without an answer the master asks again.
+            Ok(post_copy.lacks_memory(self.instance).await.map(Self::outcome).unwrap_or_default())
+        }
+        .boxed()
+    }
+
+    /// One that does not execute may be continued again, also if it has ended since.
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async move {
+            if self.rest_from.is_some() {
+                // This daemon does not know yet whom to expect.
+                return Recovery::NotStarted;
+            }
+            let attempted = "check whether a guest has resumed";
+            let found = match hypervisor(env, self.hypervisor, attempted) {
+                Ok(hypervisor) => hypervisor.query(self.instance).await,
+                Err(fault) => return Recovery::Unknown(fault.one_line()),
+            };
+            match found {
+                Ok(Some(it)) if it.epoch == self.epoch && it.state == GuestState::Running => {
+                    Recovery::Done(CallOutcome::default())
+                }
+                Ok(_) => Recovery::NotStarted,
+                Err(error) => Recovery::Unknown(fault(&error, attempted).one_line()),
+            }
+        }
+        .boxed()
+    }
+}

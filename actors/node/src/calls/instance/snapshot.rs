@@ -1,0 +1,160 @@
+//! The call for snapshots. It goes to the actor of the guest, because all disks are captured while
+//! the guest is held once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{CopyTarget, DiskCopy, Freeze, HeldFor, Hypervisor};
+use gantry_model::errors::Fault;
+use gantry_model::node_calls::{
+    Answered, CallOutcome, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
+};
+use gantry_model::objects::{Capture, Volume};
+use gantry_storage::{KeptSnapshots, Storage, StorageError};
+use gantry_wire::ErrorChain;
+use uuid::Uuid;
+
+use super::live_copy::{await_copies, let_go};
+use super::{fault, hypervisor};
+use crate::calls::disk::{again, name_of, refuse_in_use, used_by};
+use crate::calls::{CallHandler, disk};
+use crate::env::NodeEnv;
+
+/// Longer than any copy. One that stalls is given up by the call's timeout.
+const COPY_TIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+const TAKE: &str = "take the snapshot";
+
+/// A disk with its storage.
+struct Stored<'a>(&'a Volume, Arc<dyn Storage>);
+
+impl Stored<'_> {
+    fn kept(&self) -> Result<&dyn KeptSnapshots, Fault> {
+        let missing = StorageError::NoSnapshots(self.0.template());
+        self.1.capabilities().kept.ok_or(missing).map_err(self.failed("use a snapshot of"))
+    }
+
+    fn failed(&self, verb: &str) -> impl Fn(StorageError) -> Fault + use<> {
+        let attempted = format!("{verb} {}", name_of(self.0));
+        move |error| disk::fault(&error, &attempted)
+    }
+}
+
+async fn discard(call: &InstanceSnapshot, disks: &[Stored<'_>]) -> Result<(), Fault> {
+    for it in disks {
+        it.kept()?
+            .discard(it.0, call.snapshot)
+            .await
+            .map_err(it.failed("remove the snapshot of"))?;
+    }
+    Ok(())
+}
+
+async fn take_at_rest(call: &InstanceSnapshot, disks: &[&Stored<'_>]) -> Result<(), Fault> {
+    for it in disks {
+        it.kept()?.take(it.0, call.snapshot).await.map_err(it.failed("take a snapshot of"))?;
+    }
+    Ok(())
+}
+
+/// The caller lets the guest go, whatever happens here.
+async fn take(
+    (env, guest): (&NodeEnv, Option<&dyn Hypervisor>),
+    call: &InstanceSnapshot,
+    disks: &[Stored<'_>],
+) -> Result<CallOutcome, Fault> {
+    let (instance, refused) = (call.instance, |error| fault(&error, TAKE));
+    discard(call, disks).await?;
+    let (mut copies, mut others) = (Vec::new(), Vec::new());
+    for it in disks {
+        let file = it.kept()?.prepare(it.0, call.snapshot).await;
+        let file = file.map_err(it.failed("take a snapshot of"))?;
+        // A disk that was added without hotplug is not in use yet. Those of the firmware are
+        // small, and are copied while the guest is held.
+        let is_used = it.0.firmware.is_none() && used_by(env, it.0, TAKE).await?.is_some();
+        match file.filter(|_| guest.is_some() && is_used) {
+            Some(file) => {
+                let id = Uuid::from_u128(call.snapshot.0.as_u128() ^ it.0.uuid.0.as_u128());
+                copies.push(DiskCopy { from: it.0.uuid, id, target: CopyTarget::File(file) });
+            }
+            None => others.push(it),
+        }
+    }
+    let Some(hypervisor) = guest else {
+        for it in disks {
+            disk::await_closed(&*it.1, it.0).await.map_err(it.failed("take a snapshot of"))?;
+        }
+        take_at_rest(call, &others).await?;
+        return Ok(InstanceSnapshot::outcome(Capture::Stopped));
+    };
+    let holds = hypervisor.holds().map_err(refused)?;
+    let copier = (!copies.is_empty()).then(|| hypervisor.copies()).transpose().map_err(refused)?;
+    if let Some(copier) = copier {
+        copier.begin(instance, &copies).await.map_err(refused)?;
+        // A shutdown that waits for this job shortens the time, but does not end the copy.
+        while await_copies(hypervisor, instance, env.stops.patience(instance, COPY_TIME))
+            .await?
+            .is_some()
+        {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    let frozen = holds.hold(instance, HeldFor::Snapshot).await.map_err(refused)?;
+    if let Some(copier) = copier {
+        copier.finish(instance).await.map_err(refused)?;
+    }
+    take_at_rest(call, &others).await?;
+    let capture = if frozen == Freeze::Frozen { Capture::Frozen } else { Capture::Running };
+    let mut outcome = InstanceSnapshot::outcome(capture);
+    if let Freeze::Failed(why) = frozen {
+        outcome.warnings.push(format!("The file systems were not frozen: {why}"));
+    }
+    Ok(outcome)
+}
+
+async fn act(env: &NodeEnv, call: &InstanceSnapshot) -> Result<CallOutcome, Fault> {
+    let (instance, refused) = (call.instance, |error| fault(&error, "reach the guest"));
+    let hypervisor = &*hypervisor(env, call.hypervisor, TAKE)?;
+    let stored = |disk| Ok(Stored(disk, disk::storage_of(env, disk, "use a snapshot")?));
+    let disks = call.disks.iter().map(stored).collect::<Result<Vec<_>, Fault>>()?;
+    // An earlier attempt may have left the guest paused.
+    let_go(hypervisor, instance, &[]).await.map_err(refused)?;
+    match &call.action {
+        SnapshotAction::Take => {
+            let report = hypervisor.query(instance).await.map_err(refused)?;
+            let guest = report.filter(|report| !report.state.is_over()).map(|_| hypervisor);
+            let taken = take((env, guest), call, &disks).await;
+            let released = let_go(hypervisor, instance, &[]).await;
+            let mut outcome = taken?;
+            outcome.warnings.extend(released.err().map(|error| ErrorChain(&error).to_string()));
+            return Ok(outcome);
+        }
+        SnapshotAction::Remove => discard(call, &disks).await?,
+        SnapshotAction::Check => {
+            for it in &disks {
+                it.kept()?.check(it.0, call.snapshot).await.map_err(it.failed("revert"))?;
+            }
+        }
+        SnapshotAction::Revert { owner } => {
+            for it in &disks {
+                refuse_in_use(env, it.0, "revert a disk").await?;
+                let disk = DiskCreate { disk: it.0.clone(), owner: owner.clone() };
+                it.kept()?.revert(&disk, call.snapshot).await.map_err(it.failed("revert"))?;
+            }
+        }
+    }
+    Ok(CallOutcome::default())
+}
+
+impl CallHandler for InstanceSnapshot {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        act(env, self).inspect(|_| env.resources_changed.notify_one()).boxed()
+    }
+
+    /// Whether all disks were captured at the same moment cannot be found out afterwards.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        again()
+    }
+}

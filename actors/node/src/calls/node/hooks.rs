@@ -1,0 +1,203 @@
+//! Scripts of operators around opcodes (X95, X96, X98).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::{Command, CommandError};
+use gantry_model::errors::Fault;
+use gantry_model::hooks::{HOOKS_TIME, HookFailure, HookPhase, HookScripts, MasterHook};
+use gantry_model::node_calls::{Answered, CallOutcome, NodeRunHooks, Recovery};
+use gantry_wire::ErrorChain;
+use tokio::time::Instant;
+
+use crate::calls::CallHandler;
+use crate::env::{NodeEnv, pool_fault};
+use crate::scripts::Script;
+
+/// Most bytes of output that the log of a job gets from one call; the failures themselves are all
+/// named. Each script has at most 4 KiB anyway, so that less would cut what two of them say; more
+/// would let a directory of failing scripts fill the log, which keeps it for weeks.
+const OUTPUT_BYTES_MAX: usize = 16 * 1024;
+
+/// As Ganeti's.
+const HOOKS_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
+
+/// The version of what scripts are told.
+const HOOKS_VERSION: &str = "2";
+
+/// Which scripts there are for a hook.
+pub(crate) async fn hooks_there(env: &NodeEnv, hook: &str) -> Result<HookScripts, Fault> {
+    let names = |scripts: Vec<Script>| scripts.into_iter().map(|script| script.name).collect();
+    Ok(HookScripts {
+        pre: names(find(env, HookPhase::Pre.directory(hook)).await?),
+        post: names(find(env, HookPhase::Post.directory(hook)).await?),
+    })
+}
+
+async fn find(env: &NodeEnv, directory: String) -> Result<Vec<Script>, Fault> {
+    let attempted = format!("look for scripts in {directory}");
+    let scripts = Arc::clone(&env.scripts);
+    let found = env.quick("look for scripts", move || scripts.find(&directory)).await;
+    found.map_err(|error| pool_fault(&error, &attempted))
+}
+
+/// Runs the scripts for something that this machine does as the master, and says so in the log of
+/// the daemon: there is no job. Those that refuse, where they run before.
+pub(crate) async fn run_as_master(
+    env: &NodeEnv,
+    hook: MasterHook,
+    phase: HookPhase,
+    cluster: &str,
+    more: &[(&str, String)],
+) -> Vec<HookFailure> {
+    let common = [
+        ("OP_CODE", hook.op_id().to_owned()),
+        ("OBJECT_TYPE", "NOT_APPLICABLE".to_owned()),
+        ("CLUSTER", cluster.to_owned()),
+        ("MASTER", env.name.to_string()),
+    ];
+    let variables = common.iter().chain(more);
+    let variables = variables.map(|(name, value)| (format!("GANETI_{name}"), value.clone()));
+    let (hook, env_of_hook) = (hook.as_str().to_owned(), variables.collect());
+    let call = NodeRunHooks { hook, phase, env: env_of_hook, time: HOOKS_TIME };
+    match call.act(env).await {
+        Ok(outcome) => {
+            let denials = NodeRunHooks::answer(&outcome).cloned().unwrap_or_default();
+            for warning in outcome.warnings {
+                tracing::warn!(warning, "a script of the master");
+            }
+            denials
+        }
+        Err(fault) => {
+            tracing::warn!(fault = fault.one_line(), "scripts of the master have not run");
+            Vec::new()
+        }
+    }
+}
+
+impl CallHandler for NodeRunHooks {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let directory = self.phase.directory(&self.hook);
+            let scripts = find(env, directory.clone()).await?;
+            let variables = variables(self, env);
+            let until = Instant::now() + Duration::from(self.time.min(HOOKS_TIME));
+            let mut failures = Vec::new();
+            let mut room = OUTPUT_BYTES_MAX;
+            for script in scripts {
+                let Err(error) = run(env, &script, &variables, until).await else { continue };
+                let output = ErrorChain(&error).to_string();
+                let output = if output.len() <= room { output } else { "(left out)".to_owned() };
+                room = room.saturating_sub(output.len());
+                let script = format!("{directory}/{}", script.name);
+                failures.push(HookFailure { node: env.name.to_string(), script, output });
+            }
+            Ok(match self.phase {
+                HookPhase::Pre if failures.is_empty() => CallOutcome::default(),
+                HookPhase::Pre => Self::outcome(failures),
+                HookPhase::Post => {
+                    let warnings = failures.iter().map(warning).collect();
+                    CallOutcome { warnings, ..CallOutcome::default() }
+                }
+            })
+        }
+        .boxed()
+    }
+
+    /// Nothing tells what scripts have done.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        let directory = self.phase.directory(&self.hook);
+        let why = format!(
+            "the node lost track of the scripts in {directory}: some may have run, and none is run \
+             again"
+        );
+        async { Recovery::Unknown(why) }.boxed()
+    }
+}
+
+fn variables(call: &NodeRunHooks, env: &NodeEnv) -> BTreeMap<String, String> {
+    let own = [
+        ("PATH", HOOKS_PATH.to_owned()),
+        ("GANETI_HOOKS_VERSION", HOOKS_VERSION.to_owned()),
+        ("GANETI_HOOKS_PHASE", call.phase.as_str().to_owned()),
+        ("GANETI_HOOKS_PATH", call.hook.clone()),
+        ("GANETI_DATA_DIR", env.state_dir.display().to_string()),
+    ];
+    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
+    call.env.clone().into_iter().chain(own).collect()
+}
+
+/// Why a script counts as failed. `output` is what it has printed, on one line.
+#[derive(Debug, thiserror::Error)]
+enum ScriptError {
+    #[error("not run: earlier scripts used up the time limit")]
+    NoTimeLeft,
+    #[error("{output}")]
+    Failed { output: String },
+    #[error("killed after {timeout:.0?}: {output}")]
+    TimedOut { timeout: Duration, output: String },
+    #[error("Hook script execution error")]
+    Execution(#[source] CommandError),
+}
+
+/// Runs a script, and kills it at `until`.
+async fn run(
+    env: &NodeEnv,
+    script: &Script,
+    variables: &BTreeMap<String, String>,
+    until: Instant,
+) -> Result<(), ScriptError> {
+    let left = until.saturating_duration_since(Instant::now());
+    if left.is_zero() {
+        return Err(ScriptError::NoTimeLeft);
+    }
+    let command = Command::new(&script.path).only_env(variables.clone()).timeout(left);
+    match env.scripts.run(command).await {
+        Ok(_) => Ok(()),
+        Err(CommandError::Failed { stdout_tail, stderr_tail, .. }) => {
+            Err(ScriptError::Failed { output: said(&stdout_tail, &stderr_tail) })
+        }
+        Err(CommandError::TimedOut { timeout, stdout_tail, stderr_tail, .. }) => {
+            Err(ScriptError::TimedOut { timeout, output: said(&stdout_tail, &stderr_tail) })
+        }
+        Err(error) => Err(ScriptError::Execution(error)),
+    }
+}
+
+/// Both outputs on one line of printable ASCII, escaped as Ganeti does it.
+fn said(stdout: &str, stderr: &str) -> String {
+    let both = [stdout, stderr].map(str::trim).into_iter().filter(|text| !text.is_empty());
+    let mut said = String::new();
+    for character in both.collect::<Vec<_>>().join("\n").chars() {
+        match (character, u32::from(character)) {
+            ('\t', _) => said.push_str("\\t"),
+            ('\n', _) => said.push_str("\\n"),
+            ('\r', _) => said.push_str("\\r"),
+            (_, 0x20..0x7f) => said.push(character),
+            (_, code @ ..0x100) => said.push_str(&format!("\\x{code:02x}")),
+            (_, code @ ..0x1_0000) => said.push_str(&format!("\\u{code:04x}")),
+            (_, code) => said.push_str(&format!("\\U{code:08x}")),
+        }
+    }
+    said
+}
+
+/// In Ganeti's words.
+fn warning(failure: &HookFailure) -> String {
+    let output = if failure.output.is_empty() { "(no output)" } else { &failure.output };
+    format!("On {} script {} failed, output: {output}", failure.node, failure.script)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_script_says_is_one_printable_line() {
+        assert_eq!(said("no owner\n", "a\tb\u{1b} é €\n"), r"no owner\na\tb\x1b \xe9 \u20ac");
+        assert_eq!(said(" \n", ""), "");
+    }
+}

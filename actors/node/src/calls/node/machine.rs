@@ -1,0 +1,86 @@
+//! Calls that act on the node's machine as a whole: its restricted commands, and its reset.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::node_calls::{
+    Answered, CallOutcome, NodePowerCycle, NodeRunRestricted, Recovery,
+};
+use gantry_model::search_paths::DEFAULT_STATE_DIR;
+use uuid::Uuid;
+
+use crate::actors::node::shell;
+use crate::calls::CallHandler;
+use crate::env::{NodeEnv, pool_fault};
+
+/// The time between the answer and the reset, as in Ganeti. Lower and a master that resets itself
+/// may not have recorded the end of the job.
+const RESET_AFTER: Duration = Duration::from_secs(5);
+
+impl CallHandler for NodeRunRestricted {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let (scripts, name) = (Arc::clone(&env.scripts), self.command.clone());
+            let found = env.quick("look for a command", move || scripts.restricted(&name)).await;
+            let found = found.map_err(|error| pool_fault(&error, "look for the command"))?;
+            let path =
+                found.map_err(|error| Fault::new(FaultCode::Forbidden, error.to_string()))?;
+            let ran = shell::run(env, &[&path.to_string_lossy()], self.timeout.into()).await?;
+            Ok(Self::outcome(ran).shortened())
+        }
+        .boxed()
+    }
+
+    /// Nothing tells what a program has done.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        let why = format!("the node lost track of {}, which may have run", self.command);
+        async { Recovery::Unknown(why) }.boxed()
+    }
+}
+
+/// What the kernel calls the present boot.
+pub(crate) async fn boot_id(env: &NodeEnv) -> Result<Uuid, Fault> {
+    let (machine, attempted) = (Arc::clone(&env.machine), "read the id of the boot");
+    let measured = env.quick("measure the machine", move || machine.measure()).await;
+    let measured = measured.map_err(|error| pool_fault(&error, attempted))?;
+    let failed = |error| Fault::from_error(FaultCode::EnvironmentError, attempted, &error);
+    Ok(Uuid::from_u128(measured.map_err(failed)?.boot_id))
+}
+
+impl CallHandler for NodePowerCycle {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            if boot_id(env).await? != self.boot {
+                return Ok(CallOutcome::with_notes(vec!["the machine has booted since".into()]));
+            }
+            // The nodes of a demo must not reset the laptop that they run on.
+            if env.state_dir != Path::new(DEFAULT_STATE_DIR) {
+                let text =
+                    format!("only a daemon that uses {DEFAULT_STATE_DIR} resets its machine");
+                return Err(Fault::new(FaultCode::WrongState, text));
+            }
+            let mut switch = env.machine.reset_switch().map_err(|error| {
+                Fault::from_error(FaultCode::EnvironmentError, "open the kernel's SysRq", &error)
+            })?;
+            tracing::warn!("resetting this machine in {} s", RESET_AFTER.as_secs());
+            drop(tokio::spawn(async move {
+                tokio::time::sleep(RESET_AFTER).await;
+                if let Err(error) = switch.write_all(b"b") {
+                    tracing::error!(%error, "could not reset this machine");
+                }
+            }));
+            Ok(CallOutcome::default())
+        }
+        .boxed()
+    }
+
+    /// The id of the boot makes a repetition harmless.
+    fn recover<'a>(&'a self, _env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async { Recovery::NotStarted }.boxed()
+    }
+}

@@ -1,0 +1,83 @@
+//! The call to the out-of-band helper (X201).
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_host::Command;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::node_calls::{Answered, CallOutcome, NodeOob, Recovery};
+use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
+
+use crate::calls::CallHandler;
+use crate::env::NodeEnv;
+
+/// How long the helper may take to say what became of an earlier call. Below the time that a
+/// recovery has, so that the reason is the helper's.
+const LOOK: Duration = Duration::from_secs(50);
+
+impl CallHandler for NodeOob {
+    fn act<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Result<CallOutcome, Fault>> {
+        async move {
+            let said = ask(env, self, self.action, self.timeout.into()).await?;
+            let warnings = said.iter().flat_map(|answer| warnings(self, answer)).collect();
+            Ok(CallOutcome { warnings, ..said.map(Self::outcome).unwrap_or_default() })
+        }
+        .boxed()
+    }
+
+    /// A machine is on or off however often it is switched so; whether it was switched off and on
+    /// again cannot be seen.
+    fn recover<'a>(&'a self, env: &'a NodeEnv) -> BoxFuture<'a, Recovery> {
+        async move {
+            let wanted = match self.action {
+                OobAction::Health | OobAction::PowerStatus => return Recovery::NotStarted,
+                OobAction::PowerCycle => {
+                    let text =
+                        format!("Gantry cannot tell whether {} was power-cycled", self.about);
+                    return Recovery::Unknown(text);
+                }
+                OobAction::PowerOff => false,
+                OobAction::PowerOn => true,
+            };
+            let limit = LOOK.min(self.timeout.into());
+            match ask(env, self, OobAction::PowerStatus, limit).await {
+                Ok(Some(OobAnswer::Powered(powered))) if powered == wanted => {
+                    Recovery::Done(CallOutcome::default())
+                }
+                Ok(_) => Recovery::NotStarted,
+                Err(fault) => Recovery::Unknown(fault.one_line()),
+            }
+        }
+        .boxed()
+    }
+}
+
+async fn ask(
+    env: &NodeEnv,
+    call: &NodeOob,
+    action: OobAction,
+    limit: Duration,
+) -> Result<Option<OobAnswer>, Fault> {
+    let attempted = format!("{action} of {} by its out-of-band helper", call.about);
+    let command =
+        Command::new(&call.program).args([action.as_str(), call.about.as_str()]).timeout(limit);
+    let written = env.programs.run(command).await;
+    let written = written
+        .map_err(|error| Fault::from_error(FaultCode::EnvironmentError, &attempted, &error))?;
+    OobAnswer::read(action, &written.text()).map_err(|error| {
+        let attempted = format!("{attempted}: its answer is not valid");
+        Fault::from_error(FaultCode::EnvironmentError, &attempted, &error)
+    })
+}
+
+/// Parts of which somebody should know, in Ganeti's words.
+fn warnings(call: &NodeOob, answer: &OobAnswer) -> Vec<String> {
+    let OobAnswer::Health(items) = answer else { return Vec::new() };
+    let bad = |status| matches!(status, HealthStatus::Warning | HealthStatus::Critical);
+    let items = items.iter().filter(|(_, status)| bad(*status));
+    let text = |(item, status): &(String, HealthStatus)| {
+        format!("Item '{item}' on node '{}' has status '{}'", call.about, status.as_str())
+    };
+    items.map(text).collect()
+}

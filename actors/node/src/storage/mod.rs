@@ -1,0 +1,6 @@
+//! The files and records of this node that belong to disks, images and exports.
+
+pub(crate) mod disk_links;
+pub(crate) mod exports;
+pub(crate) mod images;
+pub(crate) mod replicas;

@@ -1,0 +1,308 @@
+//! Guests that are being sent to other nodes.
+//!
+//! A migration may take hours, and its call returns now and then to say how far it is. Between two
+//! calls the work waits here. If it is dropped, the connection to the other node ends, and with it
+//! the migration: the guest stays. Only the connection of post-copy outlasts it, because the guest
+//! needs that between the calls too. Deliberately absent: what happens on the other node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
+use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
+use gantry_model::node_calls::{InstanceMigrate, MigrationStage};
+use gantry_runtime::BulkKind;
+use gantry_wire::ErrorChain;
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+use tokio::sync::{oneshot, watch};
+
+use crate::calls::{cannot_move, guest_fault};
+use crate::transfer::incoming::{Coming, GuestMemory, GuestPages};
+use crate::transfer::tunnel::{Tunnels, post_copy};
+
+/// Bytes taken from a hypervisor at once. Lower costs a system call more often; higher is memory
+/// for each guest that moves.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// How long the other node may take to say why it does not take a guest. Its hypervisor has to end
+/// first; higher delays the report of a failure where it says nothing.
+const REASON_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Most that is read of that reason.
+const REASON_BYTES_MAX: usize = 4096;
+
+type Work = BoxFuture<'static, Result<(), Fault>>;
+
+/// A guest that is being sent.
+struct Leaving {
+    /// Which calls wait for it.
+    call: (RunEpoch, MigrationStage),
+    urge: Urge,
+    progress: watch::Receiver<Progress>,
+    /// Nothing while a call waits for it.
+    work: Option<Work>,
+}
+
+/// At most one per guest.
+#[derive(Default)]
+pub(crate) struct Departures(Mutex<BTreeMap<InstanceUuid, Leaving>>);
+
+impl Departures {
+    /// Sends a guest, or continues with that. Nothing if it is still under way when it is time to
+    /// report, or to switch to post-copy.
+    pub(crate) async fn send(
+        &self,
+        call: &InstanceMigrate,
+        hypervisor: Arc<dyn Hypervisor>,
+        tunnels: Tunnels,
+    ) -> Result<Option<Progress>, Fault> {
+        let instance = call.instance;
+        let parked = self.with(|all| {
+            let leaving =
+                all.get_mut(&instance).filter(|it| it.call == (call.epoch, call.stage))?;
+            Some((leaving.work.take()?, leaving.progress.clone()))
+        });
+        let (mut work, mut progress) =
+            parked.unwrap_or_else(|| self.begin(call, hypervisor, tunnels));
+        tokio::select! {
+            biased;
+            sent = &mut work => {
+                self.end(instance);
+                return sent.map(|()| None);
+            }
+            Ok(()) = progress.wait_for(|it| it.is_behind).map(|it| it.map(drop)) => {}
+            () = tokio::time::sleep(call.report_after.into()) => {}
+        }
+        let park = |leaving: &mut Leaving| leaving.work = Some(work);
+        let parked = self.with(|all| all.get_mut(&instance).map(park));
+        parked
+            .map(|()| Some(*progress.borrow()))
+            .ok_or_else(|| Fault::new(FaultCode::Canceled, "another call has ended the migration"))
+    }
+
+    fn begin(
+        &self,
+        call: &InstanceMigrate,
+        hypervisor: Arc<dyn Hypervisor>,
+        tunnels: Tunnels,
+    ) -> (Work, watch::Receiver<Progress>) {
+        let (urge, progress) = (Urge::default(), watch::Sender::new(Progress::default()));
+        let (key, told) = ((call.epoch, call.stage), progress.subscribe());
+        let leaving = Leaving { call: key, progress: told.clone(), urge, work: None };
+        let departure = Departure {
+            instance: call.instance,
+            epoch: call.epoch,
+            live: call.live,
+            with_disks: call.with_disks,
+            limits: call.limits,
+            patience: leaving.urge.patience(),
+            progress,
+        };
+        self.with(|all| all.insert(call.instance, leaving));
+        let (opened, way) = oneshot::channel();
+        let passage = LinkPassage { tunnels, call: call.clone(), opened: Mutex::new(Some(opened)) };
+        let work = match call.stage {
+            MigrationStage::Send => depart(hypervisor, departure, passage, way).boxed(),
+            _ => finish(hypervisor, departure, passage).boxed(),
+        };
+        (work, told)
+    }
+
+    /// The guest is to stay. False if it is not being sent.
+    pub(crate) fn give_up(&self, instance: InstanceUuid) -> bool {
+        self.with(|all| all.get(&instance).map(|leaving| leaving.urge.give_up()).is_some())
+    }
+
+    /// Nobody waits for it any more.
+    pub(crate) fn end(&self, instance: InstanceUuid) {
+        let ended = self.with(|all| all.remove(&instance));
+        drop(ended);
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut BTreeMap<InstanceUuid, Leaving>) -> T) -> T {
+        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// The way to the node that has accepted a guest: a socket for the hypervisor, and a bulk stream.
+struct LinkPassage {
+    tunnels: Tunnels,
+    call: InstanceMigrate,
+    opened: Mutex<Option<oneshot::Sender<(UnixStream, BulkStream)>>>,
+}
+
+/// Opens a stream to the node that has accepted a guest.
+pub(crate) async fn connect<Kind: BulkKind<Header = Coming>>(
+    link: Option<&Weak<dyn Link>>,
+    (target, address): (NodeUuid, &str),
+    coming: Coming,
+) -> Result<BulkStream, BulkError> {
+    let unreachable = |reason: String| BulkError::Unreachable { node: target.to_string(), reason };
+    let link = link.and_then(Weak::upgrade);
+    let link = link.ok_or_else(|| unreachable("this node has no link".to_owned()))?;
+    // A node that does not hold the log knows only the master.
+    let found = tokio::net::lookup_host(address).await;
+    let addrs = found.map_err(|error| unreachable(format!("{address}: {error}")))?;
+    link.know(target.into(), addrs.collect());
+    let header = gantry_wire::encode(&coming).map_err(|error| unreachable(error.to_string()))?;
+    link.open_bulk(target.into(), BulkOpen { kind: Kind::KIND.into(), header: header.into() }).await
+}
+
+impl Passage for LinkPassage {
+    fn open(&self) -> BoxFuture<'_, Result<UnixStream, HvError>> {
+        async move {
+            let instance = self.call.instance;
+            let not_sent = |error: &(dyn std::error::Error + 'static)| HvError::NotSent {
+                instance,
+                why: ErrorChain(error).to_string(),
+            };
+            let to = (self.call.target, &*self.call.target_address);
+            let coming = Coming { instance, epoch: self.call.epoch };
+            if self.call.limits.post_copy {
+                let opened = self.tunnels.open::<GuestPages>(to, coming).await;
+                return opened.map_err(|error| not_sent(&*error));
+            }
+            let stream = connect::<GuestMemory>(self.tunnels.link.as_ref(), to, coming).await;
+            let stream = stream.map_err(|error| not_sent(&error))?;
+            let (ours, theirs) = UnixStream::pair().map_err(|error| not_sent(&error))?;
+            let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(opened) = opened {
+                // Whoever carries lives as long as this does.
+                let _carried = opened.send((ours, stream));
+            }
+            Ok(theirs)
+        }
+        .boxed()
+    }
+}
+
+/// The last stage of post-copy.
+async fn finish(
+    hypervisor: Arc<dyn Hypervisor>,
+    departure: Departure,
+    passage: LinkPassage,
+) -> Result<(), Fault> {
+    let attempted = format!("move instance {} to another node", departure.instance);
+    let sent = async { post_copy(&*hypervisor)?.send_rest(departure, &passage).await };
+    sent.await.map_err(|error| guest_fault(&error, &attempted))
+}
+
+/// Sends a guest. The other node is told that this was all only if the hypervisor says so.
+async fn depart(
+    hypervisor: Arc<dyn Hypervisor>,
+    departure: Departure,
+    passage: LinkPassage,
+    way: oneshot::Receiver<(UnixStream, BulkStream)>,
+) -> Result<(), Fault> {
+    let instance = departure.instance;
+    let attempted = format!("move instance {instance} to another node");
+    let Some(moves) = hypervisor.capabilities().live_migration else {
+        return Err(cannot_move(hypervisor.kind(), &attempted));
+    };
+    let (tunnels, (failed, has_failed)) = (passage.tunnels.clone(), oneshot::channel());
+    let migrate = async move {
+        let sent = moves.migrate(departure, &passage).await;
+        // If it needed no way, nobody opens one any more.
+        drop(passage);
+        if sent.is_err() {
+            let _carrying = failed.send(());
+        }
+        sent
+    };
+    // A hypervisor that hangs never closes its end.
+    let carry = async move {
+        let too_late = async {
+            match has_failed.await {
+                Ok(()) => tokio::time::sleep(REASON_TIME_MAX).await,
+                Err(_) => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            carried = carry(way) => carried,
+            () = too_late => Ok(None),
+        }
+    };
+    let (sent, carried) = tokio::join!(migrate, carry);
+    match (sent, carried) {
+        (Ok(()), Ok(stream)) => {
+            // The guest stands still, and the acknowledgement may be delayed. The new node waits
+            // for the data anyway.
+            if let Some(mut stream) = stream {
+                tunnels.keep_open(async move { Ok(stream.writer.finish().await?) });
+            }
+            Ok(())
+        }
+        (Ok(()), Err(why)) => {
+            // The new node is asked, and will say that the guest has not arrived.
+            tracing::warn!(%instance, %why, "not all of a guest's memory was sent");
+            Ok(())
+        }
+        (Err(error), _) if error.code() == FaultCode::Canceled => {
+            Err(Fault::new(error.code(), error.to_string()))
+        }
+        (Err(error), carried) => {
+            let mut fault = guest_fault(&error, &attempted);
+            fault.chain.extend(carried.err().map(|error| error.to_string()));
+            Err(fault)
+        }
+    }
+}
+
+/// Why the memory of a guest did not reach the other node.
+#[derive(Debug, thiserror::Error)]
+enum CarryError {
+    /// It could not be read from the hypervisor.
+    #[error(transparent)]
+    Read(std::io::Error),
+    /// The transfer has ended, and the other node gave no reason.
+    #[error(transparent)]
+    Write(BulkError),
+    /// The other node has ended the transfer with this text.
+    #[error("{reason}")]
+    RefusedByPeer { reason: String },
+}
+
+/// Carries what a hypervisor writes to the other node until it has closed its end.
+async fn carry(
+    way: oneshot::Receiver<(UnixStream, BulkStream)>,
+) -> Result<Option<BulkStream>, CarryError> {
+    let Ok((mut socket, mut stream)) = way.await else { return Ok(None) };
+    loop {
+        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        match socket.read_buf(&mut piece).await {
+            Ok(0) => return Ok(Some(stream)),
+            Ok(_) => {}
+            Err(error) => return Err(CarryError::Read(error)),
+        }
+        if let Err(error) = stream.writer.write(piece.into()).await {
+            // The hypervisor hears of it at once.
+            drop(socket);
+            let reason = tokio::time::timeout(REASON_TIME_MAX, reason(stream)).await;
+            let reason = reason.unwrap_or_default();
+            return Err(if reason.is_empty() {
+                CarryError::Write(error)
+            } else {
+                CarryError::RefusedByPeer { reason }
+            });
+        }
+    }
+}
+
+/// What the other node says.
+async fn reason(mut stream: BulkStream) -> String {
+    let mut said = Vec::new();
+    while let Ok(Some(bytes)) = stream.reader.read().await
+        && said.len() < REASON_BYTES_MAX
+    {
+        said.extend_from_slice(&bytes);
+    }
+    said.truncate(REASON_BYTES_MAX);
+    String::from_utf8_lossy(&said).into_owned()
+}

@@ -1,0 +1,95 @@
+//! A connection between the hypervisors of two nodes, in both directions, over a bulk stream. The
+//! daemons do not look inside.
+
+use std::error::Error;
+use std::sync::Weak;
+
+use gantry_hv::{HvError, Hypervisor, PostCopy};
+use gantry_link::{BulkStream, Link};
+use gantry_model::ids::NodeUuid;
+use gantry_runtime::{BulkKind, LocalRef};
+use gantry_wire::ErrorChain;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+use crate::actors::NodeActor;
+use crate::env::NodeEnv;
+use crate::transfer::incoming::Coming;
+use crate::transfer::outgoing::connect;
+
+/// Bytes taken from a hypervisor at once. Lower costs more system calls.
+const PIECE_BYTES: usize = 128 * 1024;
+
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+/// Carries bytes in both directions until one side ends. The hypervisors then see their sockets
+/// close.
+pub(crate) async fn tunnel(mut socket: UnixStream, stream: BulkStream) -> Result<(), Failure> {
+    let (BulkStream { mut writer, mut reader }, (mut from, mut to)) = (stream, socket.split());
+    let outward = async {
+        loop {
+            let mut piece = Vec::with_capacity(PIECE_BYTES);
+            if from.read_buf(&mut piece).await? == 0 {
+                return Ok(writer.finish().await?);
+            }
+            writer.write(piece.into()).await?;
+        }
+    };
+    let inward = async {
+        // Either direction may be idle for any time.
+        while let Some(bytes) = reader.wait().await? {
+            to.write_all(&bytes).await?;
+        }
+        Ok(())
+    };
+    tokio::select! { biased; ended = inward => ended, ended = outward => ended }
+}
+
+/// What a tunnel needs of its node.
+#[derive(Clone)]
+pub(crate) struct Tunnels {
+    pub(crate) link: Option<Weak<dyn Link>>,
+    actor: Option<LocalRef<NodeActor>>,
+}
+
+impl Tunnels {
+    pub(crate) fn of(env: &NodeEnv) -> Self {
+        Self { link: env.link.get().cloned(), actor: env.node_actor.get().cloned() }
+    }
+
+    /// A tunnel outlasts the call that opens it. If it cannot be started, its socket closes.
+    pub(crate) fn keep_open(
+        &self,
+        work: impl Future<Output = Result<(), Failure>> + Send + 'static,
+    ) {
+        let work = async {
+            if let Err(error) = work.await {
+                let error = ErrorChain(&*error);
+                tracing::info!(%error, "a connection between two hypervisors has ended");
+            }
+        };
+        if let Some(actor) = &self.actor {
+            let _refused = actor.act(move |_, ctx| ctx.spawn_then(work, |_, (), _| {}));
+        }
+    }
+
+    /// Opens one to the node that has accepted a guest, and returns the hypervisor's end.
+    pub(crate) async fn open<Kind: BulkKind<Header = Coming>>(
+        &self,
+        to: (NodeUuid, &str),
+        coming: Coming,
+    ) -> Result<UnixStream, Failure> {
+        let stream = connect::<Kind>(self.link.as_ref(), to, coming).await?;
+        let (ours, theirs) = UnixStream::pair()?;
+        // A socket belongs to the thread that has registered it.
+        let ours = ours.into_std()?;
+        self.keep_open(async move { tunnel(UnixStream::from_std(ours)?, stream).await });
+        Ok(theirs)
+    }
+}
+
+/// Post-copy, or why this hypervisor has none.
+pub(crate) fn post_copy(hypervisor: &dyn Hypervisor) -> Result<&dyn PostCopy, HvError> {
+    let found = hypervisor.capabilities().live_migration.and_then(|moves| moves.post_copy());
+    found.ok_or(HvError::Unsupported { kind: hypervisor.kind(), what: "migrate with post-copy" })
+}
