@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use gantry_client::{Client, ClientConfig};
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{
     InstanceCreate, InstanceShutdown, InstanceStartup, OpRequest, TestDelay,
 };

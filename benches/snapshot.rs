@@ -11,14 +11,14 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use futures_util::future::BoxFuture;
 use gantry_engine::state::{Applied, Command, InitCluster, STATE_LEVEL, STATE_LEVELS};
+use gantry_model::config::{
+    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Node, NodeGroup,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, NodeUuid, ReignId, RunEpoch, Serial,
 };
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::objects::{
-    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Node, NodeGroup,
-};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_store::{

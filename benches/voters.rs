@@ -4,7 +4,7 @@
 //! machines of their own they would wait for the slowest disk of a majority, and here they also
 //! wait for each other. They take turns, and the one that is alone is the peer.
 
-use gantry_model::objects::JobPlacement;
+use gantry_model::config::JobPlacement;
 use gantry_model::opcodes::{ClusterSetParams, OpCode};
 
 use crate::daemon_rig::{block_on, no_op};

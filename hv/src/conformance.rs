@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::GuestSpec;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
-use gantry_model::objects::GuestSpec;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::broadcast;

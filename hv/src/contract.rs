@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 pub use gantry_host::Device;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{InstanceReboot, InstanceStart, InstanceStop, Recovery};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::calls::{InstanceReboot, InstanceStart, InstanceStop, Recovery};
+use gantry_model::rpc::report::GuestReport;
 use tokio::sync::broadcast;
 
 use crate::contract::capabilities::Capabilities;

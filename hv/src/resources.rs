@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use gantry_host::NodeResources;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
 
 /// What a guest may use, and what it occupies.

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Device, run_blocking};
-use gantry_model::disks::check_device_path;
-use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::config::disks::check_device_path;
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage, check_holds};
 use crate::error::StorageError;

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, Pool};
+use gantry_model::config::{MirrorRole, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRemove, Recovery};
-use gantry_model::objects::{MirrorRole, Volume};
+use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRemove, Recovery};
 use gantry_model::units::MiB;
 
 use crate::content::Content;

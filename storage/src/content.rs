@@ -18,8 +18,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_host::fs::sparse;
 use gantry_host::{Blocking, BulkWriter, Device, ImagePaths, run_blocking};
-use gantry_model::objects::MirrorRole::Secondary;
-use gantry_model::objects::Volume;
+use gantry_model::config::MirrorRole::Secondary;
+use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
 use crate::busy::Busy;

@@ -22,13 +22,13 @@ use std::path::Path;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     Allocation, Answered, CallOutcome, DiskCreate, DiskGrow, DiskRemove, DiskRename, Recovery,
 };
-use gantry_model::objects::{DiskTemplate, Volume};
 use gantry_model::storage_units::{ProviderReport, Spindles};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, Examination};

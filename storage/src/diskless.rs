@@ -2,8 +2,8 @@
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::config::{DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, Recovery};
 
 use crate::contract::{Allocated, Capabilities, DiskIntent, Found, Room, Storage};
 use crate::error::StorageError;

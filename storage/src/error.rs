@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use gantry_model::config::{DiskTemplate, ReplicaTrouble, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{DiskTemplate, ReplicaTrouble, Volume};
 use gantry_model::units::MiB;
 
 use crate::image::{ImageFormat, ImageProblem};

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandError, CommandRunner, Device, RbdImage, run_blocking};
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::ids::DiskUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, DiskRename, Recovery};
 use gantry_model::search_paths::is_program_name;
 use gantry_model::storage_units::ProviderReport;
 use gantry_wire::ErrorChain;

@@ -21,9 +21,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_host::fs::durable;
 use gantry_host::{Blocking, Device, DiskSpace, run_blocking};
+use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, Examination};
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, Command, CommandRunner, Device, run_blocking};
-use gantry_model::disks::GLUSTER_DIRECTORY;
-use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::config::disks::GLUSTER_DIRECTORY;
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, Recovery};
 use tokio::sync::Mutex;
 
 use crate::contract::grow::Grow;

@@ -11,7 +11,7 @@
 //! the node's disk actors.
 //!
 //! Deliberately absent: hypervisors (they get a [`Device`](gantry_host::Device)), names of new
-//! disks (they arrive in the [`Volume`](gantry_model::objects::Volume)), actors, the configuration.
+//! disks (they arrive in the [`Volume`](gantry_model::config::Volume)), actors, the configuration.
 
 #![warn(missing_docs)]
 

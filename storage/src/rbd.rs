@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, CommandRunner, Device, RbdImage};
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::ids::SnapshotUuid;
-use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, Recovery};
 use gantry_model::units::MiB;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 
 use crate::contract::Storage;
 use crate::error::StorageError;

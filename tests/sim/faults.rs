@@ -556,7 +556,7 @@ const DISK_EFFECTS: [FakeStoreEffect; 6] = [
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::node_calls::NodeCall;
+    use gantry_model::rpc::calls::NodeCall;
 
     use super::CALLS;
 

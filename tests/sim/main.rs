@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use gantry_model::sabotage::Guard;
+use gantry_model::fault_injection::Guard;
 use gantry_tests::sim::{self, Totals};
 use tokio::time::Instant;
 use tracing_subscriber::fmt::format::Writer;

@@ -3,7 +3,7 @@
 //! A seed is a certain run only as long as the program draws and does the same. What it found has a
 //! test of its own as well where one can be written, which goes on to mean the same.
 
-use gantry_model::sabotage::Guard;
+use gantry_model::fault_injection::Guard;
 
 /// Each with what it found.
 pub const REGRESSIONS: &[(u64, &str)] = &[

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use gantry_daemon::simulated::derived_seed;
 use gantry_link::sim::Dice;
-use gantry_model::objects::JobPlacement;
+use gantry_model::config::JobPlacement;
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::opcodes::OpCode;
 use gantry_model::query::Resource;
-use gantry_model::sabotage::{self, Guard};
 use gantry_runtime::simulate;
 use gantry_wire::ErrorChain;
 use tokio::sync::watch;
@@ -36,7 +37,7 @@ const CALM: Duration = Duration::from_secs(15);
 /// Runs one seed, `without` a guard if one is taken away to show that it matters.
 #[must_use]
 pub fn run(seed: u64, without: Option<Guard>) -> Outcome {
-    let simulation = || sabotage::without(without, || simulate(simulation(seed)));
+    let simulation = || fault_injection::without(without, || simulate(simulation(seed)));
     let (outcome, panics) = panics::watch(simulation);
     let mut outcome = outcome.unwrap_or_else(|| Outcome { seed, ..Outcome::default() });
     outcome.violations.extend(panics);

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::opcodes::NodeSetParams;
-use gantry_model::sabotage::{self, Guard};
 use gantry_runtime::simulate;
 
 use crate::{MachineNumber, SimCluster, ops};
@@ -38,7 +39,7 @@ impl Story {
     /// Tells it, `without` a guard if one is taken away; says whether it went wrong.
     #[must_use]
     pub fn goes_wrong(&self, without: Option<Guard>) -> bool {
-        sabotage::without(without, self.tell)
+        fault_injection::without(without, self.tell)
     }
 }
 

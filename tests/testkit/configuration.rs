@@ -2,9 +2,9 @@
 
 use gantry_daemon::simulated::derived_uuid;
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
+use gantry_model::config::{Cluster, ClusterSettings, DiskTemplate, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::objects::{Cluster, ClusterSettings, DiskTemplate, Node, NodeGroup};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::Timestamp;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use gantry_daemon::simulated::MachineNumber;
+use gantry_model::config::{DiskTemplate, JobPlacement};
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::objects::{DiskTemplate, JobPlacement};
 use gantry_model::opcodes::{
     ClusterSetParams, DiskRequest, GroupRename, InstanceActivateDisks, InstanceCreate,
     InstanceFailover, InstanceGrowDisk, InstanceMigrate, InstanceMove, InstanceReboot,

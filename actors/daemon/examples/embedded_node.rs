@@ -17,9 +17,9 @@ use std::time::Duration;
 use gantry_client::views::InstanceView;
 use gantry_client::{Client, ClientConfig};
 use gantry_daemon::{Ending, InitOptions, NodeOptions, RunningNode, StateDir, init};
+use gantry_model::config::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{ClusterSettings, DiskTemplate, InstancePolicy, NicParams};
 use gantry_model::opcodes::{InstanceCreate, OpRequest};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 

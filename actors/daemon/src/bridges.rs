@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use gantry_model::objects::NicParams;
+use gantry_model::config::NicParams;
 
 /// Names of the bridges in `/sys/class/net`, or a directory like it.
 pub(crate) fn bridges_in(class: &Path) -> Vec<String> {

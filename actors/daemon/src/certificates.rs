@@ -20,12 +20,12 @@ use gantry_link::identity::{
 };
 use gantry_link::quic::{LinkIdentity, QuicLink};
 use gantry_master::CertificateSigner;
+use gantry_model::config::trust::ClusterTrust;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid, Revision};
 use gantry_model::messages::{
     CertificateKind, CertificateRenew, ClusterKeyFetch, QueryTrust, cluster_path,
 };
-use gantry_model::trust::ClusterTrust;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, Platform, System};
 use gantry_store::Store;
@@ -444,7 +444,7 @@ impl Certificates {
         work: impl FnOnce() -> Result<T, IdentityError> + Send + 'static,
     ) -> Result<T, Fault> {
         let until = self.platform.clock().now() + DISK_WAIT;
-        let path = gantry_model::node_calls::node_path(gantry_model::ids::NodeUuid(self.node));
+        let path = gantry_model::rpc::calls::node_path(gantry_model::ids::NodeUuid(self.node));
         let done = self
             .platform
             .blocking(BlockingClass::Disk, attempted, path.as_str(), until, work)
@@ -492,7 +492,7 @@ impl Renewer for NodeRenewer {
 #[cfg(test)]
 mod tests {
     use gantry_link::identity::CertificateAuthority;
-    use gantry_model::trust::AuthorityRecord;
+    use gantry_model::config::trust::AuthorityRecord;
 
     use super::*;
 

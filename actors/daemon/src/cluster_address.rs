@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gantry_commands::machine::DEFAULT_PORT;
 use gantry_host::{MovingAddress, RealRunner};
+use gantry_model::config::{ClusterSettings, MasterIpChoice, MasterIpSettings, host_of};
 use gantry_model::names::ClusterName;
-use gantry_model::objects::{ClusterSettings, MasterIpChoice, MasterIpSettings, host_of};
 use tokio::net::TcpStream;
 
 use crate::error::DaemonError;

@@ -12,7 +12,7 @@ use gantry_backup::{Archive, BackupError, Reader};
 use gantry_commands::machine::{ExtractArgs, Extraction, MachineError, MachineErrorKind};
 use gantry_host::nbd::{self, Export};
 use gantry_host::{Command, CommandError, CommandRunner as _, RealRunner};
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use tokio::net::UnixListener;
 
 const GUESTFISH: &str = "/usr/bin/guestfish";

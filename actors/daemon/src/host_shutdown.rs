@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use gantry_host::{Command, CommandRunner};
 use gantry_hv::{Hypervisor, HypervisorRegistry};
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 
 use crate::service;
 
@@ -24,7 +24,7 @@ const MARGIN: Duration = Duration::from_secs(30);
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Whether systemd is taking the machine down.
-pub(crate) async fn machine_goes_down(runner: &dyn CommandRunner) -> bool {
+pub async fn machine_goes_down(runner: &dyn CommandRunner) -> bool {
     let command = Command::new("/usr/bin/systemctl")
         .args(["show", "--property=SystemState", "--value"])
         .timeout(ANSWER_TIME_MAX);
@@ -33,7 +33,7 @@ pub(crate) async fn machine_goes_down(runner: &dyn CommandRunner) -> bool {
 }
 
 /// Asks all guests to shut down, at the same time, and waits for them.
-pub(crate) async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
+pub async fn shut_guests_down(hypervisors: &HypervisorRegistry) {
     let mut stopping = Vec::new();
     for hypervisor in hypervisors.iter() {
         match hypervisor.list().await {
@@ -70,9 +70,9 @@ mod tests {
 
     use gantry_host::ScriptedRunner;
     use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+    use gantry_model::config::GuestSpec;
     use gantry_model::ids::{InstanceUuid, RunEpoch};
     use gantry_model::names::InstanceName;
-    use gantry_model::objects::GuestSpec;
     use gantry_model::params::FakeParams;
     use gantry_model::units::MiB;
     use uuid::Uuid;

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use gantry_engine::state::{InitCluster, STATE_LEVEL};
 use gantry_host::RealRunner;
 use gantry_link::identity::{CertificateAuthority, ClusterUuid as LinkCluster};
-use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
-use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::objects::{
+use gantry_model::config::trust::Distrust;
+use gantry_model::config::{
     Cluster, ClusterSettings, DiskTemplate, InstancePolicy, NicParams, Node, NodeGroup,
 };
+use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid};
+use gantry_model::names::{ClusterName, GroupName, NodeName};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind, is_plain_path};
-use gantry_model::trust::Distrust;
 use gantry_model::units::Timestamp;
 use gantry_runtime::Platform;
 use gantry_storage::{LvmStorage, SharedMark, Storage as _, StorageError};

@@ -13,7 +13,7 @@ use gantry_commands::machine::{
 };
 use gantry_host::{Orphans, RealRunner};
 use gantry_link::identity::JoinToken;
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::errors::FaultCode;
 use gantry_model::names::NodeName;
 use gantry_model::storage_units::MachineDisk;

@@ -14,10 +14,10 @@ use gantry_engine::state::{ClusterState, STATE_LEVELS};
 use gantry_host::fs::durable;
 use gantry_link::identity::{ClusterUuid as LinkCluster, NodeKey, Trust};
 use gantry_master::CertificateSigner;
+use gantry_model::config::Node;
+use gantry_model::config::trust::Distrust;
 use gantry_model::ids::Revision;
 use gantry_model::names::NodeName;
-use gantry_model::objects::Node;
-use gantry_model::trust::Distrust;
 use gantry_node::journal::Journal;
 use gantry_runtime::Platform;
 use gantry_store::{KeptLog, copy_history};
@@ -27,6 +27,14 @@ use crate::error::DaemonError;
 use crate::log_parts::{Alone, LogParts};
 use crate::signer::Keyring;
 use crate::state_dir::{NodeFile, StateDir};
+
+/// Decodes a file that `gantry state export` has written.
+///
+/// # Errors
+/// If it is damaged, or has a state level that this program does not know.
+pub fn read_state(document: &[u8]) -> Result<KeptLog, DaemonError> {
+    KeptLog::from_document(document, STATE_LEVELS).map_err(DaemonError::part("decode the state"))
+}
 
 /// How long nodes may take to say that the cluster has a master. Lower would miss one behind a slow
 /// line, higher is waited for when all are dead.
@@ -44,7 +52,7 @@ fn platform() -> Result<Platform, DaemonError> {
 ///
 /// # Errors
 /// When there is none, its daemon runs, or it cannot be read.
-pub(crate) fn read_log(state_dir: &StateDir) -> Result<(NodeFile, KeptLog), DaemonError> {
+pub fn read_log(state_dir: &StateDir) -> Result<(NodeFile, KeptLog), DaemonError> {
     let _lock = lock(state_dir)?;
     read_locked(state_dir, &platform()?)
 }
@@ -84,10 +92,7 @@ fn read_locked(
 ///
 /// # Errors
 /// When its file cannot be read.
-pub(crate) fn has_cluster_key(
-    state_dir: &StateDir,
-    state: &ClusterState,
-) -> Result<bool, DaemonError> {
+pub fn has_cluster_key(state_dir: &StateDir, state: &ClusterState) -> Result<bool, DaemonError> {
     let keys = state_dir.identity()?.load_cluster_keys();
     let keys = keys.map_err(|source| state_dir.identity_error(source))?;
     Ok(keys.contains_key(&state.trust.key_generation.0))
@@ -97,7 +102,7 @@ pub(crate) fn has_cluster_key(
 ///
 /// # Errors
 /// When the journal cannot be read for another reason.
-pub(crate) fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
+pub fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, DaemonError> {
     if !state_dir.has_journal() {
         return Ok(None);
     }
@@ -114,7 +119,7 @@ pub(crate) fn known_revision(state_dir: &StateDir) -> Result<Option<Revision>, D
 /// # Errors
 /// When the log cannot be read, the new one cannot be made, the node lacks nothing, or the cluster
 /// has a master.
-pub(crate) async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
+pub async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError> {
     let _lock = lock(state_dir)?;
     let platform = platform()?;
     let (mut file, kept) = read_locked(state_dir, &platform)?;
@@ -147,21 +152,21 @@ pub(crate) async fn recover(state_dir: &StateDir) -> Result<PathBuf, DaemonError
 
 /// What a cluster that is made of a saved state begins with.
 #[derive(Clone, Debug)]
-pub(crate) struct ImportOptions {
-    pub(crate) file: PathBuf,
+pub struct ImportOptions {
+    pub file: PathBuf,
     /// The file with the key that its secrets are sealed with.
-    pub(crate) cluster_key: PathBuf,
+    pub cluster_key: PathBuf,
     /// Which of its nodes this machine is.
-    pub(crate) node_name: NodeName,
+    pub node_name: NodeName,
     /// Where this node's daemon will listen, if that is another address than before.
-    pub(crate) address: Option<String>,
+    pub address: Option<String>,
 }
 
 /// Makes the first node of a cluster out of a saved state. Gives the names of the other nodes, too.
 ///
 /// # Errors
 /// When the directory belongs to a cluster, document and key do not fit, or the cluster lives.
-pub(crate) async fn import(
+pub async fn import(
     state_dir: &StateDir,
     options: &ImportOptions,
 ) -> Result<(NodeFile, Vec<NodeName>), DaemonError> {

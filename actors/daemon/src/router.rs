@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use gantry_link::{Link, Peer};
+use gantry_model::config::trust::Distrust;
+use gantry_model::config::{NodeRole, trust};
 use gantry_model::ids::{HolderUuid, InstanceUuid, NodeUuid, Revision};
-use gantry_model::objects::NodeRole;
-use gantry_model::trust::{self, Distrust};
 use gantry_runtime::{Location, Router};
 use gantry_store::Store;
 use gantry_wire::{ActorPath, Role};

@@ -26,9 +26,9 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
 use gantry_link::identity::{IdentityDir, IdentityError};
+use gantry_model::config::trust::Distrust;
 use gantry_model::ids::{ClusterUuid, NodeUuid};
 use gantry_model::names::{ClusterName, NodeName};
-use gantry_model::trust::Distrust;
 use gantry_node::journal::Journal;
 use gantry_storage::AllowedPaths;
 use gantry_store::disk::OUTDATED_FILE;

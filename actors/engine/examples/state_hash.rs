@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use gantry_engine::state::{ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
+use gantry_model::config::{
+    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Node, NodeGroup,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, NodeUuid, RunEpoch, Serial,
 };
 use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::objects::{
-    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, Node, NodeGroup,
-};
 use gantry_model::opcodes::{OpRequest, TestDelay};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::units::{MiB, Timestamp};

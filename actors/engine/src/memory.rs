@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::params::BackendParams;
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use crate::state::ClusterState;

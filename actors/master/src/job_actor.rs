@@ -22,13 +22,14 @@ use gantry_engine::jobs::{
 };
 use gantry_engine::state::{ClusterState, Command, JobFact};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{CallNode, InstallReign, JobTouched};
-use gantry_model::node_calls::{NodeCall, node_path};
 use gantry_model::opcodes::OpCode;
-use gantry_model::sabotage::{self, Guard};
+use gantry_model::rpc::calls::{NodeCall, node_path};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{StepId, StepResult};
 use gantry_runtime::{Actor, Context, Handler, LocalRef, Protocol, Reply};
 use gantry_wire::TraceId;
@@ -412,7 +413,7 @@ impl JobActor {
     }
 
     fn commit(&mut self, facts: Vec<JobFact>, ctx: &mut Context<Self>) {
-        if !sabotage::holds(Guard::LockRelease) {
+        if !fault_injection::holds(Guard::LockRelease) {
             self.tell(JobNews::Release);
         }
         let commit = self.side.commit(&self.context, self.placement(), facts);

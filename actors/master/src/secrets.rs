@@ -1,13 +1,13 @@
 //! Opens sealed secrets at the last moment: for one message to a node, and never for the log.
 
-use gantry_model::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
+use gantry_model::config::backups::{ACCESS_KEY, BackupId, KEY, NODE_KEY, Repository, SECRET_KEY};
+use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
+use gantry_model::config::trust::{SecretName, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery};
-use gantry_model::node_calls::{BackupAction, NodeCall};
 use gantry_model::params::{PrivateParams, SecretParams};
-use gantry_model::repository_key::{InvalidKey, RepositoryKey};
-use gantry_model::trust::{SecretName, TrustChange};
+use gantry_model::rpc::calls::{BackupAction, NodeCall};
+use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use crate::context::{MasterContext, SignError};
 use crate::data_key::{DataKeys, open_private, seal_private};

@@ -7,22 +7,22 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backups::RepositoryChange;
-use crate::ids::{
-    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, Revision, RunEpoch,
-    Serial,
-};
-use crate::job_filters::JobFilter;
-use crate::messages::NewJob;
-use crate::names::{GroupName, InstanceName};
-use crate::objects::{
+use crate::config::backups::RepositoryChange;
+use crate::config::job_filters::JobFilter;
+use crate::config::trust::TrustChange;
+use crate::config::{
     Address, AdminState, Cluster, DetachedDisk, Disk, DiskTemplate, GroupSettings, Growth,
     Instance, JoinTokenRecord, MasterIpSettings, Network, Nic, NicParams, Node, NodeChange,
     NodeGroup, OpenMigration, Successor,
 };
+use crate::ids::{
+    DiskUuid, FilterUuid, GroupUuid, InstanceUuid, NetworkUuid, NodeUuid, Revision, RunEpoch,
+    Serial,
+};
+use crate::messages::NewJob;
+use crate::names::{GroupName, InstanceName};
 use crate::params::{BackendOverrides, HvOverrides, PrivateParams};
 use crate::tags::Tagged;
-use crate::trust::TrustChange;
 use crate::units::{MiB, Millis};
 
 /// One change of the configuration.
@@ -89,7 +89,7 @@ pub enum ConfigDelta {
     /// All private defaults of an OS or a variant.
     OsPrivate { os: String, parameters: PrivateParams },
     /// The images change.
-    Image(crate::images::ImageChange),
+    Image(crate::config::images::ImageChange),
     /// An opcode submits jobs (Q9). They inherit its priority, comment and reason, and its result
     /// gets their numbers in the key `jobs`.
     JobsSubmit(Vec<NewJob>),
@@ -128,7 +128,7 @@ pub enum ConfigDelta {
     /// A detached disk goes to an instance. Refused if it is not detached.
     DiskAttach { disk: DiskUuid },
     /// The log learns something about the replicas of a disk. No lock protects this.
-    Replicas { disk: DiskUuid, update: crate::replicas::ReplicaUpdate },
+    Replicas { disk: DiskUuid, update: crate::config::replicas::ReplicaUpdate },
     /// Objects get tags and lose others. What is there already, or gone already, changes nothing.
     /// Refused if there would be too many.
     Tags {
@@ -230,9 +230,9 @@ pub enum InstanceChange {
     /// One of its disks has another size. Refused if it has no such disk.
     DiskSize { disk: DiskUuid, size: MiB, growth: Option<Growth> },
     /// These of its disks are damaged, or no longer. Others are ignored.
-    DiskDamage { disks: Vec<DiskUuid>, damage: Option<crate::objects::DiskDamage> },
+    DiskDamage { disks: Vec<DiskUuid>, damage: Option<crate::config::DiskDamage> },
     /// These are its snapshots.
-    Snapshots(Vec<crate::objects::Snapshot>),
+    Snapshots(Vec<crate::config::Snapshot>),
     /// It has other parameters or devices. Refused if a MAC or IP address is in use.
     Hardware(Box<Hardware>),
     /// It has another name. Refused if an instance has that name.

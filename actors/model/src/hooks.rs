@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::NodeUuid;
 use crate::locks::{LockMode, LockName};
 use crate::names::NodeName;
-use crate::node_calls::NodeRunHooks;
+use crate::rpc::calls::NodeRunHooks;
 use crate::steps::{Act, Step};
 use crate::units::Millis;
 

@@ -8,7 +8,7 @@ use crate::errors::{Fault, FaultCode};
 use crate::hooks::{HookPhase, HookPlan};
 use crate::ids::{InstanceUuid, JobId, NodeUuid};
 use crate::locks::{LockMode, LockName};
-use crate::node_calls::{
+use crate::rpc::calls::{
     Answered, CallOutcome, CopyStage, MigrationStage, NodeCall, SnapshotAction,
 };
 use crate::units::Millis;
@@ -89,7 +89,7 @@ impl Act {
         let Self::Call { call, .. } = self else { return false };
         match call.as_ref() {
             NodeCall::NodeImage(it) => {
-                matches!(it.action, crate::node_calls::ImageAction::Download { .. })
+                matches!(it.action, crate::rpc::calls::ImageAction::Download { .. })
             }
             NodeCall::NodeBackup(it) => it.report_after.is_some(),
             _ => false,
@@ -111,7 +111,9 @@ impl Act {
             {
                 Some((*node, copy.instance))
             }
-            NodeCall::InstanceRunOsScript(it) if it.script != crate::os::OsScript::Rename => {
+            NodeCall::InstanceRunOsScript(it)
+                if it.script != crate::config::os::OsScript::Rename =>
+            {
                 Some((*node, it.instance))
             }
             NodeCall::InstanceRunHelper(it) => Some((*node, it.spec.instance)),

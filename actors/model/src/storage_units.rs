@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::disks::DiskTemplate;
+use crate::config::disks::DiskTemplate;
 use crate::units::MiB;
 
 /// A kind of storage unit (row O113; the others come with their storage).

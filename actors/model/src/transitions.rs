@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{InstanceUuid, NodeUuid, Revision, RunEpoch};
-use crate::report::GuestState;
+use crate::rpc::report::GuestState;
 use crate::units::Timestamp;
 
 /// What a node was last seen to say of the guest of an instance that is at home there.

@@ -8,7 +8,7 @@ use gantry_link::{BulkError, BulkRefusal, Peer};
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{local_path, master_ip_path};
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{
     BlockingClass, Escalation, Platform, SpawnError, SpawnOptions, Supervision, System,
 };

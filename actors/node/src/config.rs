@@ -11,10 +11,10 @@ use gantry_host::{
     occupied_memory_bytes,
 };
 use gantry_hv::HypervisorRegistry;
+use gantry_model::config::MasterIp;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{FollowMaster, LogHeld};
 use gantry_model::names::NodeName;
-use gantry_model::objects::MasterIp;
 use gantry_model::units::Timestamp;
 use gantry_model::verify::{Checkup, Problem};
 use gantry_storage::{Content, StorageRegistry};

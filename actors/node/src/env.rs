@@ -12,7 +12,7 @@ use gantry_link::Link;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 use gantry_model::units::Timestamp;
 use gantry_runtime::{BlockingClass, BlockingError, LocalRef, Platform, System};
 use gantry_storage::{Content, StorageRegistry};

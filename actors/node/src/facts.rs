@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use gantry_backup::Archive;
 use gantry_hv::{GuestMemory, KernelView};
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskTemplate, GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{DiskTemplate, GuestSpec, Volume};
-use gantry_model::report::{GuestReport, NodeInfo, PoolReport};
+use gantry_model::rpc::facts::{Fact, FactQuery};
+use gantry_model::rpc::report::{GuestReport, NodeInfo, PoolReport};
 use gantry_model::units::{MiB, Timestamp};
 use gantry_storage::{ImageFile, Room};
 use gantry_wire::ErrorChain;

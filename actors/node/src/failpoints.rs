@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use gantry_host::Verdict;
-use gantry_model::node_calls::NodeCall;
+use gantry_model::rpc::calls::NodeCall;
 
 /// A moment in the life of a node call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

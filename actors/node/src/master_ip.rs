@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandRunner, MovingAddress, RealRunner, may_execute};
+use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::MasterIp;
 use gantry_model::search_paths::MASTER_IP_SCRIPTS;
 
 use crate::config::MasterAddress;

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{
     Command, CommandError, CommandRunner, ExitStatus, Output, RealRunner, may_execute,
 };
-use gantry_model::os::OsDefinition;
+use gantry_model::config::os::OsDefinition;
 use gantry_model::search_paths::{
     DEFAULT_STATE_DIR, HOOKS_SEARCH_PATH, IALLOCATOR_SEARCH_PATH, OS_SEARCH_PATH,
     RESTRICTED_SEARCH_PATH, is_program_name,

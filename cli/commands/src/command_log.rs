@@ -9,7 +9,7 @@
 
 use std::ffi::OsString;
 
-use gantry_model::images::without_secrets;
+use gantry_model::config::images::without_secrets;
 
 use crate::context::Context;
 use crate::exit_code::ExitCode;

@@ -9,12 +9,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
-use gantry_model::backups::{BackupId, Repository};
-use gantry_model::ids::{ClusterUuid, Revision};
-use gantry_model::names::{ClusterName, InstanceName, NodeName};
-use gantry_model::objects::{
+use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::config::{
     ClusterSettings, DiskTemplate, InstancePolicy, MasterIpChoice, NicOverrides,
 };
+use gantry_model::ids::{ClusterUuid, Revision};
+use gantry_model::names::{ClusterName, InstanceName, NodeName};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use gantry_model::storage_units::MachineDisk;
 use gantry_model::units::Timestamp;

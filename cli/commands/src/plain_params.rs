@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use gantry_model::disks::{DiskOverrides, disk_parameters_of};
-use gantry_model::objects::{
+use gantry_model::config::disks::{DiskOverrides, disk_parameters_of};
+use gantry_model::config::{
     CLUSTER_NODE_PARAMETERS, DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides,
     NodeParams,
 };
@@ -22,7 +22,7 @@ use crate::parse::params::hypervisor;
 /// Values by name.
 pub(crate) type Plain = BTreeMap<String, String>;
 /// Numbers by name, by what has them.
-pub(crate) use gantry_model::objects::States;
+pub(crate) use gantry_model::config::States;
 
 /// Reads an address for replication.
 ///

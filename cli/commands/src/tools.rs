@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 use gantry_client::Client;
+use gantry_model::config::Cluster;
 use gantry_model::ids::ClusterUuid;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::Cluster;
 use gantry_model::units::{MiB, Millis, Timestamp};
 use serde::Serialize;
 use serde_json::Value;

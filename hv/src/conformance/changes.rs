@@ -1,8 +1,8 @@
 //! The cases for hypervisors that change the memory or devices of running guests.
 
+use gantry_model::config::{Nic, NicOverrides, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, NicUuid};
-use gantry_model::objects::{Nic, NicOverrides, Volume};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

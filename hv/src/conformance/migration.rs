@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::GuestSpec;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     CallOutcome, InstanceAccept, InstanceMigrate, MigrationLimits, Recovery,
 };
-use gantry_model::objects::GuestSpec;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Millis;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -203,7 +203,7 @@ pub async fn a_lost_migration_is_resolved(pair: &mut dyn Pair) {
         target_address: String::new(),
         limits: MigrationLimits::of(&guest.spec.hvparams),
         report_after: Millis(0),
-        stage: gantry_model::node_calls::MigrationStage::Send,
+        stage: gantry_model::rpc::calls::MigrationStage::Send,
     };
     let intent = MigrationIntent::Migrate(&migrate);
     assert_eq!(moves(&guest.old).recover(intent).await, Recovery::NotStarted);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, Meter, ProcessIdentity};
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::{HvParams, HypervisorKind};
 use gantry_model::units::MiB;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Cgroup, Command, Connected, Meter};
-use gantry_model::objects::{GuestSpec, NicMode};
+use gantry_model::config::{GuestSpec, NicMode};
 use gantry_model::params::{HvParams, HypervisorKind, LxcParams};
 use gantry_model::units::MiB;
 use tokio::io::AsyncWriteExt;

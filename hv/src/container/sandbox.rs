@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gantry_host::fs::durable;
 use gantry_host::{Cgroup, Command, has_loop_device, tail};
-use gantry_model::objects::DiskMode;
+use gantry_model::config::DiskMode;
 use gantry_model::units::MiB;
 
 use crate::error::{HvError, invalid};

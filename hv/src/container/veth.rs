@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gantry_host::CommandRunner;
 use gantry_host::fs::durable;
 use gantry_host::net::netlink::Netlink;
-use gantry_model::objects::{Nic, NicMode};
+use gantry_model::config::{Nic, NicMode};
 use tokio::sync::Mutex;
 
 use crate::error::HvError;

@@ -5,9 +5,9 @@
 use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::{GuestSpec, Nic, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid};
 use gantry_model::messages::OpenedDisplay;
-use gantry_model::objects::{GuestSpec, Nic, Volume};
 use gantry_model::units::MiB;
 use tokio::io::{AsyncRead, AsyncWrite};
 use uuid::Uuid;

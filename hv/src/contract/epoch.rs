@@ -2,7 +2,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::{CallOutcome, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, Recovery};
 
 use crate::error::HvError;
 

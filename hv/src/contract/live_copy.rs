@@ -10,8 +10,8 @@
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::Volume;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::Volume;
 use uuid::Uuid;
 
 use crate::contract::Device;

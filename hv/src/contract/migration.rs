@@ -14,10 +14,10 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
-use gantry_model::facts::MovableGuest;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{InstanceAccept, InstanceMigrate, MigrationLimits, Recovery};
-use gantry_model::objects::GuestSpec;
+use gantry_model::rpc::calls::{InstanceAccept, InstanceMigrate, MigrationLimits, Recovery};
+use gantry_model::rpc::facts::MovableGuest;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 

@@ -4,12 +4,12 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::GuestSpec;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{CallOutcome, InstanceStart, Recovery};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HvParams, HypervisorKind};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::{CallOutcome, InstanceStart, Recovery};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use tokio::sync::broadcast;
 use uuid::Uuid;
 

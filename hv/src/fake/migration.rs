@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use gantry_model::facts::{FittingVersions, MovableGuest};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{CallOutcome, Recovery};
-use gantry_model::objects::GuestSpec;
+use gantry_model::rpc::calls::{CallOutcome, Recovery};
+use gantry_model::rpc::facts::{FittingVersions, MovableGuest};
 
 use super::hypervisor::{FakeHypervisor, VERSION, check, check_disks, report};
 use super::world::{FakeEffect, FakeGuest, View};

@@ -1,7 +1,7 @@
 //! Telling a fake guest how large a disk has become.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
 use super::hypervisor::FakeHypervisor;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
-use gantry_model::objects::GuestSpec;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use devices::with_devices;
 use display::{Display, with_display};
 use firmware::with_firmware;
 use gantry_host::Command;
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::{
     Firmware, HvParams, HypervisorKind, HypervisorParams, KvmParams, ParamError, RebootBehavior,
     SecurityModel,

@@ -8,11 +8,11 @@ use std::time::{Duration, SystemTime};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Blocking, CommandRunner, ImagePaths, PathList, Pool, RealRunner, run_blocking};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::node_calls::Recovery;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HypervisorKind, KvmParams};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::Recovery;
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, broadcast};
 use uuid::Uuid;
 

@@ -12,10 +12,10 @@ pub(crate) mod versions;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use gantry_model::facts::MovableGuest;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{CallOutcome, MigrationStage, Recovery};
-use gantry_model::objects::GuestSpec;
+use gantry_model::rpc::calls::{CallOutcome, MigrationStage, Recovery};
+use gantry_model::rpc::facts::MovableGuest;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 

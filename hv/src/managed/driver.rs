@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use gantry_host::Meter;
 use gantry_host::process::terminal::Terminal;
-use gantry_model::facts::FittingVersions;
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::facts::FittingVersions;
 use gantry_model::units::MiB;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -56,7 +56,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
     /// Name and version, or why guests cannot be started.
     fn version(&self) -> BoxFuture<'_, Result<String, HvError>>;
 
-    /// For [`gantry_model::report::GuestReport::accelerator`].
+    /// For [`gantry_model::rpc::report::GuestReport::accelerator`].
     fn accelerator(&self) -> &'static str;
 
     fn resources<'a>(

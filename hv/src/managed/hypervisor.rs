@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::OpenedDisplay;
-use gantry_model::node_calls::{CallOutcome, InstanceStart, Recovery};
-use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::params::{HvParams, HypervisorKind};
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::calls::{CallOutcome, InstanceStart, Recovery};
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use gantry_wire::ErrorChain;
 use tokio::sync::broadcast;

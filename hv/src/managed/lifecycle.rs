@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use gantry_host::ProcessIdentity;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::RebootBehavior;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_wire::ErrorChain;
 use tokio::sync::{Mutex as AsyncMutex, OnceCell, OwnedMutexGuard, broadcast};
 use tokio::task::JoinSet;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::fs::durable;
-use gantry_model::facts::MovableGuest;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::node_calls::{CallOutcome, Recovery};
-use gantry_model::objects::GuestSpec;
+use gantry_model::rpc::calls::{CallOutcome, Recovery};
+use gantry_model::rpc::facts::MovableGuest;
 use gantry_wire::ErrorChain;
 use tokio::net::UnixListener;
 use tokio::sync::watch;

@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
-use gantry_model::objects::GuestSpec;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Nic, NicMode, NicOverrides, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
-use gantry_model::objects::{
-    DiskLocation, DiskMode, GuestSpec, Nic, NicMode, NicOverrides, Volume,
-};
 use gantry_model::params::HvParams;
 use gantry_model::units::MiB;
 use gantry_replay::Session;

@@ -3,7 +3,7 @@
 use std::io;
 
 use gantry_host::net::netlink::{Link, LinkKind, Netlink};
-use gantry_model::objects::{Nic, Vlans};
+use gantry_model::config::{Nic, Vlans};
 
 use super::{existing, link_of, refuse_vlans, refused, vlans_of};
 use crate::error::{HvError, invalid};

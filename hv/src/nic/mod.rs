@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use gantry_host::net::netlink::{Link, LinkKind, Netlink};
 use gantry_host::{Command, CommandError, CommandRunner};
-use gantry_model::objects::{GuestSpec, Nic, NicMode, Vlans};
+use gantry_model::config::{GuestSpec, Nic, NicMode, Vlans};
 
 pub(crate) use self::bridged::tag_uplinks;
 use crate::error::{HvError, invalid};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use gantry_host::net::netlink::{Link, MAIN_TABLE, Netlink, routing_table};
-use gantry_model::objects::{GuestSpec, Nic};
+use gantry_model::config::{GuestSpec, Nic};
 
 use super::{link_of, on_path, refused};
 use crate::error::{HvError, invalid};

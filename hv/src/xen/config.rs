@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_model::objects::{DiskMode, GuestSpec, Nic, NicMode};
+use gantry_model::config::{DiskMode, GuestSpec, Nic, NicMode};
 use gantry_model::params::{
     BlockdevPrefix, CpuMask, CpuSet, HvParams, ParamRef, XenDiskType, XenGuestType, XenHvmParams,
     XenPvmParams, XenSoundCard,

@@ -12,7 +12,7 @@ use gantry_host::process::terminal::Terminal;
 use gantry_host::{
     Command, CommandRunner, ImagePaths, Meter, PathList, find_by_arguments, may_execute,
 };
-use gantry_model::objects::{DiskMode, GuestSpec, NICS_MAX};
+use gantry_model::config::{DiskMode, GuestSpec, NICS_MAX};
 use gantry_model::params::{HvParams, HypervisorKind, XenDiskType};
 use gantry_model::units::MiB;
 use gantry_wire::ErrorChain;
@@ -135,7 +135,7 @@ impl Xen {
             let accepted = format!("at most {NICS_MAX}");
             return Err(invalid("number of interfaces", spec.nics.len(), &accepted));
         }
-        let is_emulated = |disk: &&gantry_model::objects::Volume| disk.index < 4;
+        let is_emulated = |disk: &&gantry_model::config::Volume| disk.index < 4;
         let mut emulated = spec.disks.iter().filter(is_emulated);
         if self.kind == HypervisorKind::XenHvm && emulated.any(|disk| disk.mode == DiskMode::Ro) {
             return Err(invalid("mode", "ro", "rw for the first four disks, which are IDE disks"));

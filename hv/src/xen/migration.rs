@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, Connected};
-use gantry_model::facts::FittingVersions;
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
+use gantry_model::rpc::facts::FittingVersions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 
 use crate::nic::script_environment;
 

@@ -7,11 +7,11 @@ use gantry_host::Pool;
 use gantry_hv::conformance::Bench;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
 use gantry_hv::{Device, Hypervisor};
+use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::params::FakeParams;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

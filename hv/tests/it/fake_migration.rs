@@ -9,12 +9,12 @@ use gantry_hv::{
     Departure, Device, Endpoint, HvError, Hypervisor, LiveMigration, MigrationIntent, Progress,
     Urge,
 };
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{CallOutcome, InstanceMigrate, MigrationLimits, Recovery};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{FakeParams, HypervisorKind};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::{CallOutcome, InstanceMigrate, MigrationLimits, Recovery};
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{MiB, Millis};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -119,7 +119,7 @@ async fn a_migration_whose_agent_died_is_resolved() {
         target_address: String::new(),
         limits: MigrationLimits::of(&spec(1).hvparams),
         report_after: Millis(0),
-        stage: gantry_model::node_calls::MigrationStage::Send,
+        stage: gantry_model::rpc::calls::MigrationStage::Send,
     };
     let intent = MigrationIntent::Migrate(&migrate);
     world.injector().set_crash_hook(Some(Arc::new(|effect, point| {

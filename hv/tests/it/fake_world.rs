@@ -6,12 +6,12 @@ use std::time::Duration;
 use gantry_host::{CrashPoint, Verdict};
 use gantry_hv::fake::{FakeEffect, FakeHypervisor, FakeWorld};
 use gantry_hv::{GuestChange, GuestIntent, HvError, Hypervisor, StoppedBy};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{InstanceStart, Recovery};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{FakeParams, KvmParams};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::{InstanceStart, Recovery};
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

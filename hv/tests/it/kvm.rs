@@ -10,12 +10,12 @@ use gantry_host::{Command, CommandRunner, ProcessIdentity, RealRunner, find_by_a
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::{GuestChange, GuestIntent, HvError, Hypervisor, StoppedBy};
+use gantry_model::config::{GuestSpec, Nic, NicOverrides};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::node_calls::{InstanceStart, Recovery};
-use gantry_model::objects::{GuestSpec, Nic, NicOverrides};
 use gantry_model::params::{DiskType, KvmParams, RebootBehavior, SecurityModel};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::{InstanceStart, Recovery};
+use gantry_model::rpc::report::GuestState;
 use uuid::Uuid;
 
 use crate::kvm_bench::KvmBench;

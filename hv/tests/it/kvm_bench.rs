@@ -10,11 +10,11 @@ use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::test_guest::TINY_GUEST_IMAGE;
 use gantry_hv::{Device, Hypervisor};
+use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::params::KvmParams;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

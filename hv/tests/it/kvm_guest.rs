@@ -5,7 +5,7 @@ use std::time::Duration;
 use gantry_hv::Device;
 use gantry_hv::conformance::Bench;
 use gantry_hv::test_guest::TINY_GUEST_UP;
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::KvmParams;
 use tokio::io::AsyncReadExt;
 

@@ -11,8 +11,8 @@ use std::path::Path;
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{QmpClient, RunDir};
 use gantry_hv::{Device, NewDevice};
+use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::params::{KvmParams, SecurityModel};
 use serde_json::json;
 

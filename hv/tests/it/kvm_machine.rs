@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
+use gantry_model::config::{FirmwareDisk, GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::Firmware;
 use gantry_model::units::MiB;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -16,8 +16,8 @@ use std::path::PathBuf;
 
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, HvError};
+use gantry_model::config::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::ids::{DiskUuid, NicUuid};
-use gantry_model::objects::{DiskLocation, FirmwareDisk, GuestSpec, Nic, NicOverrides, Volume};
 use gantry_model::params::{
     BootDevice, DiskAio, DiskCache, DiskType, KvmOverrides, KvmParams, ParamKind, ParamSpec,
     ParameterSet, ScsiController, SecurityModel,

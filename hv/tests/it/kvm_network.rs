@@ -10,8 +10,8 @@ use gantry_host::{Command, CommandRunner, RealRunner, may_make_taps};
 use gantry_hv::conformance::Bench;
 use gantry_hv::kvm::{KvmConfig, KvmHypervisor};
 use gantry_hv::{Hypervisor, Pause};
+use gantry_model::config::{GuestSpec, Nic, NicMode, NicOverrides};
 use gantry_model::ids::NicUuid;
-use gantry_model::objects::{GuestSpec, Nic, NicMode, NicOverrides};
 use gantry_model::params::KvmParams;
 use uuid::Uuid;
 

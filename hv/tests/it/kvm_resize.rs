@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use gantry_hv::conformance::Bench;
 use gantry_hv::{ConsoleStream, Device, HvError, Hypervisor};
+use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{GuestSpec, Volume};
 use gantry_model::units::MiB;
 use tokio::io::AsyncReadExt;
 use uuid::Uuid;

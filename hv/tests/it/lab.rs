@@ -13,11 +13,11 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Cgroup, Command, CommandRunner, RealRunner};
 use gantry_hv::conformance::Bench;
 use gantry_hv::{Device, Hypervisor, Managed, ManagedConfig};
+use gantry_model::config::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskLocation, DiskMode, GuestSpec, Volume};
 use gantry_model::params::{ChrootParams, HvParams, LxcParams, TscMode, XenHvmParams};
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

@@ -8,11 +8,11 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-use gantry_model::backups::{BackupId, DISK_SIZE_MAX};
-use gantry_model::exports::ExportConfig;
+use gantry_model::config::Capture;
+use gantry_model::config::backups::{BackupId, DISK_SIZE_MAX};
+use gantry_model::config::exports::ExportConfig;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Capture;
 use gantry_model::progress::Activity;
 
 use crate::error::{BackupError, failed};

@@ -42,7 +42,7 @@ pub enum BackupError {
     Pruning,
     /// The blobs that a backup needs are unknown.
     #[error("nothing is pruned while backup {0} is unreadable; `gantry backup forget` removes it")]
-    Unreadable(gantry_model::backups::BackupId, #[source] Box<Self>),
+    Unreadable(gantry_model::config::backups::BackupId, #[source] Box<Self>),
     /// The result of a verification, with one line for each backup.
     #[error(
         "{}\nTo restore an instance, choose an intact backup from `gantry backup catalog INSTANCE` \

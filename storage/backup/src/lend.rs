@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use gantry_host::nbd::{self, Export};
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 
 use crate::error::{BackupError, failed};

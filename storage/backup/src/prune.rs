@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use gantry_model::backups::{BackupId, Retention, Victims};
+use gantry_model::config::backups::{BackupId, Retention, Victims};
 use gantry_model::progress::Activity;
 use uuid::Uuid;
 

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use gantry_model::backups::BackupId;
+use gantry_model::config::FirmwareDisk;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::FirmwareDisk;
 
 use crate::error::BackupError;
 use crate::map::DiskMap;

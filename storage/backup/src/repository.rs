@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use gantry_model::backups::{
+use gantry_model::config::Capture;
+use gantry_model::config::backups::{
     ACCESS_KEY, BackupId, BackupInfo, CATALOG_ROWS_MAX, KEY, NODE_KEY, Place, Repository,
     SECRET_KEY,
 };
-use gantry_model::exports::{ExportConfig, FoundExport};
+use gantry_model::config::exports::{ExportConfig, FoundExport};
+use gantry_model::config::repository_key::RepositoryKey;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Capture;
 use gantry_model::params::SecretParams;
-use gantry_model::repository_key::RepositoryKey;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

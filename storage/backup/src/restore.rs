@@ -4,7 +4,7 @@ use std::fs::File;
 use std::ops::Range;
 
 use gantry_host::BulkWriter;
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::progress::Activity;
 

@@ -4,12 +4,12 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
-use gantry_model::backups::{
+use gantry_model::config::Capture;
+use gantry_model::config::backups::{
     ACCESS_KEY, BackupId, KEY, Repository, Retention, SECRET_KEY, Victims,
 };
 use gantry_model::ids::{DiskUuid, InstanceUuid};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Capture;
 use gantry_model::params::{PrivateParams, SecretParams};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::progress::Activity;
 

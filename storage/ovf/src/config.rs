@@ -1,8 +1,10 @@
 //! A machine as the `config.ini` of an export, and back.
 
-use gantry_model::exports::section::{BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED};
-use gantry_model::exports::{ExportConfig, LABEL, RAW_OS, Section};
-use gantry_model::objects::{DISKS_MAX, NICS_MAX};
+use gantry_model::config::exports::section::{
+    BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
+};
+use gantry_model::config::exports::{ExportConfig, LABEL, RAW_OS, Section};
+use gantry_model::config::{DISKS_MAX, NICS_MAX};
 use gantry_model::params::BackendOverrides;
 use gantry_model::units::MiB;
 

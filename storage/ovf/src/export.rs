@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig};
+use gantry_model::config::FirmwareDisk;
+use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::FirmwareDisk;
 
 use crate::args::{DiskFormat, ExportArgs};
 use crate::config::ConfigError;

@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
-use gantry_model::exports::CONFIG_BYTES_MAX;
+use gantry_model::config::exports::CONFIG_BYTES_MAX;
 use gantry_model::names::InstanceName;
 use gantry_model::params::HypervisorKind;
 

@@ -1,8 +1,8 @@
 //! A virtual machine, as far as both an OVF descriptor and a `config.ini` can describe it.
 
-use gantry_model::exports::Section;
+use gantry_model::config::exports::Section;
+use gantry_model::config::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
 use gantry_model::names::{NameError, is_device_name};
-use gantry_model::objects::{DISKS_MAX, NICS_MAX, NicMode, parse_mac};
 use gantry_model::opcodes::IpChoice;
 use gantry_model::params::{BackendOverrides, HypervisorKind, ParamError};
 use gantry_model::tags::{TagError, check_tags};

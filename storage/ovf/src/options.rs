@@ -1,7 +1,7 @@
 //! Lets the options of an import override the package.
 
-use gantry_model::exports::Section;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::exports::Section;
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, ParamError};
 use gantry_model::tags::check_tags;
 use gantry_model::units::MiB;

@@ -1,8 +1,8 @@
 //! The tests that every storage passes whose disks can become larger.
 
+use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{DiskGrow, Recovery};
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::{DiskGrow, Recovery};
 
 use super::{Bench, LARGER, SIZE, bootable, content, made, write_image};
 use crate::contract::{Allocated, DiskIntent};

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::MirrorRole::{Primary, Secondary, Shared};
+use gantry_model::config::Replica::{Primary as One, Secondary as Other};
+use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaTrouble, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::ReplicaChange;
-use gantry_model::objects::MirrorRole::{self, Primary, Secondary, Shared};
-use gantry_model::objects::Replica::{self, Primary as One, Secondary as Other};
-use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
+use gantry_model::rpc::calls::ReplicaChange;
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};
 

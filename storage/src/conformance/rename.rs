@@ -1,8 +1,8 @@
 //! The tests that every storage passes whose disks can get another name.
 
+use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{DiskRename, Recovery};
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::{DiskRename, Recovery};
 
 use super::{Bench, SIZE, bootable, content, done, exists, made, owner, write_image};
 use crate::contract::DiskIntent;

@@ -1,8 +1,8 @@
 //! The tests that every storage with snapshots passes.
 
+use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::{Bench, SIZE, content, exists, fill, made, made_of};

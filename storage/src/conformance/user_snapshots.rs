@@ -1,8 +1,8 @@
 //! The tests that every storage with lasting snapshots passes.
 
+use gantry_model::config::Volume;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::SnapshotUuid;
-use gantry_model::objects::Volume;
 
 use super::{Bench, LARGER, SIZE, content, exists, fill, made, new_disk};
 use crate::contract::Storage;
@@ -12,7 +12,7 @@ use crate::contract::user_snapshots::KeptSnapshots;
 #[macro_export]
 macro_rules! kept_snapshot_tests {
     ($bench:expr $(, ignore = $reason:literal)?) => {
-        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::kept:
+        $crate::conformance_cases! { [$bench $(, ignore = $reason)?]; conformance::user_snapshots:
             a_disk_goes_back_and_forth_between_its_snapshots
             a_reverted_disk_keeps_its_size
             a_discarded_snapshot_is_missing_and_its_disk_stays

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 
 use crate::error::StorageError;
 

@@ -1,7 +1,7 @@
 //! What a shared storage promises that can keep a lost node from writing.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 
 use crate::error::StorageError;
 

@@ -8,7 +8,7 @@
 //!   told.
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 
 use crate::contract::Allocated;
 use crate::error::StorageError;

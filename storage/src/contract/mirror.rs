@@ -16,11 +16,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::replicas::ReplicaStatus;
+use gantry_model::config::{MirrorRole, MirrorState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::ReplicaChange;
-use gantry_model::objects::{MirrorRole, MirrorState, Volume};
-use gantry_model::replicas::ReplicaStatus;
+use gantry_model::rpc::calls::ReplicaChange;
 
 use crate::error::StorageError;
 

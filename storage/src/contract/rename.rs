@@ -6,7 +6,7 @@
 //! - Nothing is overwritten: a name that is taken is refused.
 
 use futures_util::future::BoxFuture;
-use gantry_model::node_calls::DiskRename;
+use gantry_model::rpc::calls::DiskRename;
 
 use crate::error::StorageError;
 

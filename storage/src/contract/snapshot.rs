@@ -6,8 +6,8 @@
 //!   disk grows or is removed.
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::Volume;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::Volume;
 
 use crate::error::StorageError;
 

@@ -11,9 +11,9 @@
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::Volume;
 use gantry_model::ids::SnapshotUuid;
-use gantry_model::node_calls::DiskCreate;
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::DiskCreate;
 
 use crate::error::StorageError;
 

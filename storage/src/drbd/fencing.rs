@@ -13,8 +13,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use gantry_host::{Command, CommandRunner};
+use gantry_model::config::replicas::ReplicaStatus;
 use gantry_model::ids::DiskUuid;
-use gantry_model::replicas::ReplicaStatus;
 use nix::libc;
 
 use super::resource::{self, DRBDSETUP, LIST_TIME, MODULE, is_9, of_module, unusable};

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskTemplate, MirrorRole, MirrorState, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
-use gantry_model::objects::{DiskTemplate, MirrorRole, MirrorState, Volume};
+use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
 use gantry_model::verify::{Checkup, Examination};
 
 use self::resource::Resource;

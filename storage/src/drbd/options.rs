@@ -1,6 +1,6 @@
 //! The options of `drbdsetup` for Ganeti's disk parameters (rows D20 to D34, D82, D83).
 
-use gantry_model::disks::{DrbdLink, DrbdProtocol};
+use gantry_model::config::disks::{DrbdLink, DrbdProtocol};
 use gantry_model::params::InheritedValue;
 
 fn split_options(custom: &str) -> impl Iterator<Item = String> {

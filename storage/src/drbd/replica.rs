@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gantry_model::objects::{MirrorRole, MirrorState, ReplicaTrouble};
+use gantry_model::config::{MirrorRole, MirrorState, ReplicaTrouble};
 use gantry_model::units::MiB;
 use tokio::time::Instant;
 

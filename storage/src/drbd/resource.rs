@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gantry_host::{Command, CommandError, CommandRunner};
-use gantry_model::disks::DrbdLink;
+use gantry_model::config::disks::DrbdLink;
+use gantry_model::config::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{DiskLocation, DiskTemplate, Replica, Volume};
 use gantry_model::verify::{Checkup, Code, Examination, Problem};
 
 use super::fencing::{FENCING_ON, operators_helper};

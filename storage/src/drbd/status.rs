@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::ReplicaTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::replicas::DataState;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::ReplicaTrouble;
-use gantry_model::replicas::DataState;
 use gantry_model::units::MiB;
 
 /// A resource that exists in the kernel.

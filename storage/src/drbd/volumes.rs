@@ -4,9 +4,9 @@
 //! Every operation can be interrupted anywhere and repeated. Tags on the volumes say how far it
 //! came.
 
-use gantry_model::disks::{drbd_metadata_for, drbd_size_max};
+use gantry_model::config::Replica;
+use gantry_model::config::disks::{drbd_metadata_for, drbd_size_max};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Replica;
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

@@ -6,9 +6,9 @@
 
 use std::io;
 
+use gantry_model::config::replicas::{DataState, ReplicaStatus};
+use gantry_model::config::{MirrorRole, ReplicaTrouble};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{MirrorRole, ReplicaTrouble};
-use gantry_model::replicas::{DataState, ReplicaStatus};
 use serde::{Deserialize, Serialize};
 
 use super::world::{FakeDisk, View};

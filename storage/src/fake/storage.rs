@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Device, ImagePaths, run_blocking};
+use gantry_model::config::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
-use gantry_model::objects::{DiskLocation, DiskTemplate, MirrorRole, MirrorState, Replica, Volume};
+use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery, ReplicaChange};
 use gantry_model::units::MiB;
 
 use crate::contract::grow::Grow;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gantry_host::{Blocking, Injector, Inline, RecordStore, Records, run_blocking};
+use gantry_model::config::Replica;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::Replica;
 use gantry_model::units::MiB;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 
 use super::{NAME_BYTES_MAX, PATH_BYTES_MAX, Place, io_error, is_plain};
 use crate::error::StorageError;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::fs::file_locks;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 use tokio::time::Instant;
 
 use super::{FileStorage, io_error};

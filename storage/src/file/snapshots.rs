@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use futures_util::future::BoxFuture;
 use gantry_host::BulkWriter;
 use gantry_host::fs::{durable, sparse};
+use gantry_model::config::Volume;
 use gantry_model::ids::SnapshotUuid;
-use gantry_model::node_calls::DiskCreate;
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::DiskCreate;
 use gantry_model::units::MiB;
 
 use super::{FileStorage, MIB_BYTES, Place, io_error, room_at};

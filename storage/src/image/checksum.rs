@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use gantry_host::stall;
-use gantry_model::images::is_checksum;
+use gantry_model::config::images::is_checksum;
 use sha2::{Digest, Sha256, Sha512};
 
 /// Lower takes more calls; higher no longer fits into the processor's cache.

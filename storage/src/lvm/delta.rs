@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use gantry_host::{Command, CommandError};
-use gantry_model::disks::THIN_POOL;
+use gantry_model::config::disks::THIN_POOL;
 
 use super::tools::{Name, Tools, failed};
 use crate::error::StorageError;

@@ -2,7 +2,7 @@
 //!
 //! Such a volume has a stripe on each of its devices, so none of them looks vacant to the next one.
 
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 use gantry_model::units::MiB;
 
 use super::report::PhysicalVolume;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
 use gantry_model::ids::DiskUuid;
 use tokio::time::Instant;
 

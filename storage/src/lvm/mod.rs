@@ -20,11 +20,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CommandRunner, Device};
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskLocation, DiskTemplate, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
-use gantry_model::objects::{DiskLocation, DiskTemplate, Volume};
+use gantry_model::rpc::calls::{CallOutcome, DiskCreate, DiskRename, Recovery};
 use tokio::time::Instant;
 
 use self::report::LogicalVolume;

@@ -1,8 +1,8 @@
 //! Classic LVM snapshots. Those of thin volumes are in `thin.rs`.
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::Volume;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 
 use super::{LvmStorage, name_of};

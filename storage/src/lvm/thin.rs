@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
-use gantry_model::disks::THIN_POOL;
+use gantry_model::config::disks::THIN_POOL;
+use gantry_model::config::{DiskTemplate, Volume};
 use gantry_model::ids::SnapshotUuid;
-use gantry_model::node_calls::{DiskCreate, Recovery};
-use gantry_model::objects::{DiskTemplate, Volume};
+use gantry_model::rpc::calls::{DiskCreate, Recovery};
 use gantry_model::units::MiB;
 
 use super::report::LogicalVolume;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use gantry_host::{Command, CommandError, CommandRunner, Output};
-use gantry_model::disks::THIN_POOL;
+use gantry_model::config::disks::THIN_POOL;
 use gantry_model::storage_units::VolumeDetails;
 use gantry_model::units::MiB;
 use tokio::sync::Mutex;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_host::Command;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 use serde::Deserialize;
 
 use super::{Done, Image, NOT_FOUND, RbdStorage, status};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{CrashPoint, Pool, Verdict};
+use gantry_model::config::{DiskLocation, DiskMode, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::node_calls::Recovery;
-use gantry_model::objects::{DiskLocation, DiskMode, Replica, Volume};
+use gantry_model::rpc::calls::Recovery;
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{Bench, bootable, new_disk, writer};
 use gantry_storage::fake::{FakeStorage, FakeStore, FakeStoreEffect};

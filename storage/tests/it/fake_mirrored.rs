@@ -1,8 +1,8 @@
 //! Disks with a replica on each of two nodes: what their world does and what it notices.
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{DiskLocation, DiskMode, MirrorRole, MirrorState, Replica, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::mirror::{self as suite, Reply, Request};
 use gantry_storage::conformance::{bootable, new_disk};

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gantry_host::{Command, CommandRunner, ImagePaths, Pool, RealRunner};
+use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{new_disk, writer};
 use gantry_storage::{FileStorage, ImageFile, ImageFormat, Storage, StorageError};

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandRunner, Pool, RealRunner};
-use gantry_model::disks::{DrbdLink, GLUSTER_DIRECTORY, PORT_FIRST, SharedSecret};
+use gantry_model::config::disks::{DrbdLink, GLUSTER_DIRECTORY, PORT_FIRST, SharedSecret};
+use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, Replica, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{DiskLocation, DiskMode, DiskTemplate, Replica, Volume};
 use gantry_model::search_paths::EXTSTORAGE_SEARCH_PATH;
 use gantry_model::units::MiB;
 use gantry_storage::conformance::Bench;

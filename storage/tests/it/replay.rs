@@ -8,8 +8,8 @@ use std::io::{Seek, SeekFrom, Write};
 use std::ops::Range;
 
 use gantry_host::Device;
+use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, SnapshotUuid};
-use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_replay::Session;
 use gantry_storage::Storage;

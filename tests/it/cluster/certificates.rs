@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_engine::state::{Applied, Command};
+use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::KeyGeneration;
 use gantry_model::messages::{ClusterKeyFetch, ClusterKeyHanded, QueryTrust, cluster_path};
 use gantry_model::names::NodeName;
-use gantry_model::objects::Node;
 use gantry_model::opcodes::ClusterRenewCrypto;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimClient, SimCluster};

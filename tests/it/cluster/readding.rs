@@ -1,11 +1,11 @@
 //! Nodes that come again after the loss of their disks (rows C106, S139).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{NodeChange, NodeRole};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::TokenIssue;
-use gantry_model::objects::{NodeChange, NodeRole};
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;

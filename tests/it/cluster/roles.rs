@@ -10,6 +10,7 @@ use gantry_engine::state::ClusterState;
 use gantry_master::hosting::{
     AcquireHosted, CommitHosted, HostJob, TellHosted, TouchHosted, job_host_path,
 };
+use gantry_model::config::NodeTerms;
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, NodeUuid};
 use gantry_model::messages::{
     AcquireLocks, ArchiveJobs, AutoArchiveJobs, CallNode, CancelJob, CertificateIssue,
@@ -25,8 +26,6 @@ use gantry_model::messages::{
     StopLocally, SubmitJobs, TokenIssue, WaitJob, WriteConsole, WriteDisplay, WriteLocalConsole,
     cluster_path, job_path, local_path, locks_path, master_ip_path,
 };
-use gantry_model::node_calls::{instance_path, node_path};
-use gantry_model::objects::NodeTerms;
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRenewCrypto,
@@ -35,6 +34,7 @@ use gantry_model::opcodes::{
 };
 use gantry_model::params::{PrivateParams, SecretParams};
 use gantry_model::query::Resource;
+use gantry_model::rpc::calls::{instance_path, node_path};
 use gantry_model::storage_units::StorageKind;
 use gantry_model::tags::TagObject;
 use gantry_runtime::simulate;

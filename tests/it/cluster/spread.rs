@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use gantry_model::config::JobPlacement;
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::Canceled;
-use gantry_model::objects::JobPlacement;
 use gantry_runtime::simulate;
 use gantry_tests::{MachineNumber, SimCluster, ops};
 

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::replicas::StaleReason;
 use gantry_model::opcodes::{
     ClusterSetParams, InstanceFailover, InstanceResolveSplitBrain, NodeSetParams, OpRequest,
     ReplaceMode,
 };
-use gantry_model::replicas::StaleReason;
 use gantry_runtime::simulate;
 use gantry_storage::fake::FakeLink;
 use gantry_tests::{MachineNumber, OOB_PROGRAM, SimCluster, guests_write, ops};

@@ -2,7 +2,7 @@
 //! Holds once no job is left to do.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;

@@ -3,7 +3,7 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_hv::fake::FakeRunning;
-use gantry_model::objects::AdminState;
+use gantry_model::config::AdminState;
 
 use super::name_in_worlds;
 

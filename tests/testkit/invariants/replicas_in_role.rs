@@ -3,7 +3,7 @@
 //! once no job is left to do.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::objects::MirrorRole;
+use gantry_model::config::MirrorRole;
 use gantry_storage::fake::FakeDisk;
 
 use super::name_in_worlds;

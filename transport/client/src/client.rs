@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_model::errors::Fault;
-use gantry_model::facts::ALLOCATOR_TIME;
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::LockRow;
@@ -17,9 +16,10 @@ use gantry_model::messages::{
     QueryTable, ReadConsole, SearchTags, StatePiece, SubmitJobs, TokenIssue, TokenIssued,
     WHOLE_JOBS_MAX, WriteConsole, cluster_path, locks_path,
 };
-use gantry_model::node_calls::{instance_path, node_path};
 use gantry_model::plan::JobPlan;
 use gantry_model::query::{Pattern, Resource, Table};
+use gantry_model::rpc::calls::{instance_path, node_path};
+use gantry_model::rpc::facts::ALLOCATOR_TIME;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{ActorPath, Envelope, Message, RequestId, SpanId, TraceContext, TraceId};
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use gantry_link::identity::{ClusterUuid, IdentityError};
-use gantry_model::trust::Distrust;
+use gantry_model::config::trust::Distrust;
 use gantry_wire::ErrorChain;
 
 const FILE: &str = "distrust";

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{OpenDisplay, OpenedDisplay, QueryGuestAddresses};
-use gantry_model::node_calls::instance_path;
+use gantry_model::rpc::calls::instance_path;
 
 use crate::client::{Client, flat};
 use crate::{ATTEMPT_TIMEOUT, ClientError};

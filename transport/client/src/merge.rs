@@ -6,7 +6,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     HandOver, Holdings, Merge, MergeReport, MoveToCluster, QueryHoldings, cluster_path,
 };
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 
 use crate::client::{Client, flat};
 use crate::error::ClientError;

@@ -6,7 +6,7 @@ use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     NodeUsage, QueryStamp, QueryUsage, QueryUsageHistory, Stamp, UsagePoint, cluster_path,
 };
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 
 use crate::ClientError;
 use crate::client::{Client, flat};

@@ -14,10 +14,10 @@ use futures_util::future::BoxFuture;
 use gantry_link::identity::{Credentials, PeerName, Trust};
 use gantry_link::quic::{DialError, LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{Link, Peer};
+use gantry_model::config::trust::Distrust;
 use gantry_model::errors::Fault;
 use gantry_model::ids::Revision;
 use gantry_model::messages::{QueryDistrust, cluster_path};
-use gantry_model::trust::Distrust;
 use gantry_wire::{
     Access, AskError, BootId, CodecError, Envelope, ErrorChain, Message, NodeId, NotDelivered, Role,
 };

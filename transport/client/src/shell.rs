@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{FILE_PIECE_BYTES, PutFile, RunOnce, RunProgress, RunShell};
-use gantry_model::node_calls::{Ran, node_path};
+use gantry_model::rpc::calls::{Ran, node_path};
 use uuid::Uuid;
 
 use crate::client::{Client, flat};

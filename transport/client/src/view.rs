@@ -201,7 +201,7 @@ impl<'de> Deserializer<'de> for FieldProbe<'_> {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::objects::AdminState;
+    use gantry_model::config::AdminState;
     use gantry_model::query::FieldDef;
     use gantry_model::units::MiB;
     use serde::Deserialize;

@@ -12,10 +12,10 @@ use gantry_link::identity::{
 };
 use gantry_link::quic::{LinkIdentity, PeerLimits, QuicConfig, QuicLink};
 use gantry_link::{Answer, Inbound, Link, Peer};
+use gantry_model::config::trust::Distrust;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, JobId, Revision};
 use gantry_model::messages::{ArchiveJobs, QueryCluster, QueryDistrust};
-use gantry_model::trust::Distrust;
 use gantry_wire::{AskError, BootId, Envelope, ErrorChain, Message, NotDelivered, Role, encode};
 use uuid::Uuid;
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use gantry_model::images::without_secrets;
+use gantry_model::config::images::without_secrets;
 use serde_json::Value;
 
 use crate::answer::{Outcome, Refusal};

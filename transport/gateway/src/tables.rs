@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use gantry_client::Client;
+use gantry_model::compat;
+use gantry_model::config::job_filters::JobFilter;
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::in_ganeti;
-use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{ChangeQueue, Fields, QueryTable, WaitJob, cluster_path};
 use gantry_model::opcodes::BackupQuery;
@@ -43,9 +43,8 @@ pub(crate) fn equals(field: &str, text: &str) -> Filter {
 /// Each row as an object with Ganeti's values; null where there is none.
 pub(crate) fn objects(Table { fields, rows, .. }: Table) -> impl Iterator<Item = Value> {
     rows.into_iter().map(move |row| {
-        let pair = |(cell, field): (_, &FieldDef)| {
-            (field.name.clone(), in_ganeti::value(cell, field.kind))
-        };
+        let pair =
+            |(cell, field): (_, &FieldDef)| (field.name.clone(), compat::value(cell, field.kind));
         row.into_iter().zip(&fields).map(pair).collect()
     })
 }
@@ -163,18 +162,18 @@ pub(crate) async fn query(
 ) -> Outcome<Value> {
     if what != "export" {
         let asked = question(resource(what)?, &fields, Vec::new(), filter);
-        return Ok(in_ganeti::table(table(client, &asked).await?));
+        return Ok(compat::table(table(client, &asked).await?));
     }
     let nodes = filter.as_ref().map(|filter| filter.asks_only_for("node"));
     let nodes = nodes.unwrap_or(Some(Vec::new()));
     let nodes = nodes.ok_or_else(|| Refusal::bad("exports can only be filtered by node"))?;
     let nodes = nodes.into_iter().map(|node| text(&json!(node))).collect();
-    Ok(in_ganeti::table(exports(client, &fields, nodes).await?))
+    Ok(compat::table(exports(client, &fields, nodes).await?))
 }
 
 /// Ganeti's `QueryFields`.
 pub(crate) async fn fields(client: &Client, what: &str, names: Vec<String>) -> Outcome<Value> {
-    Ok(in_ganeti::fields(&match what {
+    Ok(compat::fields(&match what {
         "export" => export_fields(&names),
         _ => client.fields(resource(what)?, &names).await?,
     }))
@@ -186,7 +185,7 @@ async fn job_row(client: &Client, job: JobId, fields: &[String]) -> Outcome<Vec<
     let found =
         table(client, &question(Resource::Job, &fields, vec![job.to_string()], None)).await?;
     let cells = found.rows.into_iter().flatten().zip(found.fields);
-    let row = Vec::from_iter(cells.map(|(cell, field)| in_ganeti::value(cell, field.kind)));
+    let row = Vec::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)));
     match row.last() {
         Some(Value::Array(_)) => Ok(row),
         _ => Err(Refusal::not_found(format!("job {job} does not exist"))),

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gantry_client::ATTEMPT_TIMEOUT;
+use gantry_model::config::Cluster;
 use gantry_model::messages::{QueryThisNode, local_path};
-use gantry_model::objects::Cluster;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -5,9 +5,9 @@ use std::time::Duration;
 use gantry_client::views::InstanceStatusView;
 use gantry_client::{Client, ClientConfig};
 use gantry_model::messages::ReadConsole;
-use gantry_model::node_calls::instance_path;
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::InstanceStatus;
+use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gantry_commands::machine::Finding;
 use gantry_host::DiskSpace;
-use gantry_model::objects::Cluster;
+use gantry_model::config::Cluster;
 use gantry_storage::{AllowedPaths, LvmStorage, SharedMark, Storage as _};
 use gantry_wire::ErrorChain;
 
@@ -219,7 +219,7 @@ pub(super) fn node_with_files_in(dir: &str) -> crate::state_dir::NodeFile {
         journal_in_use: true,
         master: NodeUuid(Uuid::from_u128(2)),
         master_address: "127.0.0.1:1811".to_owned(),
-        distrust: gantry_model::trust::Distrust::default(),
+        distrust: gantry_model::config::trust::Distrust::default(),
     }
 }
 

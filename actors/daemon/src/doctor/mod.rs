@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use gantry_commands::machine::{Finding, Verdict};
 use gantry_host::{CommandRunner, RealRunner};
 use gantry_hv::kvm::{TrialError, try_kvm};
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 
 use self::limits::Limits;
 use crate::state_dir::{NodeFile, StateDir};

@@ -3,8 +3,8 @@
 
 use gantry_commands::tools::{Obstacle, Scenario};
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::Instance;
 use gantry_model::opcodes::OpCode;
 
 fn obstacle(why: impl Into<String>, advice: impl Into<String>) -> Obstacle {

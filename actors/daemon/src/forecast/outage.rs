@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use gantry_commands::tools::{Forecast, Scenario, Stopped};
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::{InstanceFailover, NodeSetParams, SHUTDOWN_TIMEOUT};
 use gantry_model::units::Millis;
 use tokio::time::Instant;

@@ -7,15 +7,15 @@ use std::time::Duration;
 use gantry_commands::tools::Scenario;
 use gantry_engine::state::{Applied, ClusterState, Command, InitCluster, STATE_LEVEL};
 use gantry_link::sim::SimConfig;
+use gantry_model::config::job_filters::JobFilter;
+use gantry_model::config::{
+    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup, NodeOverrides,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::{NewJob, SubmitJobs, cluster_path};
-use gantry_model::objects::{
-    AdminState, Cluster, DiskTemplate, Instance, Node, NodeChange, NodeGroup, NodeOverrides,
-};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, OpRequest};
 use gantry_model::params::HypervisorKind;
 use gantry_model::tags::Tagged;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::MasterIp;
 use gantry_node::MasterAddress;
 use tokio::time::Instant;
 

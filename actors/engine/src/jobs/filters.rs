@@ -5,8 +5,8 @@
 
 use std::cmp::Ordering;
 
+use gantry_model::config::job_filters::{FilterAction, JobFilter, Subject};
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::job_filters::{FilterAction, JobFilter, Subject};
 use gantry_model::jobs::JobRecord;
 use gantry_model::query::{Comparison, Filter, FilterValue};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_model::objects::{DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides};
+use gantry_model::config::{DISK_PARAMETERS, Defaults, Instance, NodeGroup, NodeOverrides};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::Instance;
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::Instance;
 
 use crate::state::ClusterState;
 

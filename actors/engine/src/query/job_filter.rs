@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::job_filters::{FilterAction, JobFilter};
 use gantry_model::ids::FilterUuid;
-use gantry_model::job_filters::{FilterAction, JobFilter};
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::json;
 

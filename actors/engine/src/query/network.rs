@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_model::objects::{Instance, Network};
+use gantry_model::config::{Instance, Network};
 use gantry_model::query::{Cell, FieldKind, TablePlace};
 use serde_json::json;
 

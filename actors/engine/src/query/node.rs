@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::{Instance, Node};
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{Instance, Node};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::{Cell, FieldKind, ListedRole, TablePlace};
-use gantry_model::report::{NodeInfo, PoolReport};
+use gantry_model::rpc::report::{NodeInfo, PoolReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
 

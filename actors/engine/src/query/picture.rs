@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gantry_model::answers::GUESTS_MAX;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, Report, ReportAck};
-use gantry_model::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::size_limits::GUESTS_MAX;
 use gantry_wire::BootId;
 
 /// What is known of one node.

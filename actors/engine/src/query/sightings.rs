@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::AdminState;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::messages::{LocalActKind, Report};
-use gantry_model::node_calls::NodeCall;
-use gantry_model::objects::AdminState;
-use gantry_model::report::ReportEvent;
+use gantry_model::rpc::calls::NodeCall;
+use gantry_model::rpc::report::ReportEvent;
 use gantry_model::steps::Act;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::Timestamp;

@@ -2,20 +2,25 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::trust::{SealedSecret, SecretName};
+use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, ReignId};
 use gantry_model::jobs::{JobStatus, LogKind};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::NewJob;
-use gantry_model::objects::{Cluster, Node, NodeGroup};
 use gantry_model::progress::Progress;
 use gantry_model::steps::{PlanRecord, Step, StepResult};
 use gantry_model::transitions::GuestSeen;
-use gantry_model::trust::{SealedSecret, SecretName};
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;
 use serde::{Deserialize, Serialize};
+
+/// Largest encoded entry. The largest real one submits 5,000 jobs (about 3 MiB). Lower would refuse
+/// such a batch; higher and one entry with its envelope no longer fits a frame of the link, so it
+/// could be stored but never replicated.
+pub const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A decided command with its time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

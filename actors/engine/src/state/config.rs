@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use gantry_model::deltas::{ClusterChange, ConfigDelta, Hardware, InstanceChange};
-use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
-use gantry_model::job_filters::{FILTERS_MAX, JobFilter};
-use gantry_model::objects::{
+use gantry_model::config::job_filters::{FILTERS_MAX, JobFilter};
+use gantry_model::config::{
     AdminState, Cluster, DiskDamage, Instance, JoinTokenRecord, Node, NodeChange, NodeRole,
     OpenMigration, WatcherPause,
 };
+use gantry_model::deltas::{ClusterChange, ConfigDelta, Hardware, InstanceChange};
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::params::PrivateParams;
 use gantry_model::units::{MiB, Timestamp};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::DetachedDisk;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::objects::DetachedDisk;
 
 use super::ClusterState;
 use super::config::refuse;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gantry_model::images::Image;
-use gantry_model::objects::{Cluster, Instance, Network, Node, NodeGroup};
+use gantry_model::config::images::Image;
+use gantry_model::config::{Cluster, Instance, Network, Node, NodeGroup};
 use gantry_model::params::REDACTED;
 use gantry_model::plan::{ChangedObject, PlannedChange};
 use imbl::OrdMap;

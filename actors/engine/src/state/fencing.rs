@@ -11,11 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::messages::NewJob;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{AdminState, Instance, Node};
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterSetParams, Dependency, InstanceFailover, OobCommand, OpCode, OpCommon, OpRequest,

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{Defaults, Instance, Node, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::names::GroupName;
-use gantry_model::objects::{Defaults, Instance, Node, NodeGroup};
 use gantry_model::units::Timestamp;
 
 use super::config::refuse;
@@ -115,7 +115,7 @@ fn no_group(uuid: GroupUuid) -> Fault {
 impl ClusterState {
     /// Whether disks on LVM get whole devices on this node (row D100).
     #[must_use]
-    pub fn has_exclusive_storage(&self, node: &gantry_model::objects::Node) -> bool {
+    pub fn has_exclusive_storage(&self, node: &gantry_model::config::Node) -> bool {
         let defaults = self.defaults_in(node.group);
         defaults.is_some_and(|defaults| defaults.node_parameters(&node.ndparams).exclusive_storage)
     }

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::NodeRole;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::LogHeld;
-use gantry_model::objects::NodeRole;
 
 use super::ClusterState;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::images::{IMAGES_MAX, Image, ImageChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::{IMAGES_MAX, Image, ImageChange};
 use gantry_model::names::ImageName;
 
 use super::ClusterState;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::{Instance, Successor};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, Revision, RunEpoch};
 use gantry_model::messages::is_merge_tag;
-use gantry_model::objects::{Instance, Successor};
 
 use super::ClusterState;
 use super::config::refuse;

@@ -43,25 +43,25 @@ use std::collections::{BTreeMap as Map, BTreeSet as Set};
 use std::io::Write;
 use std::sync::Arc;
 
-pub use command::{Applied, Command, Entry, InitCluster, JobEntry, JobFact};
+pub use command::{Applied, Command, ENTRY_BYTES_MAX, Entry, InitCluster, JobEntry, JobFact};
 pub use fencing::{FENCING, Fencing, FencingEffect, SILENT_LOOKS};
 pub use find::not_known;
 pub(crate) use find::{not_found, unknown};
-use gantry_model::backups::Repository;
+use gantry_model::config::backups::Repository;
+use gantry_model::config::job_filters::JobFilter;
+use gantry_model::config::replicas::ReplicaSet;
+use gantry_model::config::trust::{ClusterTrust, SealedSecret, SecretName};
+use gantry_model::config::{
+    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
+};
 use gantry_model::ids::{
     DiskUuid, FilterUuid, GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid, ReignId, Revision,
 };
-use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobRecord;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName, RepositoryName};
-use gantry_model::objects::{
-    Address, Cluster, DetachedDisk, Instance, JoinTokenRecord, Network, Node, NodeGroup, Successor,
-};
 use gantry_model::params::PrivateParams;
-use gantry_model::replicas::ReplicaSet;
 use gantry_model::transitions::{GuestPast, Transition};
-use gantry_model::trust::{ClusterTrust, SealedSecret, SecretName};
 use gantry_wire::{CodecError, RequestId};
 pub use history::{Emitted, HISTORY_RECORD_BYTES_MAX, HistoryEvent, HistoryHead, HistoryRecord};
 pub use holders::{HolderRequests, HolderStep, Membership, VOTERS_MAX, n_voters};

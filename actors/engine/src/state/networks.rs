@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{Address, Network, NicParams, NodeGroup};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, NetworkUuid, Serial};
 use gantry_model::names::NetworkName;
-use gantry_model::objects::{Address, Network, NicParams, NodeGroup};
 use gantry_model::units::Timestamp;
 
 use super::config::refuse;

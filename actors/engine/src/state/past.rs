@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{Cluster, Instance, Network, Node, NodeGroup};
 use gantry_model::ids::{GroupUuid, InstanceUuid, JobId, NetworkUuid, NodeUuid};
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::{Author, USER_SOURCE};
-use gantry_model::objects::{Cluster, Instance, Network, Node, NodeGroup};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};

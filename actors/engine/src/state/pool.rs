@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gantry_model::config::{Node, NodeRole};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Node, NodeRole};
 
 use super::ClusterState;
 

@@ -13,9 +13,9 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{Instance, NodeChange, NodeRole, WatcherPause};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, NodeUuid, Revision, RunEpoch};
-use gantry_model::objects::{Instance, NodeChange, NodeRole, WatcherPause};
 use gantry_model::units::{Millis, Timestamp};
 
 use super::{ClusterState, STATE_LEVEL};
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn an_unfinished_growth_no_longer_belongs_to_the_last_run() {
         let (mut log, mut growing) = (Log::new(), instance(1));
-        let growth = gantry_model::objects::Growth {
+        let growth = gantry_model::config::Growth {
             from: Default::default(),
             unused_from: Default::default(),
             epoch: growing.run_epoch,

@@ -1,10 +1,12 @@
 //! Keeps a [`ReplicaSet`] for each mirrored disk, and explains its refusals.
 
+use gantry_model::config::Instance;
+use gantry_model::config::replicas::{
+    Rejection, ReplicaSet, ReplicaUpdate, StaleReason, StaleReplica,
+};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::objects::Instance;
-use gantry_model::replicas::{Rejection, ReplicaSet, ReplicaUpdate, StaleReason, StaleReplica};
 use gantry_model::units::Timestamp;
 
 use super::{ClusterState, not_known};

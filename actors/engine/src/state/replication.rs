@@ -1,16 +1,16 @@
 //! What the state keeps for replicated disks: their ports, and the addresses and parameters in
 //! their links.
 //!
-//! A node gets a complete [`Volume`](gantry_model::objects::Volume) from the instance alone. So the
+//! A node gets a complete [`Volume`](gantry_model::config::Volume) from the instance alone. So the
 //! link of a disk has copies of what belongs to nodes, groups and the cluster, and applying an
 //! entry refreshes them, like an index.
 
 use std::sync::Arc;
 
+use gantry_model::config::Instance;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::objects::Instance;
 
 use super::ClusterState;
 

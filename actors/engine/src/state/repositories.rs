@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gantry_model::backups::{REPOSITORIES_MAX, Repository, RepositoryChange};
-use gantry_model::disks::DiskKind;
+use gantry_model::config::Instance;
+use gantry_model::config::backups::{REPOSITORIES_MAX, Repository, RepositoryChange};
+use gantry_model::config::disks::DiskKind;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::jobs::JobRecord;
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, RepositoryName};
-use gantry_model::objects::Instance;
 use gantry_model::opcodes::{BackupCreate, BackupPrune, OpCode, OpCommon, OpRequest, Reason};
 use gantry_model::units::Timestamp;
 

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
-use gantry_model::objects::{AdminState, Instance};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestPast, GuestSeen, Transition, TransitionCause};
 use gantry_model::units::Timestamp;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid};
-use gantry_model::trust::{
+use gantry_model::config::trust::{
     AuthorityRecord, ClusterTrust, Distrust, IssuedRecord, RetiringAuthority, SealedSecret,
     SecretName, TrustChange,
 };
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{HolderUuid, KeyGeneration, NodeUuid};
 
 use super::ClusterState;
 use super::config::refuse;

@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gantry_model::config::Instance;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Instance;
 use gantry_model::opcodes::{InstanceStartup, OpCode, OpCommon, OpRequest, Reason};
 use gantry_model::units::{Millis, Timestamp};
 

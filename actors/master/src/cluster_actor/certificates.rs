@@ -4,6 +4,8 @@
 //! matters who asks.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::NodeRole;
+use gantry_model::config::trust::{Distrust, IssuedRecord, TrustChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, NodeUuid};
 use gantry_model::messages::{
@@ -11,8 +13,6 @@ use gantry_model::messages::{
     CertificateRow, ClusterKeyFetch, ClusterKeyHanded, OperatorCertificate, QueryCertificates,
     QueryDistrust, QueryTrust, TrustView,
 };
-use gantry_model::objects::NodeRole;
-use gantry_model::trust::{Distrust, IssuedRecord, TrustChange};
 use gantry_runtime::{Context, Handler, Reply, Sender};
 use gantry_wire::Role;
 

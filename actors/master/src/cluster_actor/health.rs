@@ -10,11 +10,11 @@ use std::time::Duration;
 use gantry_engine::query::Picture;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::FactQuery;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{Event, Happening, QueryHealth, cluster_path};
 use gantry_model::names::InstanceName;
 use gantry_model::plan::ChangedObject;
+use gantry_model::rpc::facts::FactQuery;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_model::verify::{Checkup, Code, Finding, ObjectType, Verdict, VerdictPart};
 use gantry_runtime::{BlockingClass, Context, Handler, LocalRef, Reply};
@@ -386,13 +386,8 @@ mod tests {
         let (mut state, node) = (ClusterState::default(), NodeUuid(uuid::Uuid::from_u128(1)));
         let name: gantry_model::names::NodeName = "slow".parse().expect("valid");
         let group = gantry_model::ids::GroupUuid(node.0);
-        let member = gantry_model::objects::Node::new(
-            node,
-            name.clone(),
-            String::new(),
-            group,
-            Timestamp(0),
-        );
+        let member =
+            gantry_model::config::Node::new(node, name.clone(), String::new(), group, Timestamp(0));
         state.nodes.insert(node, Arc::new(member));
         state.node_names.insert(name, node);
         let n_suspects = |is_error| {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use gantry_engine::state::{ClusterState, Command};
 use gantry_link::identity::{Door, Fingerprint, JoinToken};
+use gantry_model::config::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, JobId, NodeUuid};
@@ -15,7 +16,6 @@ use gantry_model::messages::{
     CancelJob, Join, Joined, NewJob, TokenIssue, TokenIssued, cluster_path,
 };
 use gantry_model::names::{NAME_BYTES_MAX, NodeName};
-use gantry_model::objects::{JoinTokenRecord, Node, NodeRole, TOKEN_VALID_MAX};
 use gantry_model::opcodes::{NodeAdd, OpCode, OpCommon, OpRequest, PRIORITIES_SUBMITTED};
 use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gantry_engine::state::{ClusterState, Command};
-use gantry_model::backups::RepositoryChange;
+use gantry_model::config::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeReport, QueryHoldings};

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use gantry_engine::jobs::Scheduler;
 use gantry_engine::query::{Picture, Sightings};
 use gantry_engine::state::{ClusterState, Reconnecting, Watcher};
+use gantry_model::fault_injection;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, JobStatus, follow_ups};
 use gantry_model::levels::LevelStanding;
@@ -46,7 +47,6 @@ use gantry_model::messages::{
     TokenIssue, WaitJob, WaitReason, job_path,
 };
 use gantry_model::opcodes::OpCode;
-use gantry_model::sabotage;
 use gantry_runtime::{Actor, Context, LocalRef, Protocol, SpawnOptions, Thread};
 use gantry_wire::TraceId;
 use questions::Questions;
@@ -196,7 +196,7 @@ impl ClusterActor {
 
     /// Begins as many queued jobs as may run.
     pub(crate) fn begin_jobs(&mut self, ctx: &mut Context<Self>) {
-        sabotage::maybe_panic("begin jobs");
+        fault_injection::maybe_panic("begin jobs");
         let state = self.context.state();
         let running_max =
             state.cluster.as_ref().map_or(1, |cluster| cluster.max_running_jobs) as usize;

@@ -8,6 +8,7 @@ use gantry_engine::query::{
     Asked, Homes, Live, NAMED_ROWS_MAX, Picture, fields, search_tags, table,
 };
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::{JobRecord, JobStatus};
@@ -16,9 +17,8 @@ use gantry_model::messages::{
     ActorRow, ClusterInfo, Fields, FoundTag, QueryActors, QueryCluster, QueryFields, QueryJobs,
     QueryLocks, QueryTable, SearchTags, Versions, WHOLE_JOBS_MAX,
 };
-use gantry_model::node_calls::node_path;
-use gantry_model::objects::Node;
 use gantry_model::query::{Resource, Table, TablePlace};
+use gantry_model::rpc::calls::node_path;
 use gantry_runtime::{Context, Delivery, Handler, LocalRef, Reply};
 use gantry_store::Snapshot;
 

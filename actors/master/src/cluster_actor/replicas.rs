@@ -3,10 +3,10 @@
 //! This takes no lock and is no job: a guest's writes may be suspended until the answer.
 
 use gantry_engine::state::{ClusterState, Command};
+use gantry_model::config::replicas::{Rejection, ReplicaStatus, ReplicaUpdate};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas};
-use gantry_model::replicas::{Rejection, ReplicaStatus, ReplicaUpdate};
 use gantry_model::units::Timestamp;
 use gantry_runtime::{Context, Handler, Reply};
 

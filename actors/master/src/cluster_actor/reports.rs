@@ -54,7 +54,7 @@ impl Handler<Report> for ClusterActor {
             && message
                 .events
                 .iter()
-                .all(|it| matches!(it, gantry_model::report::ReportEvent::Info(_)));
+                .all(|it| matches!(it, gantry_model::rpc::report::ReportEvent::Info(_)));
         let picture =
             if is_measurement { Arc::make_mut(&mut self.picture) } else { self.repaint() };
         let node = message.node;

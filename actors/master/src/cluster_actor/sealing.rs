@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::trust::{SealedSecret, SecretName};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::NewJob;
 use gantry_model::params::PrivateParams;
-use gantry_model::trust::{SealedSecret, SecretName};
 use gantry_wire::RequestId;
 
 use crate::context::MasterContext;

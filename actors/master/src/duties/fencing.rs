@@ -12,7 +12,7 @@ use gantry_engine::state::{Fencing, FencingEffect};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{GatherFacts, NewJob, SubmitJobs, cluster_path};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 use gantry_wire::RequestId;
 
 use super::Duty;

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use gantry_engine::state::{ClusterState, HolderStep, Membership};
+use gantry_model::config::Node;
+use gantry_model::config::trust::Distrust;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{KeyGeneration, NodeUuid};
 use gantry_model::messages::{Depart, FollowMaster, InstallReign, LogHeld, LogHolders};
-use gantry_model::node_calls::node_path;
-use gantry_model::objects::Node;
-use gantry_model::trust::Distrust;
+use gantry_model::rpc::calls::node_path;
 use gantry_store::MembershipForm;
 use gantry_wire::{AskError, NotDelivered, Role};
 use tokio::time::Instant;

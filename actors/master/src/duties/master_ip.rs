@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::MasterIp;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{NodeUuid, Revision};
 use gantry_model::messages::{HoldMasterIp, MasterIpStanding, ReleaseMasterIp, master_ip_path};
-use gantry_model::objects::MasterIp;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

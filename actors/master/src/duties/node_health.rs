@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use gantry_model::messages::StandDown;
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
 
 use super::Duty;
 use crate::context::MasterContext;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITORY_TIME};
 use gantry_model::ids::{NodeUuid, with_names};
 use gantry_model::messages::{CallNode, GatherFacts, WaitReason};
-use gantry_model::node_calls::{NodeCall, TimeoutClass, node_path};
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{NodeCall, TimeoutClass, node_path};
+use gantry_model::rpc::facts::{ALLOCATOR_TIME, Fact, FactQuery, Facts, REPOSITORY_TIME};
 use gantry_runtime::{AskOptions, Context, TimerHandle};
 use gantry_wire::{AskError, NodeId, NotDelivered, SpanId, TraceContext, TraceId};
 
@@ -194,7 +194,7 @@ pub(super) fn is_silent(context: &MasterContext, node: NodeUuid) -> bool {
 fn work(queries: &[FactQuery]) -> Duration {
     let work = |query: &FactQuery| match query {
         FactQuery::Allocator { .. } => ALLOCATOR_TIME,
-        FactQuery::Checkup(_) => gantry_model::facts::CHECKUP_TIME,
+        FactQuery::Checkup(_) => gantry_model::rpc::facts::CHECKUP_TIME,
         FactQuery::Catalog { .. }
         | FactQuery::Victims { .. }
         | FactQuery::Backup { .. }

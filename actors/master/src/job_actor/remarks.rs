@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use gantry_engine::jobs::CallEnd;
 use gantry_engine::state::JobFact;
-use gantry_model::facts::{Fact, FactQuery};
 use gantry_model::ids::{InstanceUuid, NodeUuid};
 use gantry_model::jobs::LogKind;
+use gantry_model::rpc::facts::{Fact, FactQuery};
 
 use super::{JobActor, gather_facts};
 

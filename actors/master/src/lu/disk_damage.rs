@@ -1,10 +1,10 @@
 //! Disks whose content must not be started, captured or backed up.
 
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{DiskDamage, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::disks::DiskTrouble;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{DiskDamage, Instance};
 use gantry_model::steps::{Act, Step};
 
 use super::instance::check_not_reverting;

@@ -1,11 +1,11 @@
 //! The real sizes of disks. A storage may round a disk up, and a script may enlarge one; the guest
 //! then uses all of it.
 
+use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::{Allocation, DiskCreate, DiskGrow};
-use gantry_model::objects::{Disk, Instance, Node, Volume};
+use gantry_model::rpc::calls::{Allocation, DiskCreate, DiskGrow};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::StepRecord;
 use gantry_model::units::MiB;
 

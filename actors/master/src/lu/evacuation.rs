@@ -5,17 +5,17 @@
 //! restarted unless that was asked for or its node is offline.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::Reach;
+use gantry_model::config::disks::Reach;
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::{
     InstanceFailover, InstanceMigrate, InstanceReplaceDisks, OpCode, SHUTDOWN_TIMEOUT,
 };
+use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::allocator::{self, Choice, Leaving, Wanted, takers};
 use super::follow_ups::FollowUps;

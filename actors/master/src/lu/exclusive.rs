@@ -2,9 +2,9 @@
 //! itself. The node chooses them, and refuses if too few are empty.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Disk;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::Disk;
 
 use super::wrong_input;
 
@@ -34,7 +34,7 @@ pub(super) fn check<'a>(
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::objects::DiskTemplate::{Drbd, File, Plain};
+    use gantry_model::config::DiskTemplate::{Drbd, File, Plain};
     use gantry_model::opcodes::{DiskRequest, InstanceCreate};
 
     use crate::lu::samples::disks::with_lvm;

@@ -1,11 +1,11 @@
 //! The disks for UEFI's variables and the TPM's state, which a new instance gets automatically.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::ACCESS;
-use gantry_model::errors::Fault;
-use gantry_model::objects::{
+use gantry_model::config::disks::ACCESS;
+use gantry_model::config::{
     Cluster, DiskMode, FIRMWARE_DISK_SIZE, FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Instance,
 };
+use gantry_model::errors::Fault;
 use gantry_model::opcodes::{CreateMode, DiskRequest, InstanceCreate, OpCode};
 use gantry_model::params::{Firmware, HvParams};
 

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::Next;
 use gantry_engine::locking::{LockEffect, LockEvent, LockTable};
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId};
 use gantry_model::locks::{LockChange, LockMode, LockName};
-use gantry_model::node_calls::{
+use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{
     CallOutcome, CallTarget, CopyStage, ImageAction, NodeCall, NodeExport,
 };
-use gantry_model::objects::{AdminState, Instance};
-use gantry_model::opcodes::OpCode;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 use gantry_model::tags::Tagged;
 use gantry_model::units::Millis;
@@ -283,16 +283,16 @@ fn every_call_that_makes_something_can_be_taken_back() {
                 NodeCall::DiskSetRole(_) => continue,
                 // The others follow the change of the configuration, which stays.
                 NodeCall::InstanceHotplug(call) => {
-                    matches!(call.change, gantry_model::node_calls::Hotplug::RemoveDisk(_))
+                    matches!(call.change, gantry_model::rpc::calls::Hotplug::RemoveDisk(_))
                 }
                 // The first offer of a disk is withdrawn; the samples need no second one.
                 NodeCall::DiskOffer(call) => call.to.is_some(),
                 NodeCall::InstanceCopyDisks(call) => matches!(call.stage, CopyStage::Run { .. }),
                 NodeCall::InstanceSnapshot(call) => {
-                    call.action == gantry_model::node_calls::SnapshotAction::Take
+                    call.action == gantry_model::rpc::calls::SnapshotAction::Take
                 }
                 NodeCall::DiskChangeReplica(call) => {
-                    matches!(call.change, gantry_model::node_calls::ReplicaChange::Adopt { .. })
+                    matches!(call.change, gantry_model::rpc::calls::ReplicaChange::Adopt { .. })
                 }
                 NodeCall::DiskRemove(_)
                 | NodeCall::DiskActivate(_)

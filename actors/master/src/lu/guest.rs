@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::{
+    AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
+};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::node_calls::{InstanceStart, InstanceStop};
-use gantry_model::objects::{
-    AdminState, Cluster, Defaults, Disk, GuestSpec, Instance, Node, Volume,
-};
 use gantry_model::params::{HvParams, ParamError, SecurityModel};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::{InstanceStart, InstanceStop};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
@@ -305,7 +305,7 @@ pub(super) fn strays(state: &ClusterState, facts: &Facts, instance: &Instance) -
 /// The node of an unfinished migration, if the guest may run there. With local disks it never does
 /// before the configuration says so.
 fn migration_target<'a>(state: &'a ClusterState, instance: &Instance) -> Option<&'a Arc<Node>> {
-    let is_local = instance.disk_template.rules().reach == gantry_model::disks::Reach::Node;
+    let is_local = instance.disk_template.rules().reach == gantry_model::config::disks::Reach::Node;
     let open = instance.open_migration.filter(|_| !is_local)?;
     state.nodes.get(&open.target).filter(|node| node.vm_capable && !node.offline)
 }

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::deltas::ConfigDelta;
-use gantry_model::disks::{
+use gantry_model::config::disks::{
     DiskKind, PORT_FIRST, PORT_LAST, PORT_SPARE_LAST, SharedSecret, drbd_metadata_for,
 };
+use gantry_model::config::{Disk, DiskTemplate, Instance, Node};
+use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{Disk, DiskTemplate, Instance, Node};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;
 

@@ -2,16 +2,16 @@
 //!
 //! Of disks that are not mirrored there are none, so that a unit need not ask.
 
+use gantry_model::config::replicas::{Handover, ReplicaUpdate};
+use gantry_model::config::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     DiskAwaitSync, DiskChangeReplica, DiskRemove, DiskSetRole, NodeReportReplicas, ReplicaChange,
 };
-use gantry_model::objects::{Instance, MirrorRole, Node, Replica, ReplicaTrouble, Volume};
-use gantry_model::replicas::{Handover, ReplicaUpdate};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};

@@ -47,17 +47,17 @@ use std::panic::AssertUnwindSafe;
 pub(crate) use cluster::renew_crypto::may_replace_authority;
 use gantry_engine::jobs::{LockStage, Next};
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::CallOutcome;
-use gantry_model::objects::Node;
 use gantry_model::opcodes::{OpCode, Operation};
+use gantry_model::rpc::calls::CallOutcome;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::steps::{PlanRecord, STEPS_MAX, Step, StepRecord, StepResult};
 use gantry_model::units::Millis;
-use gantry_model::{on_opcode, sabotage};
+use gantry_model::{fault_injection, on_opcode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -252,7 +252,7 @@ fn guarded<T>(
     ask: impl FnOnce() -> Result<T, Fault>,
 ) -> Result<T, Fault> {
     let asked = std::panic::catch_unwind(AssertUnwindSafe(|| {
-        sabotage::maybe_panic(stage);
+        fault_injection::maybe_panic(stage);
         ask()
     }));
     asked.unwrap_or_else(|_| {
@@ -412,7 +412,7 @@ pub(crate) fn some_names(names: impl IntoIterator<Item = impl ToString>) -> Opti
     (!names.is_empty()).then(|| names[..names.len() - n_more].join(", ") + &more)
 }
 
-fn master(state: &ClusterState) -> Result<&std::sync::Arc<gantry_model::objects::Node>, Fault> {
+fn master(state: &ClusterState) -> Result<&std::sync::Arc<gantry_model::config::Node>, Fault> {
     let node = state.master.and_then(|uuid| state.nodes.get(&uuid));
     node.ok_or_else(|| wrong_state("there is no master"))
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::disks::{DiskOverrides, disk_parameters_of};
-use gantry_model::errors::Fault;
-use gantry_model::objects::{
+use gantry_model::config::disks::{DiskOverrides, disk_parameters_of};
+use gantry_model::config::{
     Cluster, DISK_PARAMETERS, DiskMode, DiskTemplate, Instance, NodeOverrides, States, check_states,
 };
+use gantry_model::errors::Fault;
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{
     CLUSTER_ONLY, HvOverrides, HypervisorKind, InheritedError, InheritedOverrides, ParamError,

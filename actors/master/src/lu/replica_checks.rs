@@ -3,11 +3,11 @@
 //! The log checks the first again when a node asks. Here it is checked before anything happens.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Rejection;
+use gantry_model::config::{Disk, Instance, MirrorState, Node, ReplicaTrouble};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Disk, Instance, MirrorState, Node, ReplicaTrouble};
-use gantry_model::replicas::Rejection;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::mirror::Replicas;
 use super::{guest, need, wrong_state};

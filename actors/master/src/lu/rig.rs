@@ -5,27 +5,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{Applied, ClusterState, Command, Entry, InitCluster, STATE_LEVEL};
+use gantry_model::config::os::OsDefinition;
+use gantry_model::config::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
+use gantry_model::config::{
+    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
+    MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
+};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{DiskRoom, Fact, FactQuery, Facts, FittingVersions, MovableGuest};
 use gantry_model::hooks::HookScripts;
 use gantry_model::ids::{
     ClusterUuid, DiskUuid, GroupUuid, InstanceUuid, KeyGeneration, NodeUuid, RunEpoch, Serial,
 };
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::node_calls::node_path;
-use gantry_model::objects::{
-    AdminState, Cluster, Disk, DiskLocation, DiskMode, DiskTemplate, Instance, JoinTokenRecord,
-    MirrorState, Node, NodeGroup, NodeTerms, ReplicaTrouble,
-};
 use gantry_model::opcodes::OpCode;
-use gantry_model::os::OsDefinition;
 use gantry_model::params::{
     BackendOverrides, BackendParams, HvOverrides, HypervisorKind, PrivateParams,
 };
-use gantry_model::report::{GuestState, NodeInfo, PoolReport};
+use gantry_model::rpc::calls::node_path;
+use gantry_model::rpc::facts::{DiskRoom, Fact, FactQuery, Facts, FittingVersions, MovableGuest};
+use gantry_model::rpc::report::{GuestState, NodeInfo, PoolReport};
 use gantry_model::steps::{Act, PlanRecord};
-use gantry_model::trust::{AuthorityRecord, SealedSecret, SecretName, TrustChange};
 use gantry_model::units::{MiB, Timestamp};
 use uuid::Uuid;
 
@@ -75,7 +75,7 @@ fn debian() -> OsDefinition {
     OsDefinition { name, api_versions, trusted: true, ..OsDefinition::default() }
 }
 
-fn movable(report: gantry_model::report::GuestReport) -> Box<MovableGuest> {
+fn movable(report: gantry_model::rpc::report::GuestReport) -> Box<MovableGuest> {
     Box::new(MovableGuest {
         cpu_level: 0,
         not_live: None,

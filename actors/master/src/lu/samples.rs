@@ -8,14 +8,13 @@ pub(super) mod model;
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::{
+    AdminState, DiskTemplate, JobPlacement, JoinTokenRecord, MasterIpChoice, NodeTerms,
+};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::facts::Fact;
 use gantry_model::hooks::HookScripts;
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::GroupName;
-use gantry_model::objects::{
-    AdminState, DiskTemplate, JobPlacement, JoinTokenRecord, MasterIpChoice, NodeTerms,
-};
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterDestroy, ClusterRenewCrypto,
@@ -26,7 +25,8 @@ use gantry_model::opcodes::{
     TagsSet, TestDelay,
 };
 use gantry_model::params::{PrivateParams, SecretParams};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::storage_units::StorageKind;
 use gantry_model::tags::TagObject;
 use gantry_model::units::{MiB, Millis};

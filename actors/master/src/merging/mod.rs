@@ -7,10 +7,10 @@ mod objects;
 mod settings;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{Holdings, Merge, MergeReport, MergeTags};
-use gantry_model::objects::Cluster;
 use gantry_model::steps::Act;
 use gantry_model::tags::Tagged;
 use gantry_model::units::Timestamp;

@@ -4,16 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::deltas::ConfigDelta;
-use gantry_model::disks::{PORT_FIRST, PORT_LAST, PORT_SPARE_LAST};
-use gantry_model::ids::{GroupUuid, NetworkUuid};
-use gantry_model::images::ImageChange;
-use gantry_model::messages::{MergeTags, SameGroups};
-use gantry_model::names::GroupName;
-use gantry_model::objects::{
+use gantry_model::config::disks::{PORT_FIRST, PORT_LAST, PORT_SPARE_LAST};
+use gantry_model::config::images::ImageChange;
+use gantry_model::config::replicas::ReplicaUpdate;
+use gantry_model::config::{
     AdminState, Defaults, Disk, Instance, Network, Node, NodeGroup, NodeRole,
 };
-use gantry_model::replicas::ReplicaUpdate;
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::ids::{GroupUuid, NetworkUuid};
+use gantry_model::messages::{MergeTags, SameGroups};
+use gantry_model::names::GroupName;
 use gantry_model::tags::sorted_tags;
 use serde_json::json;
 

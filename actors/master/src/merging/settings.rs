@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::backups::{Repository, RepositoryChange};
+use gantry_model::config::backups::{Repository, RepositoryChange};
+use gantry_model::config::{Cluster, DiskTemplate, Instance};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::objects::{Cluster, DiskTemplate, Instance};
 use serde_json::{Value, json};
 
 use super::Draft;

@@ -1,12 +1,12 @@
 //! What a merge adds and refuses. The other cluster has the nodes 4 and 5, and the instance `db1`.
 
-use gantry_model::backups::{Repository, RepositoryChange};
+use gantry_model::config::backups::{Repository, RepositoryChange};
+use gantry_model::config::disks::{DiskLocation, DrbdLink};
+use gantry_model::config::{AdminState, DiskTemplate, Instance, Node, Successor};
 use gantry_model::deltas::InstanceChange;
-use gantry_model::disks::{DiskLocation, DrbdLink};
 use gantry_model::ids::{ClusterUuid, GroupUuid, InstanceUuid, RunEpoch};
 use gantry_model::messages::SameGroups;
 use gantry_model::names::{ClusterName, InstanceName, RepositoryName};
-use gantry_model::objects::{AdminState, DiskTemplate, Instance, Node, Successor};
 use gantry_model::params::{HvOverrides, HypervisorKind};
 use uuid::Uuid;
 

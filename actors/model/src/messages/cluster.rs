@@ -5,20 +5,20 @@ use std::time::Duration;
 use gantry_wire::{BootId, RequestId};
 use serde::{Deserialize, Serialize};
 
+use crate::config::job_filters::JobFilter;
+use crate::config::trust::Distrust;
+use crate::config::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
 use crate::errors::Fault;
 use crate::ids::{ClusterUuid, FilterUuid, JobId, NodeUuid, ReignId, Revision};
-use crate::job_filters::JobFilter;
 use crate::jobs::{JobRecord, JobStatus, LogLine};
 use crate::levels::{LevelStanding, Levels};
 use crate::messages::WaitReason;
 use crate::messages::node::ActorRow;
 use crate::names::NodeName;
-use crate::objects::{Cluster, DetachedDisk, Node, NodeChange, NodeGroup, NodeTerms};
 use crate::opcodes::{OpRequest, Reason};
 use crate::plan::JobPlan;
 use crate::query::{FieldDef, Filter, Pattern, Resource, Table, TablePlace};
-use crate::report::ReportEvent;
-use crate::trust::Distrust;
+use crate::rpc::report::ReportEvent;
 use crate::units::{Millis, Timestamp};
 
 /// Longest wait for a change of a job in one message (row Q37 has 89 s; ours is shorter than any
@@ -458,7 +458,7 @@ pub struct Join {
     /// The node whose state is in its directory already, and its cluster. As long as that node is
     /// in a cluster, only a token by which it comes again is taken from it.
     pub keeps: Option<(ClusterUuid, NodeUuid)>,
-    /// See [`Node::cpu_level`](crate::objects::Node::cpu_level).
+    /// See [`Node::cpu_level`](crate::config::Node::cpu_level).
     pub cpu_level: u8,
 }
 

@@ -11,7 +11,7 @@ use crate::errors::Fault;
 use crate::ids::{InstanceUuid, NodeUuid, ReignId, RunEpoch};
 use crate::names::{InstanceName, NodeName};
 use crate::params::HypervisorKind;
-use crate::report::GuestState;
+use crate::rpc::report::GuestState;
 use crate::units::{Millis, Timestamp};
 
 /// Asks a node which guests run or are known there.

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backups::Repository;
+use crate::config::backups::Repository;
+use crate::config::{Cluster, DetachedDisk, Instance, Network, Node, NodeGroup, Successor};
 use crate::errors::Fault;
 use crate::ids::{ClusterUuid, InstanceUuid, Revision, RunEpoch};
-use crate::objects::{Cluster, DetachedDisk, Instance, Network, Node, NodeGroup, Successor};
 use crate::params::PrivateParams;
 
 const PENDING: &str = "gantry:merge:";
@@ -66,7 +66,7 @@ pub struct Holdings {
     pub instances: Vec<Instance>,
     pub detached: Vec<DetachedDisk>,
     /// What its log knows about mirrored disks.
-    pub replicas: Vec<(crate::ids::DiskUuid, crate::replicas::ReplicaSet)>,
+    pub replicas: Vec<(crate::ids::DiskUuid, crate::config::replicas::ReplicaSet)>,
     pub repositories: Vec<Repository>,
     /// Private defaults of OS parameters, by OS.
     pub os_private: BTreeMap<String, PrivateParams>,

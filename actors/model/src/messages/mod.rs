@@ -66,31 +66,31 @@ use crate::ids::{JobId, NodeUuid};
 /// `/cluster`: the cluster actor, on the leader.
 #[must_use]
 pub fn cluster_path() -> ActorPath {
-    crate::node_calls::path("/cluster")
+    crate::rpc::calls::path("/cluster")
 }
 
 /// `/locks`: the lock actor, on the leader.
 #[must_use]
 pub fn locks_path() -> ActorPath {
-    crate::node_calls::path("/locks")
+    crate::rpc::calls::path("/locks")
 }
 
 /// `/local`: on every node its own break-glass desk.
 #[must_use]
 pub fn local_path() -> ActorPath {
-    crate::node_calls::path("/local")
+    crate::rpc::calls::path("/local")
 }
 
 /// `/node/<uuid>/master-ip`: what has the address of the master there, or has not.
 #[must_use]
 pub fn master_ip_path(node: NodeUuid) -> ActorPath {
-    crate::node_calls::path(&format!("/node/{node}/master-ip"))
+    crate::rpc::calls::path(&format!("/node/{node}/master-ip"))
 }
 
 /// `/job/<id>`: the actor of a job.
 #[must_use]
 pub fn job_path(job: JobId) -> ActorPath {
-    crate::node_calls::path(&format!("/job/{job}"))
+    crate::rpc::calls::path(&format!("/job/{job}"))
 }
 
 /// Declares messages: `messages! { Type = "wire.name", Access, Reply; … }`.

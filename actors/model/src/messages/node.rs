@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::MasterIp;
+use crate::config::trust::Distrust;
 use crate::errors::Fault;
-use crate::facts::{Fact, FactQuery};
 use crate::ids::{JobAttempt, JobId, KeyGeneration, NodeUuid, ReignId, Revision};
-use crate::node_calls::{CallOutcome, NodeCall};
-use crate::objects::MasterIp;
 use crate::params::HvParams;
+use crate::rpc::calls::{CallOutcome, NodeCall};
+use crate::rpc::facts::{Fact, FactQuery};
 use crate::steps::{StepId, StepResult};
-use crate::trust::Distrust;
 use crate::units::{Millis, Timestamp};
 
 /// A node call on its way. Sent to the path of [`NodeCall::target`].

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::replicas::ReplicaStatus;
 use crate::errors::Fault;
 use crate::ids::{InstanceUuid, NodeUuid, Revision};
-use crate::replicas::ReplicaStatus;
 
 /// The replicas that run on a node. The answer waits for the log, but for no lock or job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

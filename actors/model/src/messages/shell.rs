@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::errors::Fault;
-use crate::node_calls::Ran;
+use crate::rpc::calls::Ran;
 use crate::units::Millis;
 
 /// Most bytes of a file in one message. Lower costs round trips, higher delays other messages.

@@ -7,9 +7,9 @@
 use gantry_wire::Role;
 use serde::{Deserialize, Serialize};
 
+use crate::config::trust::{Distrust, IssuedRecord};
 use crate::errors::Fault;
 use crate::ids::{HolderUuid, KeyGeneration, Revision};
-use crate::trust::{Distrust, IssuedRecord};
 
 /// Which of the certificates that a node keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

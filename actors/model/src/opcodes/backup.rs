@@ -45,7 +45,7 @@ opcode! {
 
 opcode! {
     /// Offers an instance that is marked offline to another cluster, or withdraws the offer (O59).
-    /// The result has the keys of a [handshake](crate::exports::HANDSHAKE) except for the secret,
+    /// The result has the keys of a [handshake](crate::config::exports::HANDSHAKE) except for the secret,
     /// and the instance's `serial`.
     BackupPrepare(instance_name) {
         instance_name: InstanceName as Existing,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::declare::opcode;
-use crate::names::ClusterName;
-use crate::objects::{
+use crate::config::os::ListChange;
+use crate::config::{
     DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice, NicOverrides, PolicyChange, States,
 };
-use crate::os::ListChange;
+use crate::names::ClusterName;
 use crate::params::{BackendOverrides, DefaultsChange, HypervisorKind};
 
 opcode! {

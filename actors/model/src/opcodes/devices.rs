@@ -11,11 +11,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::PARAMETER_DEFAULT;
-use crate::ids::DiskUuid;
-use crate::names::NetworkName;
-use crate::objects::{
+use crate::config::{
     AddressError, DiskMode, DiskTemplate, NicMode, NicOverrides, OrDefault, OrNone,
 };
+use crate::ids::DiskUuid;
+use crate::names::NetworkName;
 use crate::text::as_text;
 use crate::units::MiB;
 
@@ -50,10 +50,10 @@ pub struct DiskRequest {
 }
 
 impl DiskRequest {
-    /// Whether it is a [`FirmwareDisk`](crate::objects::FirmwareDisk).
+    /// Whether it is a [`FirmwareDisk`](crate::config::FirmwareDisk).
     #[must_use]
     pub fn is_firmware(&self) -> bool {
-        crate::objects::FirmwareDisk::named(self.name.as_deref()).is_some()
+        crate::config::FirmwareDisk::named(self.name.as_deref()).is_some()
     }
 }
 

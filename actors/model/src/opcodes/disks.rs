@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
 use super::instance::SHUTDOWN_TIMEOUT;
+use crate::config::DiskMode;
 use crate::names::{InstanceName, NodeName};
-use crate::objects::DiskMode;
 use crate::units::{MiB, Seconds};
 
 /// Which replicas are replaced (O102).

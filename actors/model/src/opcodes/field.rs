@@ -15,12 +15,12 @@ use super::{
     AllocatorDirection, AllocatorMode, DeviceChange, DiskRequest, DiskValues, EvacuationMode,
     InstanceCreate, NicRequest, RebootType, RecreatedDisk, ReplaceMode,
 };
-use crate::ids::{GroupUuid, NodeUuid};
-use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
-use crate::objects::{
+use crate::config::{
     Address, AddressRange, AllocPolicy, DiskTemplate, GroupPolicyChange, JobPlacement, MacPrefix,
     MasterIpChoice, NicMode, NicOverrides, NodeChange, NodeTerms, OrNone, PolicyChange, Subnet,
 };
+use crate::ids::{GroupUuid, NodeUuid};
+use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 use crate::oob::OobAction;
 use crate::params::{
     BackendOverrides, DefaultsChange, GivenParams, HypervisorKind, MigrationMode, PrivateParams,
@@ -88,7 +88,7 @@ fields! {
     AllocatorDirection: "in or out", such as "in";
     AllocatorMode: "allocate, multi-allocate, relocate, node-evacuate or change-group",
         such as "allocate";
-    (crate::os::ListChange, String): "[add or remove, a name]", such as ["add", "a"];
+    (crate::config::os::ListChange, String): "[add or remove, a name]", such as ["add", "a"];
     (u32, u32): "a pair of user ids", such as [1, 2];
     DeviceChange<NicRequest>: "[action, interface, values]", such as ["add", {}];
     DeviceChange<DiskValues>: "[action, disk, values]", such as ["remove", {}];

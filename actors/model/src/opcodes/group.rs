@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::declare::opcode;
+use crate::config::{AllocPolicy, GroupPolicyChange, States};
 use crate::names::{GroupName, NodeName};
-use crate::objects::{AllocPolicy, GroupPolicyChange, States};
 
 opcode! {
     /// Creates a node group (O51). What is not given is inherited from the cluster.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
 use super::devices::{DeviceChange, DiskRequest, DiskValues, NicRequest};
+use crate::config::DiskTemplate;
 use crate::names::{GroupName, InstanceName, NodeName};
-use crate::objects::DiskTemplate;
 use crate::params::{
     BackendOverrides, GivenParams, HypervisorKind, MigrationMode, PrivateParams, SecretParams,
 };

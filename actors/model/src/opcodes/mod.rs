@@ -94,12 +94,12 @@ pub use verify::{
     ClusterVerifyGroup, GroupVerifyDisks,
 };
 
-use crate::backups::{BackupInfo, Repository};
+use crate::config::backups::{BackupInfo, Repository};
+use crate::config::trust::SecretName;
 use crate::levels::LEVEL_FIRST;
 use crate::names::{ClusterName, GroupName, InstanceName, NetworkName, NodeName};
 pub use crate::params::PARAMETER_DEFAULT;
 use crate::params::SecretParams;
-use crate::trust::SecretName;
 
 /// The names in an opcode that must be those of objects which exist.
 #[derive(Debug, Default)]

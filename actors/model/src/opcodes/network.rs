@@ -1,8 +1,8 @@
 //! Opcodes on networks. A network is named by its name or its id.
 
 use super::declare::opcode;
+use crate::config::{Address, AddressRange, MacPrefix, NicMode, OrNone, Subnet};
 use crate::names::{GroupName, NetworkName};
-use crate::objects::{Address, AddressRange, MacPrefix, NicMode, OrNone, Subnet};
 
 opcode! {
     /// Creates a network (O71). Unlike in Ganeti, an IPv6 subnet alone is enough.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::declare::opcode;
+use crate::config::{NodeChange, NodeTerms, States};
 use crate::ids::NodeUuid;
 use crate::names::NodeName;
-use crate::objects::{NodeChange, NodeTerms, States};
 use crate::params::MigrationMode;
 use crate::storage_units::StorageKind;
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::declare::opcode;
 use super::{DiskRequest, EvacuationMode, NicRequest};
+use crate::config::DiskTemplate;
 use crate::names::{GroupName, InstanceName, NodeName};
-use crate::objects::DiskTemplate;
 use crate::params::{HypervisorKind, SecretParams};
 use crate::units::{Millis, Seconds};
 

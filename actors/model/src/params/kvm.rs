@@ -7,7 +7,7 @@ use super::value::ParamKind::{
     CpuMask, Flag, Listen, Number, NumberOf, Path, PathNeeded, PathOrUrl, Text, Token,
 };
 use super::value::{ANY_NUMBER, ParamRef, ParamType};
-use crate::objects::FirmwareDisk;
+use crate::config::FirmwareDisk;
 use crate::params::{
     BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, Firmware, GraphicsCard,
     KvmFlag, MigrationMode, NicType, RebootBehavior, ScsiController, SecurityModel,

@@ -86,7 +86,7 @@ words! {
     /// The column `role` of nodes. Unlike [`NodeRole`], which an operator sets, it also shows the
     /// master and the witnesses.
     ///
-    /// [`NodeRole`]: crate::objects::NodeRole
+    /// [`NodeRole`]: crate::config::NodeRole
     ListedRole {
         /// The current master.
         Master = "M",

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::codes::{Code, ObjectType, Section};
 pub use self::wording::{Skippable, Wording};
-use crate::disks::DiskTemplate;
+use crate::config::Volume;
+use crate::config::disks::DiskTemplate;
+use crate::config::os::OsDefinition;
 use crate::ids::{DiskUuid, NodeUuid};
 use crate::names::{GroupName, NodeName};
-use crate::objects::Volume;
-use crate::os::OsDefinition;
 use crate::params::HypervisorKind;
 use crate::units::{MiB, Timestamp};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_model::config::DISKS_MAX;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::node_calls::{CallTarget, disk_path, instance_path, node_path};
-use gantry_model::objects::DISKS_MAX;
+use gantry_model::rpc::calls::{CallTarget, disk_path, instance_path, node_path};
 use gantry_runtime::{Escalation, LocalRef, SpawnError, SpawnOptions, Supervision, System};
 use gantry_wire::{ActorPath, NotDelivered};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::CallNode;
-use gantry_model::node_calls::CallTarget;
+use gantry_model::rpc::calls::CallTarget;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 
 use crate::calls::{Answer, CallActor, CallCallQueue, take_call};

@@ -13,9 +13,9 @@ use gantry_model::messages::{
     CallNode, ConnectDisplay, ConsoleChunk, HastenStop, OpenDisplay, QueryGuestAddresses,
     ReadConsole, ReadDisplay, WAIT_MAX, WriteConsole, WriteDisplay,
 };
-use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::calls::{CallTarget, NodeCall};
+use gantry_model::rpc::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply};
 use stopping::LocalStop;
 use tokio::sync::watch;

@@ -10,7 +10,7 @@ use gantry_model::messages::{
     QueryThisNode, QueryVolumeDetails, ReadConsole, ReadLocalConsole, StartLocally, StopLocally,
     WriteConsole, WriteLocalConsole, cluster_path,
 };
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, System};
 use gantry_wire::{ErrorChain, Message};
 

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gantry_model::config::MasterIp;
 use gantry_model::errors::Fault;
 use gantry_model::hooks::{HookPhase, MasterHook};
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{HoldMasterIp, MasterHasChanged, ReleaseMasterIp};
-use gantry_model::objects::MasterIp;
 use gantry_runtime::{Actor, Context, Handler, Protocol, Reply, TimerHandle};
 use tokio::time::Instant;
 

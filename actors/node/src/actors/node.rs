@@ -15,16 +15,16 @@ use std::time::Duration;
 
 use gantry_hv::HvEvent;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Fact;
 use gantry_model::ids::ReignId;
 use gantry_model::messages::{
     ActorRow, CallNode, Depart, FollowMaster, GatherFacts, InstallReign, LogHeld, MoveToCluster,
     PutFile, QueryActors, QueryFlight, QueryLinks, QueryUsage, QueryUsageHistory, ReignInstalled,
     RunOnce, RunShell, StallRow, StandDown,
 };
-use gantry_model::node_calls::{CallTarget, NodeCall};
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::calls::{CallTarget, NodeCall};
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_runtime::{Actor, ActorInfo, Context, Handler, Protocol, Reply, TimerHandle};
 use guests::{AllGuests, GuestLooks, list_all};

@@ -12,13 +12,13 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_backup::{Archive, BackupError, Progress, Prune, Restore, Verify, Work};
 use gantry_hv::Left;
-use gantry_model::backups::Repository;
+use gantry_model::config::backups::Repository;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Fact;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     Answered, BackupAction, BackupSource, CallOutcome, LiveStage, NodeBackup, Recovery,
 };
+use gantry_model::rpc::facts::Fact;
 use gantry_wire::ErrorChain;
 use sources::{check_scratch, open_disk, release, uses_scratch};
 use tokio::time::Instant;

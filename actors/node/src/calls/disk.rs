@@ -12,15 +12,15 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
+use gantry_model::config::Volume;
+use gantry_model::config::images::{is_download, without_query};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::ImageUuid;
-use gantry_model::images::{is_download, without_query};
-use gantry_model::node_calls::{
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, DiskActivate, DiskCopy, DiskCreate, DiskFence, DiskRemove, DiskRename,
     DiskWipe, DiskWriteImage, Recovery,
 };
-use gantry_model::objects::Volume;
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, ImageFormat, Storage, StorageError};
 use tokio::time::Instant;
@@ -346,8 +346,8 @@ pub(super) fn is_worth_reporting(offset: MiB, elapsed: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::config::{DiskLocation, DiskMode};
     use gantry_model::ids::{DiskUuid, InstanceUuid};
-    use gantry_model::objects::{DiskLocation, DiskMode};
     use uuid::Uuid;
 
     use super::*;

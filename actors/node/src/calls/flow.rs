@@ -13,7 +13,7 @@ use std::time::Duration;
 use gantry_host::stall;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::CallNode;
-use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
+use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery, TimeoutClass};
 use gantry_model::steps::StepResult;
 
 use super::handler;

@@ -13,13 +13,13 @@ use futures_util::future::BoxFuture;
 use gantry_host::ImagePaths;
 use gantry_host::fs::durable;
 use gantry_link::BulkStream;
+use gantry_model::config::Volume;
+use gantry_model::config::images::{ImageContent, ImageSource, without_query};
 use gantry_model::errors::Fault;
 use gantry_model::ids::{ImageUuid, InstanceUuid, NodeUuid};
-use gantry_model::images::{ImageContent, ImageSource, without_query};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, ImageAction, ImageAnswer, NodeImage, Recovery,
 };
-use gantry_model::objects::Volume;
 use gantry_model::units::MiB;
 use gantry_runtime::BulkKind;
 use gantry_storage::{DumpReader, DumpTarget, DumpWriter, ImageFile};

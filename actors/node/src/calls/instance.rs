@@ -14,16 +14,16 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_hv::{GuestIntent, HvError, Hypervisor, StoppedBy};
-use gantry_model::disks::DiskKind;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::{GuestSpec, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{
+use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{
     CallOutcome, InstanceReboot, InstanceStart, InstanceStop, Recovery,
 };
-use gantry_model::objects::{GuestSpec, Volume};
-use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::report::GuestReport;
 use gantry_storage::StorageError;
 
 use super::{CallHandler, disk};

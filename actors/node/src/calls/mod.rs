@@ -30,7 +30,7 @@ pub(crate) use exports::dump::serve as serve_dump;
 pub(crate) use exports::{DumpFile, Grants, look as look_at_exports};
 use futures_util::future::BoxFuture;
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, NodeCall, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, NodeCall, Recovery};
 pub(crate) use images::download::{Downloads, open_allowed};
 pub(crate) use images::{ImageCopy, serve as serve_image};
 pub(crate) use instance::live_copy::receive_disk;

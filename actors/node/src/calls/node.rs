@@ -7,7 +7,7 @@ pub(crate) mod oob;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     CallOutcome, NodeDelay, NodeLeave, NodeRenewCertificate, NodeTrust, Recovery,
 };
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError, Device, stall};
+use gantry_model::config::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{CallOutcome, InstanceRunOsScript, Recovery};
-use gantry_model::os::{OsDefinition, OsScript, split_variant, usable, variable_of};
 use gantry_model::params::{PrivateParams, SecretParams};
+use gantry_model::rpc::calls::{CallOutcome, InstanceRunOsScript, Recovery};
 
 use super::CallHandler;
 use super::disk::{await_closed, fault, refuse_in_use, storage_of};

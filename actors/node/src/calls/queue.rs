@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::CallNode;
-use gantry_model::node_calls::{CallOutcome, CallTarget};
+use gantry_model::rpc::calls::{CallOutcome, CallTarget};
 use gantry_model::steps::StepId;
 use gantry_runtime::{Actor, Context, Reply};
 use gantry_wire::TraceId;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::ReportAck;
-use gantry_model::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 
 /// Most events that wait for the leader. Beyond it they are dropped and a full report follows. A
 /// node with 1,000 guests that all start makes some 3,000. Lower sends full reports in ordinary

@@ -7,7 +7,7 @@ use gantry_model::ids::{InstanceUuid, RunEpoch};
 use gantry_model::messages::ReportAck;
 use gantry_model::names::InstanceName;
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::{GuestReport, GuestState, NodeInfo, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, GuestState, NodeInfo, ReportEvent, UnreadableGuest};
 use gantry_model::units::MiB;
 use proptest::prelude::*;
 

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::disks::{DiskTemplate, THIN_POOL};
-use gantry_model::objects::{DiskLocation, Volume};
+use gantry_model::config::disks::{DiskTemplate, THIN_POOL};
+use gantry_model::config::{DiskLocation, Volume};
 use gantry_model::storage_units::VolumeReport;
 use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
 use gantry_storage::StorageError;
@@ -108,8 +108,8 @@ fn compare(node: &str, checkup: &Checkup, volumes: &[VolumeReport], found: &mut 
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::config::{DiskLocation, DiskMode, Volume};
     use gantry_model::ids::{DiskUuid, InstanceUuid};
-    use gantry_model::objects::{DiskLocation, DiskMode, Volume};
     use gantry_model::units::MiB;
     use uuid::Uuid;
 

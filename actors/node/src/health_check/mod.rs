@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
-use gantry_model::disks::DiskTemplate;
-use gantry_model::facts::CHECKUP_TIME;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
+use gantry_model::config::disks::DiskTemplate;
+use gantry_model::rpc::facts::CHECKUP_TIME;
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, Code, DiskDefect, Examination, Problem};
 use gantry_storage::StorageError;

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::Path;
 
 use gantry_host::fs::file_locks;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 use gantry_model::verify::{Checkup, Code, Examination, LockTest, Problem};
 use gantry_storage::SharedMark;
 

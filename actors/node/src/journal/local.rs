@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, ReignId, RunEpoch};
 use gantry_model::messages::{LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     BackupAction, CopyStage, Hotplug, InstanceCopyDisks, LiveStage, NodeBackup, NodeCall,
     SnapshotAction,
 };
-use gantry_model::objects::GuestSpec;
 use gantry_model::units::Timestamp;
 use redb::{ReadableTable, ReadableTableMetadata};
 use serde::de::DeserializeOwned;
@@ -312,10 +312,10 @@ pub(super) fn read<T: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::config::{DiskLocation, DiskMode, Volume};
     use gantry_model::ids::RunEpoch;
-    use gantry_model::node_calls::{DiskGrow, InstanceResizeDisk};
-    use gantry_model::objects::{DiskLocation, DiskMode, Volume};
     use gantry_model::params::{FakeParams, HypervisorKind};
+    use gantry_model::rpc::calls::{DiskGrow, InstanceResizeDisk};
     use gantry_model::units::MiB;
     use uuid::Uuid;
 

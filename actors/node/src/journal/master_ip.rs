@@ -1,7 +1,7 @@
 //! The note that this machine has the address of the master: written before the address is put up,
 //! removed after it was taken down. What a crash leaves is found by the next run.
 
-use gantry_model::objects::MasterIp;
+use gantry_model::config::MasterIp;
 use redb::ReadableTable;
 
 use super::local::read;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, Revision, RunEpoch};
 use gantry_model::messages::CallNode;
-use gantry_model::node_calls::{InstanceAccept, InstanceStart, NodeCall};
-use gantry_model::sabotage::{self, Guard};
+use gantry_model::rpc::calls::{InstanceAccept, InstanceStart, NodeCall};
 use gantry_model::steps::{Direction, StepId, StepResult};
 use gantry_model::units::Timestamp;
 use redb::ReadableTable;
@@ -38,7 +39,7 @@ impl<E: Into<redb::Error>> From<E> for Stop {
 /// Refuses a leader that another one has followed.
 fn check_reign(tables: &Tables<'_>, reign: ReignId) -> Result<(), Stop> {
     let seen = ReignId(tables.meta(META_REIGN)?);
-    if reign < seen && sabotage::holds(Guard::Reign) {
+    if reign < seen && fault_injection::holds(Guard::Reign) {
         return Err(JournalError::StaleReign { given: reign, seen }.into());
     }
     Ok(())
@@ -104,7 +105,7 @@ pub(super) fn begin(
         }
         Some(known) => match stored::<StepResult>(&tables.results, "result", key)? {
             Some(result) => Begin::Finished(result),
-            None if sabotage::holds(Guard::Intent) => Begin::Open(Box::new(known)),
+            None if fault_injection::holds(Guard::Intent) => Begin::Open(Box::new(known)),
             None => Begin::New,
         },
     };

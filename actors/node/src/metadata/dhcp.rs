@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 
-use gantry_model::metadata::SERVICE_ADDRESS;
+use gantry_model::config::metadata::SERVICE_ADDRESS;
 use tokio::net::UdpSocket;
 
 /// The part of a message before its options, and what these begin with.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gantry_host::ImagePaths;
-use gantry_model::os::usable;
+use gantry_model::config::os::usable;
 use serde_json::{Map, Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -180,7 +180,7 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::metadata::Metadata;
+    use gantry_model::config::metadata::Metadata;
 
     use super::*;
 

@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use gantry_host::Command;
-use gantry_model::metadata::{Metadata, SERVICE_ADDRESS};
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
+use gantry_model::config::metadata::{Metadata, SERVICE_ADDRESS};
 use gantry_model::params::{HypervisorKind, PrivateParams, SecretParams};
 use gantry_wire::ErrorChain;
 use nix::net::if_::if_nametoindex;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{ALLOCATOR_TIME, Fact};
+use gantry_model::rpc::facts::{ALLOCATOR_TIME, Fact};
 use tempfile::{Builder, NamedTempFile};
 
 use crate::env::{NodeEnv, pool_fault};

@@ -4,7 +4,9 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use gantry_host::may_execute;
-use gantry_model::os::{API_VERSIONS, API_WITH_PARAMETERS, API_WITH_VARIANTS, OsDefinition};
+use gantry_model::config::os::{
+    API_VERSIONS, API_WITH_PARAMETERS, API_WITH_VARIANTS, OsDefinition,
+};
 use gantry_wire::ErrorChain;
 
 /// Most directories that are read, and the longest list in one. All of it is in an answer to the

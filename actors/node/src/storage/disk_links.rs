@@ -13,8 +13,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use gantry_host::Device;
+use gantry_model::config::Volume;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Volume;
 
 use crate::calls::boot_id;
 use crate::env::NodeEnv;

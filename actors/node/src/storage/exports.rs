@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
-use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport};
+use gantry_model::config::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport};
 use gantry_model::names::InstanceName;
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, EXPORT_DIR};
 

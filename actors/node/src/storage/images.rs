@@ -9,8 +9,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
+use gantry_model::config::images::ImageContent;
 use gantry_model::ids::ImageUuid;
-use gantry_model::images::ImageContent;
 use gantry_model::search_paths::{DEFAULT_STATE_DIR, IMAGE_DIR};
 use gantry_model::units::MiB;
 use gantry_storage::sha256_of;

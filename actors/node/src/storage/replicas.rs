@@ -4,10 +4,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::replicas::{DataState, ReplicaStatus};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{DiskUuid, InstanceUuid, Revision};
 use gantry_model::messages::{ReplicaVerdict, ReplicasReported, ReportReplicas, cluster_path};
-use gantry_model::replicas::{DataState, ReplicaStatus};
 use gantry_storage::{Arbiter, Mirror, ObservedReplica, StorageError};
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::Instant;

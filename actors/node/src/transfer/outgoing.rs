@@ -15,7 +15,7 @@ use gantry_hv::{Departure, HvError, Hypervisor, Passage, Progress, Urge};
 use gantry_link::{BulkError, BulkOpen, BulkStream, Link};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch};
-use gantry_model::node_calls::{InstanceMigrate, MigrationStage};
+use gantry_model::rpc::calls::{InstanceMigrate, MigrationStage};
 use gantry_runtime::BulkKind;
 use gantry_wire::ErrorChain;
 use tokio::io::AsyncReadExt;

@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use gantry_hv::HypervisorRegistry;
-use gantry_model::facts::{Fact, FactQuery};
 use gantry_model::messages::GatherFacts;
-use gantry_model::node_calls::node_path;
+use gantry_model::rpc::calls::node_path;
+use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_storage::StorageRegistry;
 
 use crate::bench::{Leader, NODE};

@@ -1,7 +1,7 @@
 //! Work on a repository that rests between calls.
 
-use gantry_model::backups::BackupId;
-use gantry_model::node_calls::{BackupAction, BackupSource, NewBackup, NodeBackup};
+use gantry_model::config::backups::BackupId;
+use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup, NodeBackup};
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;

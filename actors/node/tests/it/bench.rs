@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{ImagePaths, Inline, NodeResources};
 use gantry_hv::HypervisorRegistry;
 use gantry_hv::fake::{FakeHypervisor, FakeWorld};
+use gantry_model::config::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::hooks::{HOOKS_TIME, HookPhase};
 use gantry_model::ids::{
@@ -21,13 +22,12 @@ use gantry_model::messages::{
     ReplicasReported, Report, ReportAck, ReportLocal, ReportReplicas, cluster_path,
 };
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::node_calls::{
+use gantry_model::params::{FakeParams, HypervisorKind};
+use gantry_model::rpc::calls::{
     CallOutcome, DiskRename, InstanceMigrate, InstanceReboot, InstanceStart, InstanceStop,
     MigrationLimits, NodeCall, NodeRunHooks,
 };
-use gantry_model::objects::{DiskLocation, DiskMode, DiskTemplate, GuestSpec, Replica, Volume};
-use gantry_model::params::{FakeParams, HypervisorKind};
-use gantry_model::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, NodeInfo, ReportEvent, UnreadableGuest};
 use gantry_model::steps::{Direction, StepId};
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_node::{
@@ -550,7 +550,7 @@ pub(crate) fn migrate() -> InstanceMigrate {
         target_address: String::new(),
         limits: MigrationLimits::of(&spec(1).hvparams),
         report_after: Millis(10_000),
-        stage: gantry_model::node_calls::MigrationStage::Send,
+        stage: gantry_model::rpc::calls::MigrationStage::Send,
     }
 }
 

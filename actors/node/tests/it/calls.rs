@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use gantry_host::{CrashPoint, Verdict};
 use gantry_hv::fake::FakeEffect;
+use gantry_model::config::DiskTemplate;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobAttempt, JobId, ReignId, RunEpoch};
 use gantry_model::messages::{CallNode, InstallReign};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     DiskRemove, InstanceStop, NodeCall, NodeDelay, NodeLeave, instance_path, node_path,
 };
-use gantry_model::objects::DiskTemplate;
 use gantry_model::units::{MiB, Millis};
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
@@ -264,11 +264,11 @@ fn what_a_backend_says_reaches_the_sender() {
         let node = bench.boot().await;
         let mut outside = disk(&bench);
         outside.location =
-            gantry_model::objects::DiskLocation::File { path: "/etc/passwd".to_owned() };
+            gantry_model::config::DiskLocation::File { path: "/etc/passwd".to_owned() };
         let fault = node.failed(&message(1, DiskRemove { disk: outside })).await;
         assert_eq!(fault.code, FaultCode::WrongInput);
         assert!(fault.one_line().contains("/etc/passwd"), "{}", fault.one_line());
-        let huge = gantry_model::objects::Volume { size: MiB(1 << 40), ..disk(&bench) };
+        let huge = gantry_model::config::Volume { size: MiB(1 << 40), ..disk(&bench) };
         let fault = node.failed(&message(2, new_disk(&huge))).await;
         assert_eq!(fault.code, FaultCode::InsufficientResources, "{}", fault.one_line());
     });

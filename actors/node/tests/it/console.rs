@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{ConsoleChunk, ReadConsole, WriteConsole};
-use gantry_model::node_calls::instance_path;
+use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use gantry_runtime::simulate;
 use tokio::time::Instant;

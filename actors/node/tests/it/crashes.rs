@@ -6,13 +6,13 @@ use std::time::Duration;
 use gantry_host::{CrashHook, CrashPoint, Verdict};
 use gantry_hv::LiveMigration;
 use gantry_hv::fake::{FakeEffect, FakeHypervisor};
+use gantry_model::config::{DiskTemplate, GuestSpec, MirrorRole, Volume};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::RunEpoch;
 use gantry_model::messages::{CallNode, InstallReign};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     CallOutcome, DiskGrow, DiskRemove, DiskWriteImage, InstanceStart, NodeCall, node_path,
 };
-use gantry_model::objects::{DiskTemplate, GuestSpec, MirrorRole, Volume};
 use gantry_model::steps::{StepId, StepResult};
 use gantry_node::{CrashAt, CrashPoints, CrashSpec};
 use gantry_runtime::simulate;

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::NodeDelay;
+use gantry_model::rpc::calls::NodeDelay;
 use gantry_model::units::Millis;
 use gantry_node::{CrashAt, CrashPoints};
 use gantry_runtime::simulate;

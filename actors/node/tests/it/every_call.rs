@@ -1,11 +1,11 @@
 //! One of each node call.
 
+use gantry_model::config::{MirrorRole, Volume};
 use gantry_model::hooks::HookPhase;
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::*;
-use gantry_model::objects::{MirrorRole, Volume};
 use gantry_model::oob::OobAction;
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::*;
 use gantry_model::units::{MiB, Millis, Timestamp};
 use gantry_storage::conformance::new_disk;
 use uuid::Uuid;
@@ -108,15 +108,15 @@ pub(crate) fn every_call(bench: &Bench) -> Vec<NodeCall> {
 }
 
 /// Snapshots need LVM, which the lab has.
-fn capture() -> gantry_model::node_calls::InstanceCapture {
+fn capture() -> gantry_model::rpc::calls::InstanceCapture {
     let (hypervisor, disks) = (HypervisorKind::Fake, Vec::new());
-    gantry_model::node_calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
+    gantry_model::rpc::calls::InstanceCapture { instance: WEB1, hypervisor, disks, take: true }
 }
 
-fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
-    gantry_model::node_calls::InstanceDump {
+fn dump(bench: &Bench) -> gantry_model::rpc::calls::InstanceDump {
+    gantry_model::rpc::calls::InstanceDump {
         disk: disk(bench),
-        direction: gantry_model::node_calls::DumpDirection::Export,
+        direction: gantry_model::rpc::calls::DumpDirection::Export,
         script: None,
         keeper: NODE,
         keeper_address: String::new(),
@@ -127,39 +127,39 @@ fn dump(bench: &Bench) -> gantry_model::node_calls::InstanceDump {
     }
 }
 
-fn begin_export() -> gantry_model::node_calls::NodeExport {
-    gantry_model::node_calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
+fn begin_export() -> gantry_model::rpc::calls::NodeExport {
+    gantry_model::rpc::calls::NodeExport::Begin { name: spec(1).name, instance: WEB1, from: NODE }
 }
 
-fn store_image(bench: &Bench) -> gantry_model::node_calls::NodeImage {
-    let source = gantry_model::images::ImageSource {
+fn store_image(bench: &Bench) -> gantry_model::rpc::calls::NodeImage {
+    let source = gantry_model::config::images::ImageSource {
         image: bench.image().display().to_string(),
         checksum: None,
         checksums: None,
         signature: None,
         keyring: None,
     };
-    let action = gantry_model::node_calls::ImageAction::Store { source };
-    gantry_model::node_calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
+    let action = gantry_model::rpc::calls::ImageAction::Store { source };
+    gantry_model::rpc::calls::NodeImage { image: gantry_model::ids::ImageUuid(WEB1.0), action }
 }
 
-pub(crate) fn prepare_repository(bench: &Bench) -> gantry_model::node_calls::NodeBackup {
+pub(crate) fn prepare_repository(bench: &Bench) -> gantry_model::rpc::calls::NodeBackup {
     let place = bench.dir.path().join("backups").display().to_string();
     let secrets = [("key".into(), "5e".repeat(32))].into_iter().collect();
     let name = "main".parse().expect("a name");
-    gantry_model::node_calls::NodeBackup {
+    gantry_model::rpc::calls::NodeBackup {
         work: WEB1.0,
-        repository: Box::new(gantry_model::backups::Repository::new(name, place, secrets)),
-        action: gantry_model::node_calls::BackupAction::Prepare,
+        repository: Box::new(gantry_model::config::backups::Repository::new(name, place, secrets)),
+        action: gantry_model::rpc::calls::BackupAction::Prepare,
         report_after: Some(Millis(5_000)),
     }
 }
 
-fn missing_script() -> gantry_model::node_calls::InstanceRunOsScript {
-    gantry_model::node_calls::InstanceRunOsScript {
+fn missing_script() -> gantry_model::rpc::calls::InstanceRunOsScript {
+    gantry_model::rpc::calls::InstanceRunOsScript {
         instance: WEB1,
         os: "missing".into(),
-        script: gantry_model::os::OsScript::Create,
+        script: gantry_model::config::os::OsScript::Create,
         disks: Vec::new(),
         env: Default::default(),
         private: Default::default(),

@@ -1,11 +1,11 @@
 //! Facts, and the list of actors.
 
+use gantry_model::config::{DiskTemplate, GuestSpec};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::{Fact, FactQuery};
 use gantry_model::messages::{GatherFacts, QueryActors, QueryFlight, QueryLinks};
-use gantry_model::node_calls::node_path;
-use gantry_model::objects::{DiskTemplate, GuestSpec};
 use gantry_model::params::{HypervisorKind, KvmParams};
+use gantry_model::rpc::calls::node_path;
+use gantry_model::rpc::facts::{Fact, FactQuery};
 use gantry_model::units::MiB;
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::{InstanceStart, instance_path};
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::{InstanceStart, instance_path};
+use gantry_model::rpc::report::GuestState;
 use gantry_runtime::simulate;
 
 use crate::bench::{Bench, WEB1, eventually, message, spec, start, stop};

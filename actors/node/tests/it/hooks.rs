@@ -7,7 +7,7 @@ use std::path::Path;
 
 use gantry_hv::HypervisorRegistry;
 use gantry_model::hooks::HookPhase;
-use gantry_model::node_calls::{CallAnswer, CallOutcome};
+use gantry_model::rpc::calls::{CallAnswer, CallOutcome};
 use gantry_storage::StorageRegistry;
 
 use crate::bench::{Leader, hooks};

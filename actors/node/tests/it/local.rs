@@ -6,7 +6,7 @@ use gantry_model::messages::{
     CallNode, LOCAL_ACTS_MAX, LocalAct, LocalActEnd, LocalActKind, LocalGuests, MasterSeen,
     QueryLocalGuests, StartLocally, StopLocally, local_path,
 };
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_node::journal::{Journal, JournalError};
 use gantry_runtime::simulate;
@@ -155,7 +155,7 @@ fn one_whose_disk_is_removed_is_forgotten_at_once() {
         assert_eq!(list(&node).await.guests.len(), 1);
         let disk = disk(&bench);
         assert_eq!(disk.instance, WEB1);
-        node.done(&message(3, gantry_model::node_calls::DiskRemove { disk })).await;
+        node.done(&message(3, gantry_model::rpc::calls::DiskRemove { disk })).await;
         assert_eq!(list(&node).await.guests, []);
     });
 }

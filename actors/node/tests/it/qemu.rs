@@ -9,12 +9,12 @@ use gantry_host::ProcessIdentity;
 use gantry_hv::HypervisorRegistry;
 use gantry_hv::kvm::{Accelerator, AcceleratorChoice, KvmConfig, KvmHypervisor};
 use gantry_hv::test_guest::{TINY_GUEST_IMAGE, TINY_GUEST_UP};
+use gantry_model::config::{DiskLocation, GuestSpec, Volume};
 use gantry_model::messages::{ReadConsole, WriteConsole};
-use gantry_model::node_calls::{
+use gantry_model::params::{HypervisorKind, KvmParams};
+use gantry_model::rpc::calls::{
     DiskActivate, DiskRemove, DiskWriteImage, InstanceReboot, InstanceStart, InstanceStop,
 };
-use gantry_model::objects::{DiskLocation, GuestSpec, Volume};
-use gantry_model::params::{HypervisorKind, KvmParams};
 use gantry_model::units::{MiB, Millis};
 use gantry_node::PlatformBlocking;
 use gantry_storage::conformance::new_disk;

@@ -8,7 +8,7 @@ use gantry_host::{ImagePaths, Pool};
 use gantry_hv::HypervisorRegistry;
 use gantry_model::messages::{CallNode, cluster_path};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{CallOutcome, NodeCall, instance_path};
+use gantry_model::rpc::calls::{CallOutcome, NodeCall, instance_path};
 use gantry_node::{NodeConfig, NodeSide};
 use gantry_runtime::{Platform, RealConfig, SpawnOptions, System, SystemConfig};
 use gantry_storage::{Content, StorageRegistry};

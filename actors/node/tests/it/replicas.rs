@@ -1,8 +1,8 @@
 //! Disks with a replica here and another one on another node, when the other one does not help.
 
+use gantry_model::config::{GuestSpec, MirrorRole, Replica, Volume};
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{DiskAwaitSync, DiskSetRole, InstanceAccept};
-use gantry_model::objects::{GuestSpec, MirrorRole, Replica, Volume};
+use gantry_model::rpc::calls::{DiskAwaitSync, DiskSetRole, InstanceAccept};
 use gantry_runtime::simulate;
 use gantry_storage::conformance::new_disk;
 use gantry_storage::fake::FakeStorage;

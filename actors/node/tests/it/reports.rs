@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gantry_model::ids::RunEpoch;
 use gantry_model::messages::cluster_path;
-use gantry_model::node_calls::NodeLeave;
-use gantry_model::report::ReportEvent;
+use gantry_model::rpc::calls::NodeLeave;
+use gantry_model::rpc::report::ReportEvent;
 use gantry_runtime::{SpawnOptions, simulate};
 use gantry_storage::conformance::new_disk;
 

@@ -9,14 +9,14 @@ use gantry_hv::{
     Capabilities, Device, GuestIntent, HvError, HvEvent, HvFacts, Hypervisor, HypervisorRegistry,
     KernelView, Listing, Patience, Resources, Started, StoppedBy,
 };
-use gantry_model::facts::{Fact, FactQuery};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::GatherFacts;
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{Recovery, node_path};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestReport;
+use gantry_model::rpc::calls::{Recovery, node_path};
+use gantry_model::rpc::facts::{Fact, FactQuery};
+use gantry_model::rpc::report::GuestReport;
 use gantry_model::units::MiB;
 use gantry_node::{FixedMachine, NodeConfig, NodeSide, StartError};
 use gantry_runtime::{Platform, System, SystemConfig, simulate};

@@ -8,9 +8,10 @@ use std::ops::{Bound, Range};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::ids::NodeUuid;
 use gantry_model::levels::Levels;
-use gantry_model::sabotage::{self, Guard};
 use gantry_model::units::Timestamp;
 use redb::{
     BackendError, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
@@ -207,7 +208,7 @@ impl LogFile {
         let database = database.as_ref().ok_or(DiskError::Closed)?;
         let mut tx = database.begin_write().map_err(|e| DiskError::log(action, e))?;
         tx.set_two_phase_commit(true);
-        if !sabotage::holds(Guard::Fsync) {
+        if !fault_injection::holds(Guard::Fsync) {
             tx.set_durability(Durability::None).map_err(|e| DiskError::log(action, e))?;
         }
         change(&tx)?;

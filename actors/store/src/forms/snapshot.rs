@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Instance, Node};
 use gantry_model::ids::{InstanceUuid, JobId, NodeUuid, Revision};
 use gantry_model::jobs::{JobRecord, OpRecord};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{Instance, Node};
 use gantry_model::transitions::GuestPast;
 use gantry_model::units::Timestamp;
 use gantry_wire::RequestId;

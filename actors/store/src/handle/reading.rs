@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::ids::{JobId, NodeUuid, Revision};
-use gantry_model::sabotage::{self, Guard};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -143,7 +144,7 @@ impl Store {
         if *self.inner.leadership.borrow() != Leadership::Leader {
             return false;
         }
-        if !sabotage::holds(Guard::Lease) {
+        if !fault_injection::holds(Guard::Lease) {
             return true;
         }
         // Asked for every message from outside: looked at where it is, not copied.

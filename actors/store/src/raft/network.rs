@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use gantry_model::fault_injection;
+use gantry_model::fault_injection::Guard;
 use gantry_model::ids::NodeUuid;
-use gantry_model::sabotage::{self, Guard};
 use gantry_wire::hex;
 use openraft::errors::{
     NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
@@ -102,7 +103,7 @@ impl Peer {
             leadership_transfer: request.leadership_transfer,
         });
         let answer = self.call(RPCTypes::Vote, call, option.hard_ttl()).await;
-        if answer.is_err() && !sabotage::holds(Guard::Quorum) {
+        if answer.is_err() && !fault_injection::holds(Guard::Quorum) {
             return Ok(VoteResponse::new(request.vote, request.last_log_id, true));
         }
         match answer? {
@@ -196,7 +197,7 @@ impl RaftNetworkV2<Config> for Peer {
             commit: request.leader_commit.as_ref().map(convert::log_id_form),
         });
         let answer = self.call(RPCTypes::AppendEntries, call, timeout).await;
-        if answer.is_err() && !sabotage::holds(Guard::Quorum) {
+        if answer.is_err() && !fault_injection::holds(Guard::Quorum) {
             return Ok(AppendEntriesResponse::Success);
         }
         match answer? {

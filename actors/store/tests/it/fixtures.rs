@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_engine::state::{Applied, Command, InitCluster, STATE_LEVEL, STATE_LEVELS};
+use gantry_model::config::{Cluster, DiskTemplate, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, JobId, NodeUuid, ReignId, Revision};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::objects::{Cluster, DiskTemplate, Node, NodeGroup};
 use gantry_model::opcodes::{OpRequest, TestDelay};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::{Millis, Timestamp};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gantry_client::View;
-use gantry_model::backups::BackupInfo;
+use gantry_model::config::backups::BackupInfo;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupCatalog;
 use gantry_model::query::{Cell, FieldKind, Resource};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_model::backups::{BackupId, KEY, Place, Repository};
+use gantry_model::config::backups::{BackupId, KEY, Place, Repository};
 use gantry_model::names::{InstanceName, RepositoryName};
 use gantry_model::opcodes::RepositoryQuery;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! `gantry backup forget`
 
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupPrune;
 

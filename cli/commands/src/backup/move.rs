@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use gantry_client::View;
-use gantry_model::exports::{HANDSHAKE, SECRET};
-use gantry_model::metadata::NIC_PREFIX;
+use gantry_model::config::exports::{HANDSHAKE, SECRET};
+use gantry_model::config::metadata::NIC_PREFIX;
+use gantry_model::config::{AdminState, Cluster, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{AdminState, Cluster, DiskTemplate};
 use gantry_model::opcodes::{
     BackupPrepare, CreateMode, InstanceCreate, InstanceRemove, InstanceSetParams, InstanceShutdown,
     InstanceStartup, MoveOffer, OpRequest,

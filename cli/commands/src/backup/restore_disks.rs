@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::BackupRestoreDisks;
 

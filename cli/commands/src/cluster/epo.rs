@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use gantry_client::{Client, View};
+use gantry_model::config::AdminState;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::objects::AdminState;
 use gantry_model::oob::OobAction;
 use gantry_model::opcodes::{
     ClusterSetParams, InstanceShutdown, InstanceStartup, OobCommand, OpCode,

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gantry_model::levels::LevelStanding;
-use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
-use gantry_model::objects::{
+use gantry_model::config::{
     COLLECTORS, Cluster, ClusterSettings, Collector, DISK_PARAMETERS, DetachedDisk, DiskTemplate,
     InstancePolicy, InstanceSpec, JobPlacement, NicParams, SpecBounds,
 };
+use gantry_model::levels::LevelStanding;
+use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding};
 use gantry_model::params::ParameterSet;
 use gantry_model::search_paths::{EXTSTORAGE_SEARCH_PATH, OS_SEARCH_PATH};
 use jiff::tz::TimeZone;

@@ -5,8 +5,8 @@ pub(super) mod settings;
 
 use std::path::PathBuf;
 
+use gantry_model::config::{DiskTemplate, NicOverrides, NicParams};
 use gantry_model::names::{ClusterName, NodeName};
-use gantry_model::objects::{DiskTemplate, NicOverrides, NicParams};
 use gantry_model::params::{BackendParams, HypervisorDefaults, HypervisorKind};
 use serde_json::json;
 

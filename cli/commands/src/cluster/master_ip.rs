@@ -1,6 +1,6 @@
 //! What `init` and `modify` take of the address of the master (C6, C26, P63).
 
-use gantry_model::objects::MasterIpChoice;
+use gantry_model::config::MasterIpChoice;
 use gantry_model::params::is_interface;
 
 use crate::options::Choice;

@@ -1,6 +1,6 @@
 //! `gantry cluster modify` (C26)
 
-use gantry_model::objects::{JobPlacement, MasterIpChoice};
+use gantry_model::config::{JobPlacement, MasterIpChoice};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::DefaultsChange;
 

@@ -1,6 +1,6 @@
 //! `gantry cluster show-ispecs-cmd`
 
-use gantry_model::objects::{InstanceSpec, SpecBounds};
+use gantry_model::config::{InstanceSpec, SpecBounds};
 use serde_json::json;
 
 use crate::context::Context;

@@ -1,7 +1,7 @@
 //! `gantry debug iallocator` (C35)
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{GroupName, InstanceName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{DiskRequest, NicRequest, TestAllocator};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};

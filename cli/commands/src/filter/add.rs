@@ -1,7 +1,7 @@
 //! `gantry filter add` (C41)
 
+use gantry_model::config::job_filters::{FilterAction, JobFilter, Predicates};
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::job_filters::{FilterAction, JobFilter, Predicates};
 use gantry_model::messages::ChangeQueue;
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! `gantry gateway collect`, `mon-collector` (X187)
 
-use gantry_model::objects::COLLECTORS;
+use gantry_model::config::COLLECTORS;
 
 use crate::context::Context;
 use crate::error::CommandError;

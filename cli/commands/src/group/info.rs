@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::{Cluster, DISK_PARAMETERS, Defaults, NodeGroup, NodeOverrides};
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! `gantry group modify` (C51)
 
+use gantry_model::config::AllocPolicy;
 use gantry_model::names::GroupName;
-use gantry_model::objects::AllocPolicy;
 use gantry_model::opcodes::GroupSetParams;
 use gantry_model::query::Resource;
 

@@ -1,6 +1,6 @@
 //! `gantry image add`
 
-use gantry_model::images::file_name;
+use gantry_model::config::images::file_name;
 use gantry_model::names::{ImageName, NodeName};
 use gantry_model::opcodes::ImageAdd;
 use gantry_model::query::Resource;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit, SSH_KEYS, USER_DATA};
+use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit, SSH_KEYS, USER_DATA};
 
 use crate::error::CommandError;
 

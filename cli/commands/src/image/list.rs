@@ -1,8 +1,8 @@
 //! `gantry image list`
 
 use gantry_client::View;
+use gantry_model::config::images::Image;
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::Image;
 use gantry_model::names::NodeName;
 use gantry_model::query::{Cell, FieldKind, Resource};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Debian's cloud images, which `gantry instance add` fetches when it first needs one.
 
-use gantry_model::images::{image_of, is_download};
+use gantry_model::config::images::{image_of, is_download};
 use gantry_model::names::ImageName;
 use gantry_model::opcodes::ImageAdd;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::images::image_of;
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::images::image_of;
+use gantry_model::config::os::whole;
 use gantry_model::names::{GroupName, InstanceName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{CreateMode, ImageAdd, InstanceCreate};
-use gantry_model::os::whole;
 use gantry_model::params::{BackendOverrides, GivenParams, HvOverrides};
 use gantry_model::query::Resource;
 use gantry_model::units::{MiB, Millis};

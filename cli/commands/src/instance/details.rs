@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
+use gantry_model::config::{AdminState, DiskMode, DiskTemplate, NicMode};
 use gantry_model::ids::{GroupUuid, InstanceUuid, RunEpoch, Serial};
 use gantry_model::messages::{LocalActEnd, LocalActKind};
 use gantry_model::names::{GroupName, InstanceName, NetworkName, NodeName};
-use gantry_model::objects::{AdminState, DiskMode, DiskTemplate, NicMode};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::units::{MiB, Timestamp};

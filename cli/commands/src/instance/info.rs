@@ -2,10 +2,10 @@
 
 use futures_util::StreamExt;
 use gantry_client::{Client, ClientError, View as _};
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalActEnd, LocalActKind};
 use gantry_model::names::NodeName;
-use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::query::{InstanceStatus, Resource};
 use gantry_model::transitions::TransitionCause;
 use jiff::tz::TimeZone;

@@ -6,9 +6,9 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
-use gantry_model::images::image_of;
+use gantry_model::config::images::image_of;
+use gantry_model::config::{DiskMode, DiskTemplate, NicOverrides};
 use gantry_model::names::{InstanceName, NetworkName};
-use gantry_model::objects::{DiskMode, DiskTemplate, NicOverrides};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
 use gantry_model::units::MiB;

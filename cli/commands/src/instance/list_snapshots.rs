@@ -1,8 +1,8 @@
 //! `gantry instance list-snapshots`
 
 use gantry_client::View;
+use gantry_model::config::Snapshot;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Snapshot;
 use gantry_model::query::Resource;
 use gantry_model::units::Timestamp;
 use serde::Deserialize;

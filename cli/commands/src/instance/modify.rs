@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskValues, InstanceSetParams, NicRequest, PARAMETER_DEFAULT,
 };

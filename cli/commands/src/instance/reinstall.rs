@@ -1,6 +1,6 @@
 //! `gantry instance reinstall` (C69)
 
-use gantry_model::images::IMAGE_OS;
+use gantry_model::config::images::IMAGE_OS;
 use gantry_model::opcodes::InstanceReinstall;
 
 use super::add::os_parameters;

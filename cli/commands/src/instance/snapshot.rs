@@ -1,7 +1,7 @@
 //! `gantry instance snapshot`
 
+use gantry_model::config::{InvalidSnapshotName, check_snapshot_name};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{InvalidSnapshotName, check_snapshot_name};
 use gantry_model::opcodes::InstanceTakeSnapshot;
 
 use crate::context::Context;

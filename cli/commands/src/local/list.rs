@@ -2,7 +2,7 @@
 
 use gantry_model::messages::{LocalGuest, MasterSeen};
 use gantry_model::query::{Cell, FieldKind};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use serde_json::json;
 
 use super::guests::guests;

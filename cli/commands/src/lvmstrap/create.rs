@@ -1,6 +1,6 @@
 //! `gantry lvmstrap create` (S239)
 
-use gantry_model::disks::check_group_name;
+use gantry_model::config::disks::check_group_name;
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::MiB;
 

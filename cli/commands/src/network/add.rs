@@ -1,7 +1,7 @@
 //! `gantry network add` (S125)
 
+use gantry_model::config::{Address, AddressRange, MacPrefix, Subnet};
 use gantry_model::names::NetworkName;
-use gantry_model::objects::{Address, AddressRange, MacPrefix, Subnet};
 use gantry_model::opcodes::NetworkAdd;
 
 use crate::context::Context;

@@ -1,7 +1,7 @@
 //! `gantry network connect` (S127)
 
+use gantry_model::config::NicMode;
 use gantry_model::names::{GroupName, NetworkName};
-use gantry_model::objects::NicMode;
 use gantry_model::opcodes::NetworkConnect;
 
 use crate::context::Context;

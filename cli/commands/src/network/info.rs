@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use gantry_client::View;
+use gantry_model::config::{Address, AddressRange, MacPrefix, NicMode, Subnet};
 use gantry_model::ids::{NetworkUuid, Serial};
 use gantry_model::names::{GroupName, InstanceName, NetworkName};
-use gantry_model::objects::{Address, AddressRange, MacPrefix, NicMode, Subnet};
 use gantry_model::query::Resource;
 use serde::Deserialize;
 

@@ -1,7 +1,7 @@
 //! `gantry network modify`
 
+use gantry_model::config::{Address, AddressRange, MacPrefix, OrNone, Subnet};
 use gantry_model::names::NetworkName;
-use gantry_model::objects::{Address, AddressRange, MacPrefix, OrNone, Subnet};
 use gantry_model::opcodes::NetworkSetParams;
 use gantry_model::query::Resource;
 

@@ -1,10 +1,10 @@
 //! `gantry node add` (C106): makes the token; the node itself does the rest with `gantry join`.
 
+use gantry_model::config::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::GroupUuid;
 use gantry_model::messages::TokenIssue;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{NodeChange, NodeGroup, NodeTerms};
 use gantry_model::units::Millis;
 use serde_json::json;
 

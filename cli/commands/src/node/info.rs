@@ -1,8 +1,8 @@
 //! `gantry node info` (C110)
 
 use gantry_client::View;
+use gantry_model::config::NodeGroup;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::objects::NodeGroup;
 use gantry_model::params::InheritedOverrides;
 use gantry_model::query::Resource;
 use serde::Deserialize;

@@ -1,8 +1,8 @@
 //! `gantry node list-drbd` (C125)
 
 use gantry_client::View;
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, View};
+use gantry_model::config::AdminState;
 use gantry_model::messages::NewJob;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::{
     EvacuationMode, InstanceFailover, InstanceMigrate, NodeEvacuate, NodeSetParams, OpCode,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,

@@ -1,6 +1,6 @@
 //! `gantry os diagnose` (C128, S120)
 
-use gantry_model::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
+use gantry_model::config::os::{API_WITH_PARAMETERS, API_WITH_VARIANTS};
 use serde_json::Value;
 
 use super::{ask, show, words};

@@ -1,6 +1,6 @@
 //! `gantry os info` (C129)
 
-use gantry_model::os::split_variant;
+use gantry_model::config::os::split_variant;
 use serde_json::Value;
 
 use super::{ask, show, words};

@@ -1,6 +1,6 @@
 //! `gantry os list` (C127)
 
-use gantry_model::images::IMAGE_OS;
+use gantry_model::config::images::IMAGE_OS;
 
 use super::{ask, words};
 use crate::context::Context;

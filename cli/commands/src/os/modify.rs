@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::os::ListChange;
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
-use gantry_model::os::ListChange;
 
 use crate::context::Context;
 use crate::error::CommandError;

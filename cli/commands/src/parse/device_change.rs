@@ -1,7 +1,7 @@
 //! Changes of disks and interfaces (C202): `add:…`, `remove`, or `DEVICE:[ACTION],…`.
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, DiskValues, NicRequest};
 
 use super::ParseError;

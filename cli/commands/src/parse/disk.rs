@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::disks::{ACCESS, PROVIDER};
+use gantry_model::config::disks::{ACCESS, PROVIDER};
+use gantry_model::config::{DISKS_MAX, DiskMode, DiskTemplate};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::objects::{DISKS_MAX, DiskMode, DiskTemplate};
 use gantry_model::opcodes::{DiskRequest, RecreatedDisk, RecreatedValues};
 use gantry_model::units::MiB;
 

@@ -1,7 +1,7 @@
 //! Interfaces of a new instance (C202, C221): `--net N:mac=…,ip=…,mode=…,link=…,vlan=…,name=…`.
 
+use gantry_model::config::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::objects::{NICS_MAX, NicMode, NicOverrides, OrDefault, VLAN_MAX, parse_mac};
 use gantry_model::opcodes::{IpChoice, NicRequest, PARAMETER_DEFAULT};
 
 use super::ParseError;
@@ -163,7 +163,7 @@ pub fn collect_nics(no_nics: bool, nics: &[NicOption]) -> Result<Vec<NicRequest>
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::objects::NicParams;
+    use gantry_model::config::NicParams;
 
     use super::*;
     use crate::parse::keyval::parse_key_values;

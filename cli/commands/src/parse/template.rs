@@ -2,7 +2,7 @@
 //!
 //! What a cluster has enabled is not known here.
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 
 /// A word that is no disk template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

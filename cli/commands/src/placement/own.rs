@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gantry_client::Client;
+use gantry_model::config::{DiskTemplate, Node};
 use gantry_model::messages::ClusterInfo;
-use gantry_model::objects::{DiskTemplate, Node};
 use gantry_model::query::{Cell, Resource, Table};
 use gantry_placement::description::Description;
 use gantry_placement::rapi::{Documents, read};
@@ -111,7 +111,7 @@ fn described(
     instances: &Table,
 ) -> Result<Description, CommandError> {
     let policy = info.cluster.policy.in_ganeti();
-    let group = |group: &gantry_model::objects::NodeGroup| {
+    let group = |group: &gantry_model::config::NodeGroup| {
         json!({
             "name": group.name.to_string(),
             "uuid": group.uuid.to_string(),

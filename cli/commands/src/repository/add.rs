@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use gantry_model::backups::{KEY, Place};
+use gantry_model::config::backups::{KEY, Place};
 use gantry_model::errors::FaultDetail;
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;

@@ -1,6 +1,6 @@
 //! `gantry repository list`
 
-use gantry_model::backups::{Repository, Retention};
+use gantry_model::config::backups::{Repository, Retention};
 use gantry_model::opcodes::RepositoryQuery;
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::json;

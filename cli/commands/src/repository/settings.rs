@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use gantry_model::backups::{ACCESS_KEY, SECRET_KEY};
+use gantry_model::config::backups::{ACCESS_KEY, SECRET_KEY};
 use gantry_model::names::RepositoryName;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::PrivateParams;

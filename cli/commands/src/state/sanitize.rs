@@ -86,7 +86,7 @@ fn sanitized(mut config: Value, args: &Args) -> Value {
         let owners = entries(&config["disks"]).filter_map(|(_, disk)| disk["owner"].as_str());
         new.number("former", &domain, owners);
         let addresses = entries(&config["nodes"]).filter_map(|(_, it)| it["address"].as_str());
-        let hosts = addresses.map(gantry_model::objects::host_of);
+        let hosts = addresses.map(gantry_model::config::host_of);
         new.number("host", &domain, hosts.filter(|host| host.parse::<IpAddr>().is_err()));
     }
     if is(args.sanitize_os_names) {

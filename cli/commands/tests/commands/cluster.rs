@@ -1,7 +1,7 @@
 //! `gantry cluster`
 
 use gantry_commands::machine::MachineErrorKind;
-use gantry_model::objects::MasterIpChoice;
+use gantry_model::config::MasterIpChoice;
 use gantry_model::opcodes::{OpCode, OpRequest};
 
 use crate::harness::{Session, compare};

@@ -20,10 +20,10 @@ use gantry_model::messages::{
     WriteConsole, local_path,
 };
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::Ran;
 use gantry_model::opcodes::{InstanceCreate, OpCode, OpRequest};
 use gantry_model::plan::{ChangedObject, JobPlan, OpPlan, PlannedChange, PlannedLock, PlannedStep};
 use gantry_model::query::{Cell, FieldKind, Resource, Table};
+use gantry_model::rpc::calls::Ran;
 use gantry_model::tags::check_tags;
 use gantry_model::units::Timestamp;
 use gantry_wire::{AskError, Envelope, Message, NotDelivered, decode, encode};

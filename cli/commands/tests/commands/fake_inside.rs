@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use gantry_model::config::trust::IssuedRecord;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{HolderUuid, InstanceUuid, JobId, RunEpoch};
 use gantry_model::jobs::JobStatus;
@@ -15,8 +16,7 @@ use gantry_model::messages::{
 };
 use gantry_model::names::{InstanceName, NodeName};
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::GuestState;
-use gantry_model::trust::IssuedRecord;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::{Millis, Timestamp};
 use gantry_wire::{AskError, Envelope, Message, decode};
 

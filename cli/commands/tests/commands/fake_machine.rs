@@ -14,10 +14,10 @@ use gantry_commands::machine::{
 use gantry_commands::tools::{
     Confd, Forecast, GatewayArgs, GatewayKey, GatewayUser, ListedUser, Scenario, Tools,
 };
-use gantry_model::backups::BackupId;
+use gantry_model::config::MasterIpChoice;
+use gantry_model::config::backups::BackupId;
 use gantry_model::ids::{ClusterUuid, Revision};
 use gantry_model::names::{ClusterName, NodeName};
-use gantry_model::objects::MasterIpChoice;
 use gantry_model::storage_units::{DiskUse, MachineDisk};
 use gantry_model::units::{MiB, Timestamp};
 use serde_json::{Value, json};

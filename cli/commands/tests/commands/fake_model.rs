@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use gantry_engine::query::{Asked, Homes, Live, Picture, table};
 use gantry_engine::state::ClusterState;
+use gantry_model::config::job_filters::JobFilter;
+use gantry_model::config::{Network, NicParams};
 use gantry_model::errors::Fault;
-use gantry_model::job_filters::JobFilter;
 use gantry_model::messages::QueryTable;
-use gantry_model::objects::{Network, NicParams};
 use gantry_model::query::Table;
 use serde_json::{from_value, json};
 use uuid::Uuid;

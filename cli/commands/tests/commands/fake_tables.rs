@@ -1,14 +1,14 @@
 //! What the fake cluster has: two nodes, three instances.
 
 use gantry_engine::query::{Asked, CompareAs, FilterCheck, FilterField};
+use gantry_model::config::{
+    Cluster, ClusterSettings, DiskTemplate, InstancePolicy, Node, NodeGroup,
+};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{ClusterInfo, LogHolders, MasterIpStanding, QueryTable, Versions};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::objects::{
-    Cluster, ClusterSettings, DiskTemplate, InstancePolicy, Node, NodeGroup,
-};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::{Cell, FieldDef, FieldKind, Table};
 use gantry_model::units::Timestamp;

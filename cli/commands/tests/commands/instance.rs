@@ -1,6 +1,6 @@
 //! `gantry instance`
 
-use gantry_model::objects::{DiskMode, DiskTemplate};
+use gantry_model::config::{DiskMode, DiskTemplate};
 use gantry_model::opcodes::{InstanceCreate, InstanceShutdown, OpCode};
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::{MiB, Millis};

@@ -1,6 +1,6 @@
 //! `gantry node`
 
-use gantry_model::objects::NodeChange;
+use gantry_model::config::NodeChange;
 use gantry_model::opcodes::{NodeSetParams, OpCode};
 
 use crate::harness::Session;

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command};
 use gantry_commands::{Program, command_of};
-use gantry_model::objects::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeParams};
+use gantry_model::config::{DISK_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeParams};
 use gantry_model::params::{BackendParams, FakeParams, KvmParams, ParameterSet as _};
 
 use crate::refusal::sentence;

@@ -10,8 +10,8 @@
 //! dirty bitmap. It keeps recording during later backups, so a failed one loses nothing.
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::DiskMode;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::DiskMode;
 
 use super::mirror::node_of;
 use super::resize::virtual_size;

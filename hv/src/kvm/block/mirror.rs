@@ -9,8 +9,8 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::Volume;
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::Volume;
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use futures_util::future::BoxFuture;
-use gantry_model::objects::Volume;
+use gantry_model::config::Volume;
 
 use crate::contract::capabilities::DiskResize;
 use crate::error::HvError;

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
 use gantry_host::Command;
-use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
-use gantry_model::objects::{GuestSpec, Nic};
+use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
+use gantry_model::config::{GuestSpec, Nic};
 use serde_json::{Value, json};
 
 use super::{LaunchPlan, escaped};

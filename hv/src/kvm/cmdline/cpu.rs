@@ -4,8 +4,8 @@
 //! the same, so the target of a migration needs to know nothing else.
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::MiB;
 

@@ -1,7 +1,7 @@
 //! The devices of a guest on QEMU's command line: disks, CD and floppy drives, USB, sound.
 
 use gantry_host::Command;
-use gantry_model::objects::{DiskMode, DiskTemplate, FirmwareDisk, GuestSpec, Volume};
+use gantry_model::config::{DiskMode, DiskTemplate, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::{
     BootDevice, DiskAio, DiskCache, DiskDiscard, DiskErrorPolicy, DiskType, KvmParams,
     ScsiController,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, run_blocking};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{DisplayTicket, OpenedDisplay};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{
     GraphicsCard, KvmParams, SpiceImageCompression, SpiceStreamingVideo, SpiceWanCompression,
 };

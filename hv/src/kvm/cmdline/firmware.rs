@@ -9,8 +9,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use gantry_host::Command;
+use gantry_model::config::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, GuestSpec, Volume};
 use gantry_model::params::{Firmware, KvmParams};
 
 use super::devices::{disk_node, placed_disks};

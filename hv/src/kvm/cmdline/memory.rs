@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use gantry_host::Command;
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::KvmParams;
 use gantry_model::units::MiB;
 use tokio::time::Instant;

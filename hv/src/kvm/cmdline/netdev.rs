@@ -1,7 +1,7 @@
 //! The network interfaces of a guest on QEMU's command line.
 
 use gantry_host::Command;
-use gantry_model::objects::{GuestSpec, NICS_MAX, Nic};
+use gantry_model::config::{GuestSpec, NICS_MAX, Nic};
 use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use serde::{Deserialize, Serialize};
 

@@ -2,9 +2,9 @@
 //!
 //! covers: H146 H153 H155 H156 H170 H171
 
+use gantry_model::config::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NicUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskLocation, DiskMode, Nic, NicMode, NicOverrides, Volume};
 use gantry_model::params::{
     BootDevice, DiskAio, DiskCache, DiskDiscard, DiskType, FakeParams, GraphicsCard, NicType,
     RebootBehavior, ScsiController, SecurityModel,
@@ -426,7 +426,7 @@ fn only_the_first_gateway_and_only_the_first_interface_lead_out() {
 
 #[test]
 fn the_longest_parameters_fit_into_the_seed() {
-    use gantry_model::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
+    use gantry_model::config::cloud_init::{CLOUD_INIT_BYTES_MAX, CloudInit};
     let longest = "\u{1}".repeat(CLOUD_INIT_BYTES_MAX);
     let given = CloudInit {
         ssh_keys: vec![longest.clone()],

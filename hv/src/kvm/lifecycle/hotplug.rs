@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use gantry_model::config::{GuestSpec, Nic, Volume};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::{GuestSpec, Nic, Volume};
 use gantry_model::params::{BootDevice, DiskType, KvmParams, NicType};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -103,7 +103,7 @@ fn free_place(spec: &GuestSpec, params: &KvmParams, device: DeviceId) -> Option<
     let n_places = if is_disk(device) {
         crate::kvm::cmdline::devices::DISKS_MAX
     } else {
-        gantry_model::objects::NICS_MAX
+        gantry_model::config::NICS_MAX
     };
     (0..n_places).find(|place| {
         let slot = slot_of(params, device, *place);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use gantry_host::{Command, CommandError};
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::{GraphicsCard, KvmParams};
 
 use crate::error::HvError;

@@ -2,7 +2,7 @@
 
 use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::node_calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, InstanceReboot, InstanceStart, Recovery};
 
 use crate::contract::GuestIntent;
 use crate::contract::epoch::{other_epoch, unknown, without_guest};

@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::fs::durable;
 use gantry_host::{ProcessIdentity, find_by_arguments, values_of_argument, was_started_with};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::{DiskUuid, InstanceUuid, RunEpoch};
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{HypervisorKind, RebootBehavior};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

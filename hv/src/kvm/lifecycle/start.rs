@@ -4,8 +4,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use gantry_host::{CommandError, ProcessIdentity};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{KvmFlag, KvmParams, SecurityModel};
 use tokio::net::UnixStream;
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use gantry_host::net::netlink::Netlink;
 use gantry_host::{Command, may_execute, may_make_taps};
-use gantry_model::objects::{GuestSpec, Nic};
+use gantry_model::config::{GuestSpec, Nic};
 use gantry_model::params::{KvmParams, NicType};
 use gantry_wire::ErrorChain;
 

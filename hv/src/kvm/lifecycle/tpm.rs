@@ -10,8 +10,8 @@ use std::time::Duration;
 use gantry_host::{
     Blocking, Command, ProcessIdentity, accounts, find_by_arguments, was_started_with,
 };
+use gantry_model::config::{FirmwareDisk, GuestSpec};
 use gantry_model::ids::DiskUuid;
-use gantry_model::objects::{FirmwareDisk, GuestSpec};
 use gantry_model::params::KvmParams;
 
 use super::run_dir::{GuestRecord, MARK, RunDir, io_error};

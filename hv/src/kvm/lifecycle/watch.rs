@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gantry_host::{Blocking, CommandRunner, ProcessIdentity};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::sync::{Notify, broadcast, mpsc, watch};

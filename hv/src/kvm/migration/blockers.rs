@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use gantry_model::objects::GuestSpec;
+use gantry_model::config::GuestSpec;
 use gantry_model::params::KvmParams;
 
 use crate::error::HvError;

@@ -3,7 +3,7 @@
 //! QEMU keeps the devices of a machine type the same in all versions, so a guest can go to any
 //! version that has its machine type. What is known to fail all the same is here.
 
-use gantry_model::facts::FittingVersions;
+use gantry_model::rpc::facts::FittingVersions;
 
 /// Where a guest can go that runs under this version, such as `10.0.13`.
 pub(crate) fn fitting(version: &str) -> FittingVersions {

@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use gantry_host::accounts::{self, Account};
+use gantry_model::config::GuestSpec;
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::GuestSpec;
 use gantry_model::params::{KvmParams, SecurityModel, is_url};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

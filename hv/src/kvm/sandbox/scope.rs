@@ -119,9 +119,9 @@ pub(crate) async fn remove_around(
 mod tests {
     use std::time::Duration;
 
+    use gantry_model::config::GuestSpec;
     use gantry_model::ids::{InstanceUuid, RunEpoch};
     use gantry_model::names::InstanceName;
-    use gantry_model::objects::GuestSpec;
     use gantry_model::params::KvmParams;
     use gantry_model::units::MiB;
     use uuid::Uuid;

@@ -2,7 +2,7 @@
 //!
 //! Names are compared without their namespaces, which differ between versions and vendors.
 
-use gantry_model::exports::Section;
+use gantry_model::config::exports::Section;
 use gantry_model::units::MiB;
 use roxmltree::{Document, Node, ParsingOptions};
 

@@ -1,6 +1,6 @@
 //! Describes a machine in OVF 1.
 
-use gantry_model::exports::Section;
+use gantry_model::config::exports::Section;
 
 use super::xml::Xml;
 use super::{DISK_DRIVE, ETHERNET, MEMORY, PROCESSOR, SCSI_CONTROLLER};
@@ -141,7 +141,7 @@ fn ganeti(xml: &mut Xml, machine: &Machine) {
     parameters(xml, "gnt:Backend", &machine.backend);
     xml.open("gnt:OperatingSystem", &[]);
     // Ganeti gives the disks to the import script of this OS.
-    xml.leaf("gnt:Name", gantry_model::exports::RAW_OS);
+    xml.leaf("gnt:Name", gantry_model::config::exports::RAW_OS);
     xml.leaf("gnt:Label", &machine.os);
     parameters(xml, "gnt:Parameters", &machine.os_params);
     xml.close();

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use gantry_model::exports::ExportConfig;
+use gantry_model::config::exports::ExportConfig;
 
 use crate::rig::{Rig, config_in, content, names_in};
 

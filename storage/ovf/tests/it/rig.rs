@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use gantry_model::exports::ExportConfig;
+use gantry_model::config::exports::ExportConfig;
 use gantry_ovf::{Event, OvfCommand, OvfError};
 
 #[derive(Parser)]

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandRunner, RealRunner};
+use gantry_model::config::{DiskLocation, DiskMode, Volume};
 use gantry_model::ids::{DiskUuid, InstanceUuid};
-use gantry_model::objects::{DiskLocation, DiskMode, Volume};
 use gantry_model::units::MiB;
 use gantry_storage::conformance::{Bench, new_disk, owner};
 use gantry_storage::{LvmStorage, Storage};
@@ -113,7 +113,7 @@ async fn the_name_of_the_instance_is_a_tag_of_the_volume() {
     };
     assert_eq!(tags().await, format!("originstname+{}", owner()));
     let (from, owner) = (disk.location.clone(), "renamed".parse().ok());
-    let rename = gantry_model::node_calls::DiskRename { disk: disk.clone(), from, owner };
+    let rename = gantry_model::rpc::calls::DiskRename { disk: disk.clone(), from, owner };
     let storage = bench.storage();
     for _ in 0..2 {
         storage.capabilities().rename.expect("can").rename(&rename).await.expect("retagged");

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gantry_model::disks::{DrbdLink, PORT_FIRST, SharedSecret};
-use gantry_model::node_calls::ReplicaChange;
-use gantry_model::objects::{MirrorRole, MirrorState, Replica, ReplicaTrouble};
+use gantry_model::config::disks::{DrbdLink, PORT_FIRST, SharedSecret};
+use gantry_model::config::{MirrorRole, MirrorState, Replica, ReplicaTrouble};
+use gantry_model::rpc::calls::ReplicaChange;
 use gantry_storage::{DrbdStorage, LvmStorage, Mirror};
 
 use super::*;

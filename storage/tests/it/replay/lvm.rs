@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gantry_model::node_calls::DiskRename;
+use gantry_model::rpc::calls::DiskRename;
 use gantry_storage::{LvmStorage, ThinStorage};
 
 use super::*;

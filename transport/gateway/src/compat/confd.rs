@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use gantry_model::in_ganeti::VERSION;
-use gantry_model::objects::COLLECTORS;
+use gantry_model::compat::VERSION;
+use gantry_model::config::COLLECTORS;
 use gantry_model::query::Resource;
 use gantry_wire::hex;
 use ring::hmac;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_client::Client;
+use gantry_model::compat;
 use gantry_model::ids::JobId;
-use gantry_model::in_ganeti;
 use gantry_model::messages::{ChangeQueue, NewJob, USER_SOURCE, WAIT_MAX};
 use gantry_model::opcodes::OpRequest;
 use gantry_model::query::{Resource, Table};
@@ -54,7 +54,7 @@ fn rows(table: Table) -> Outcome<Value> {
     }
     let row = |row: Vec<_>| {
         let cells = row.into_iter().zip(&table.fields);
-        Value::from_iter(cells.map(|(cell, field)| in_ganeti::value(cell, field.kind)))
+        Value::from_iter(cells.map(|(cell, field)| compat::value(cell, field.kind)))
     };
     Ok(table.rows.into_iter().map(row).collect())
 }
@@ -92,12 +92,11 @@ impl Request<'_> {
     /// Row X44.
     async fn settings(&self) -> Outcome<Value> {
         let info = self.client.cluster().await?;
-        let (mut all, set) =
-            (in_ganeti::cluster(&info.cluster, &info.master), &info.cluster.settings);
+        let (mut all, set) = (compat::cluster(&info.cluster, &info.master), &info.cluster.settings);
         let pause = set.watcher_pause.and_then(|it| it.in_force_until(crate::now()));
         (all["cluster_name"], all["master_node"]) = (all["name"].clone(), all["master"].clone());
         (all["drain_flag"], all["watcher_pause"]) =
-            (json!(set.queue_drained), json!(pause.map(in_ganeti::seconds)));
+            (json!(set.queue_drained), json!(pause.map(compat::seconds)));
         Ok(self.texts(0).iter().map(|name| all[name].clone()).collect())
     }
 
@@ -116,7 +115,7 @@ impl Request<'_> {
             tables::query(client, &what, self.texts(1), tables::filter(&self.args[2])?).await
         };
         let cluster = async {
-            Ok(client.cluster().await.map(|it| in_ganeti::cluster(&it.cluster, &it.master))?)
+            Ok(client.cluster().await.map(|it| compat::cluster(&it.cluster, &it.master))?)
         };
         let of_exports = ["node", "export"].map(str::to_owned);
         Some(match self.method {
@@ -208,7 +207,7 @@ impl Request<'_> {
                 let now_ms = crate::now().0 / 1_000;
                 let pause = |until: f64| Millis(((until * 1e3) as u64).saturating_sub(now_ms));
                 let until = client.pause_watcher(self.arg::<Option<f64>>(0)?.map(pause)).await?;
-                Ok(json!(until.map(in_ganeti::seconds)))
+                Ok(json!(until.map(compat::seconds)))
             }
             "ReplaceFilter" => {
                 let parts = [1, 2, 3, 4].map(|place| &self.args[place]);

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use gantry_client::Client;
-use gantry_model::in_ganeti;
+use gantry_model::compat;
 use gantry_model::messages::ClusterInfo;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ impl Configuration {
                 node[key] = json!(addresses[&host]);
             }
         }
-        let mut cluster = in_ganeti::cluster(&info.cluster, &info.master);
+        let mut cluster = compat::cluster(&info.cluster, &info.master);
         let master_ip = info.cluster.settings.master_ip.map(|ip| json!(ip));
         let of_master = || nodes.iter().find(|it| it["master"] == true).map(|it| it["pip"].clone());
         cluster["master_ip"] = master_ip.or_else(of_master).unwrap_or_default();

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
+use gantry_model::config::{COLLECTORS, ClusterSettings};
 use gantry_model::messages::{QueryThisNode, QueryVolumeDetails, local_path};
-use gantry_model::objects::{COLLECTORS, ClusterSettings};
 use gantry_model::params::HypervisorKind;
 use gantry_model::query::Resource;
 use hyper::StatusCode;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gantry_model::in_ganeti;
+use gantry_model::compat;
 use gantry_model::opcodes::OsDiagnose;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ pub(crate) async fn features(_: Call) -> Outcome {
 /// Rows R53, X25.
 pub(crate) async fn info(call: Call) -> Outcome {
     let info = call.client.cluster().await?;
-    let mut all = in_ganeti::cluster(&info.cluster, &info.master);
+    let mut all = compat::cluster(&info.cluster, &info.master);
     all["vg_name"] = all["volume_group_name"].clone();
     all["drbd_helper"] = all["drbd_usermode_helper"].clone();
     Ok(python(&all))

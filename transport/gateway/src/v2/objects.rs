@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use gantry_client::Client;
+use gantry_model::config::DiskTemplate;
 use gantry_model::messages::QueryTable;
-use gantry_model::objects::DiskTemplate;
 use gantry_model::query::Resource;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::images::IMAGE_OS;
+use gantry_model::config::images::IMAGE_OS;
 use gantry_model::query::Resource;
 use gantry_model::verify::{Finding, VerdictPart};
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ pub(crate) async fn show(call: Call) -> Outcome {
         "disk_templates": cluster.enabled_disk_templates,
         "groups": Value::from_iter(info.groups.iter().map(|it| it.name.as_str())),
         "instances": counts,
-        "settings": gantry_model::in_ganeti::cluster(cluster, &info.master),
+        "settings": gantry_model::compat::cluster(cluster, &info.master),
     });
     Ok(super::json(&call, &document))
 }

@@ -9,7 +9,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use gantry_client::{ATTEMPT_TIMEOUT, Client};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{ConnectDisplay, ConsoleChunk, ReadDisplay, WriteDisplay};
-use gantry_model::node_calls::instance_path;
+use gantry_model::rpc::calls::instance_path;
 use gantry_model::units::Millis;
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};

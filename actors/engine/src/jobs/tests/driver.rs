@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use gantry_model::config::AdminState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::{InstanceUuid, JobAttempt, JobId, ReignId, RunEpoch, Serial};
 use gantry_model::jobs::{JobRecord, JobStatus};
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::messages::NewJob;
-use gantry_model::node_calls::CallOutcome;
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::{OpRequest, TestDelay};
+use gantry_model::rpc::calls::CallOutcome;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Direction, StepId};
 
 use super::super::{CallEnd, JobEffect, JobEvent, JobMachine, LockStage, Next};

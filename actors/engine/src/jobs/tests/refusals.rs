@@ -4,14 +4,14 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::node_calls::CallOutcome;
+use gantry_model::rpc::calls::CallOutcome;
 use gantry_model::steps::{Direction, PlanRecord, STEPS_MAX, Step, StepResult};
 
 use super::super::{CallEnd, JobEffect, JobEvent};
 use super::driver::Driver;
 use super::script::{OpScript, add, create, mark, wait, write};
-use crate::state::Command;
 use crate::state::tests::sample::{new_job, plan};
+use crate::state::{Command, ENTRY_BYTES_MAX};
 
 fn stale() -> Fault {
     Fault::new(FaultCode::StaleToken, "an old reign")
@@ -116,9 +116,6 @@ fn an_answer_that_the_log_refuses_fails_the_opcode() {
     assert_eq!(driver.outcome().ops, [(JobStatus::Error, None, Some("too large".into()))]);
     assert!(driver.world.disks.is_empty(), "not taken back");
 }
-
-/// As the store has it.
-const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[test]
 fn a_node_that_says_more_than_the_log_takes_does_not_hold_its_job() {

@@ -1,9 +1,9 @@
 //! Which job runs next.
 
+use gantry_model::config::job_filters::JobFilter;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{FilterUuid, JobId};
-use gantry_model::job_filters::JobFilter;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
 use gantry_model::opcodes::{ClusterSetParams, Dependency, OpCommon, OpRequest, Reason, TestDelay};

@@ -1,12 +1,12 @@
 //! What a logical unit would say: opcodes as lists of steps.
 
+use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
-use gantry_model::node_calls::{DiskCreate, DiskRemove, DiskWriteImage, InstanceStop, NodeCall};
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::OpCommon;
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{DiskCreate, DiskRemove, DiskWriteImage, InstanceStop, NodeCall};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 
@@ -119,6 +119,6 @@ pub(super) fn wait() -> Step {
     step("wait".into(), Act::Wait { duration: Millis(7) }, None)
 }
 
-fn volume(index: u32) -> gantry_model::objects::Volume {
+fn volume(index: u32) -> gantry_model::config::Volume {
     instance(1).volume(&disk(1, index), node_id(1))
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::disks::DiskTrouble::{self, Disconnected, Failed, PeerFailed, StandAlone};
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble::{Disconnected, Failed, PeerFailed, StandAlone};
+use gantry_model::config::{AdminState, Disk, Instance};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::{AdminState, Disk, Instance};
 use gantry_model::query::{Cell, DiskHealth, FieldKind};
 use serde_json::json;
 

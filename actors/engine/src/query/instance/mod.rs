@@ -13,10 +13,10 @@ mod standing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{Disk, Instance};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{InstanceUuid, NodeUuid};
-use gantry_model::objects::{Disk, Instance};
 use gantry_model::query::{InstanceStatus, TablePlace};
 
 pub use self::health::cut_off_instances;

@@ -1,6 +1,6 @@
 //! Its parameters: filled from the cluster's defaults, its own, and one by one.
 
-use gantry_model::objects::Instance;
+use gantry_model::config::Instance;
 use gantry_model::params::{
     BackendParams, CLUSTER_ONLY, HvParams, HypervisorDefaults, ParamRef, ParameterSet,
 };

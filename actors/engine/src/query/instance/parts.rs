@@ -1,6 +1,6 @@
 //! Its disks and network interfaces: as lists, and by index.
 
-use gantry_model::objects::{Disk, Instance, Nic, NicMode, NicParams};
+use gantry_model::config::{Disk, Instance, Nic, NicMode, NicParams};
 use gantry_model::query::{Cell, FieldKind};
 use serde_json::{Value, json};
 

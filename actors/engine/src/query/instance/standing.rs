@@ -1,11 +1,11 @@
 //! What an instance is, where it is, and what it does now.
 
+use gantry_model::config::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{LocalAct, LocalActKind};
-use gantry_model::objects::{AdminState, Instance, Node, NodeGroup};
 use gantry_model::params::ParamRef;
 use gantry_model::query::{Cell, FieldKind, InstanceStatus};
-use gantry_model::report::{GuestReport, GuestState, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
 use gantry_model::transitions::Transition;
 use serde_json::json;
 

@@ -1,5 +1,6 @@
 //! Every column of every resource, and names that do not exist.
 
+use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobId, ReignId, Revision};
@@ -7,9 +8,8 @@ use gantry_model::jobs::{JobStatus, LogKind};
 use gantry_model::levels::LevelStanding;
 use gantry_model::locks::{LockMode, LockName, LockRow};
 use gantry_model::messages::{ClusterInfo, Fields, LogHolders, MasterIpStanding, Versions};
-use gantry_model::objects::Node;
 use gantry_model::query::{Cell, FieldKind, Resource};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -1,13 +1,13 @@
 //! Filters over the tables of all resources.
 
+use gantry_model::config::Node;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::jobs::JobStatus;
 use gantry_model::locks::{LockMode, LockName, LockRow};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Node;
 use gantry_model::query::Resource;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::Timestamp;
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! Tables that do not fit one answer, and questions that no honest command asks.
 
+use gantry_model::config::Instance;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::Instance;
 use gantry_model::query::{Cell, QUERY_FIELDS_MAX, QUERY_NAMES_MAX, Resource, Table, TablePlace};
 use serde_json::json;
 use uuid::Uuid;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::answers::GUESTS_MAX;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{Report, ReportAck};
-use gantry_model::report::{GuestReport, GuestState, NodeInfo, ReportEvent};
+use gantry_model::rpc::report::{GuestReport, GuestState, NodeInfo, ReportEvent};
+use gantry_model::rpc::size_limits::GUESTS_MAX;
 use gantry_model::units::MiB;
 use gantry_wire::BootId;
 use proptest::collection::vec;

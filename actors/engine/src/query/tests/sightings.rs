@@ -2,7 +2,7 @@
 
 use gantry_model::ids::RunEpoch;
 use gantry_model::messages::Report;
-use gantry_model::report::{GuestReport, GuestState, ReportEvent, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, GuestState, ReportEvent, UnreadableGuest};
 use gantry_model::units::Timestamp;
 
 use super::view::{boot, guest, info, unreadable};

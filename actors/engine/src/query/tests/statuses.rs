@@ -1,10 +1,10 @@
 //! Ganeti's words for the state of an instance.
 
+use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::objects::{AdminState, Instance, Node};
 use gantry_model::params::{HvOverrides, HypervisorKind};
 use gantry_model::query::{Cell, Resource};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 
 use super::view::{View, guest, unreadable};
 use crate::state::tests::sample::{instance, instance_id, node, node_id};

@@ -1,10 +1,10 @@
 //! What changes of the configuration mean.
 
+use gantry_model::config::{AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{DiskUuid, GroupUuid, RunEpoch, Serial};
 use gantry_model::names::GroupName;
-use gantry_model::objects::{AdminState, Instance, JoinTokenRecord, Node, NodeChange, NodeRole};
 use gantry_model::units::{MiB, Timestamp};
 use uuid::Uuid;
 
@@ -290,7 +290,7 @@ fn an_epoch_that_is_reserved_is_given_to_nobody_else() {
     let serial = first(&log).serial;
     let reserve = |epoch| {
         let open =
-            gantry_model::objects::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
+            gantry_model::config::OpenMigration { epoch: RunEpoch(epoch), target: node_id(2) };
         change(None, InstanceChange::BeginMigration(open))
     };
     assert_eq!(refuse(&mut log, reserve(1)).0, FaultCode::WrongState);

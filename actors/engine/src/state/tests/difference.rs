@@ -1,7 +1,7 @@
 //! Differences between states.
 
+use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::objects::AdminState;
 use gantry_model::tags::Tagged;
 use serde_json::{Value, json};
 

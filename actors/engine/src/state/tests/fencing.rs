@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::config::{
+    AdminState, DiskTemplate, Instance, NodeChange, NodeOverrides, NodeRole,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{JobId, NodeUuid};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::objects::{
-    AdminState, DiskTemplate, Instance, NodeChange, NodeOverrides, NodeRole,
-};
 use gantry_model::opcodes::OpCode;
 use gantry_model::units::Timestamp;
 
@@ -216,7 +216,7 @@ fn what_every_node_could_run_is_spread_over_them() {
 fn nothing_fails_over_to_a_node_in_maintenance() {
     let mut log = cluster();
     let object = gantry_model::tags::Tagged::Node(node_id(3));
-    let add = vec![gantry_model::objects::Node::IN_MAINTENANCE.to_owned()];
+    let add = vec![gantry_model::config::Node::IN_MAINTENANCE.to_owned()];
     log.config(vec![ConfigDelta::Tags { object, add, remove: Vec::new() }]);
     assert_eq!(look(&mut Fencing::default(), &log, &[3, 4]), []);
 }

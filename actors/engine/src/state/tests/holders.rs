@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::{Node, NodeChange, NodeGroup, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::{GroupUuid, KeyGeneration, NodeUuid};
 use gantry_model::messages::LogHeld;
 use gantry_model::names::GroupName;
-use gantry_model::objects::{Node, NodeChange, NodeGroup, NodeRole};
 use proptest::prelude::*;
 
 use super::sample::{Log, node, node_id};

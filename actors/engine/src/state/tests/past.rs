@@ -1,8 +1,8 @@
 //! Earlier configurations follow from the present one and the history.
 
+use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::AdminState;
 use serde_json::json;
 
 use super::sample::{Log, instance, instance_id, node_id};

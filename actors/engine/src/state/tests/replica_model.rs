@@ -5,8 +5,8 @@
 //! can happen, but the log then protects the other copy from deletion. Failed storage is left to
 //! the tests of the units and to the lab.
 
+use gantry_model::config::replicas::{DataState, Handover, ReplicaSet, ReplicaStatus};
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid, Revision};
-use gantry_model::replicas::{DataState, Handover, ReplicaSet, ReplicaStatus};
 use gantry_model::units::Timestamp;
 use stateright::{Checker, Model, Property};
 use uuid::Uuid;

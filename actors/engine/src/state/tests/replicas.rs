@@ -1,11 +1,11 @@
 //! Replicas that apply the same entries are equal, whatever the entries are.
 
+use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{JobAttempt, JobId, ReignId, RunEpoch, Serial};
 use gantry_model::jobs::{JobStatus, LogKind};
-use gantry_model::objects::AdminState;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::steps::{Act, Step, StepResult};
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::{Millis, Timestamp};
@@ -28,7 +28,7 @@ fn any_delta() -> impl Strategy<Value = ConfigDelta> {
             .prop_map(InstanceChange::AdminState),
         epoch.clone().prop_map(|e| {
             let open =
-                gantry_model::objects::OpenMigration { epoch: RunEpoch(e), target: node_id(2) };
+                gantry_model::config::OpenMigration { epoch: RunEpoch(e), target: node_id(2) };
             InstanceChange::BeginMigration(open)
         }),
         (epoch, any::<bool>())

@@ -4,6 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::{
+    AdminState, Cluster, ClusterSettings, Disk, DiskLocation, DiskMode, DiskTemplate, Instance,
+    JoinTokenRecord, Node, NodeGroup, NodeTerms,
+};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::ids::{
@@ -13,10 +17,6 @@ use gantry_model::ids::{
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::messages::NewJob;
 use gantry_model::names::{ClusterName, GroupName, InstanceName, NodeName};
-use gantry_model::objects::{
-    AdminState, Cluster, ClusterSettings, Disk, DiskLocation, DiskMode, DiskTemplate, Instance,
-    JoinTokenRecord, Node, NodeGroup, NodeTerms,
-};
 use gantry_model::opcodes::{OpRequest, TestDelay};
 use gantry_model::params::{BackendOverrides, HvOverrides, HypervisorKind, PrivateParams};
 use gantry_model::steps::PlanRecord;

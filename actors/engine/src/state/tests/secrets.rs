@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::trust::{SealedSecret, SecretName, TrustChange};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
 use gantry_model::ids::{JobId, KeyGeneration};
@@ -9,7 +10,6 @@ use gantry_model::messages::NewJob;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{InstanceReinstall, OpCode};
 use gantry_model::params::{PrivateParams, SecretParams};
-use gantry_model::trust::{SealedSecret, SecretName, TrustChange};
 
 use super::sample::{Log, request_id};
 use crate::state::{Applied, Command};

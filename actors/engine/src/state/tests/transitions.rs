@@ -1,9 +1,10 @@
 //! Transitions of guests: only changes count, and a cause follows from what was before.
 
+use gantry_model::config::AdminState;
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::ids::RunEpoch;
-use gantry_model::objects::AdminState;
-use gantry_model::report::GuestState::{self, Paused, Running, Shutdown};
+use gantry_model::rpc::report::GuestState;
+use gantry_model::rpc::report::GuestState::{Paused, Running, Shutdown};
 use gantry_model::transitions::{GuestEnd, GuestSeen, TransitionCause};
 use gantry_model::units::Timestamp;
 

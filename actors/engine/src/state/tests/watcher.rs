@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::ids::{InstanceUuid, JobId, RunEpoch};
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::{InstanceShutdown, OpRequest};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::transitions::{GuestEnd, GuestSeen};
 use gantry_model::units::{Millis, Timestamp};
 

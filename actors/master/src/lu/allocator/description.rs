@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use gantry_engine::memory::Promises;
 use gantry_engine::state::ClusterState;
-use gantry_model::ids::NodeUuid;
-use gantry_model::names::InstanceName;
-use gantry_model::objects::{
+use gantry_model::config::{
     AdminState, AllocPolicy, Cluster, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup,
 };
+use gantry_model::ids::NodeUuid;
+use gantry_model::names::InstanceName;
 use gantry_model::params::BackendOverrides;
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 use gantry_placement::description as described;
 use gantry_placement::index::{GroupIdx, NodeIdx};

@@ -19,15 +19,15 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{
+    Cluster, Defaults, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup, Ratio,
+};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{
-    Cluster, Defaults, DiskTemplate, Instance, InstancePolicy, Node, NodeGroup, Ratio,
-};
 use gantry_model::opcodes::{EvacuationMode, InstanceCreate};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::search_paths::is_program_name;
 use gantry_placement::allocate::AllocateOptions;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};

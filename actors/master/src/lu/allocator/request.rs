@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::memory::Promises;
-use gantry_model::facts::Question;
+use gantry_model::config::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
-use gantry_model::objects::{Defaults, DiskMode, DiskTemplate, Instance, NicMode, NicParams, Node};
 use gantry_model::opcodes::{InstanceCreate, IpChoice};
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::facts::Question;
 use gantry_model::units::MiB;
 use serde_json::{Map, Value, json};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Defaults, NodeGroup};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Cluster, Defaults, NodeGroup};
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, PrepareError, Rules};
 use gantry_placement::index::GroupIdx;
 use gantry_placement::redundancy::can_lose;

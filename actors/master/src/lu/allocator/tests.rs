@@ -1,9 +1,9 @@
 //! What programs are told. That Ganeti's own `hail` reads it and chooses the same was tried with
 //! it; here `gantry-placement` reads it, which reads what that does.
 
-use gantry_model::objects::{AdminState, DiskTemplate};
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::opcodes::OpCode;
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 use gantry_placement::request::Asked;
 use serde_json::{Value, json};

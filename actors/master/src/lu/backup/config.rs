@@ -4,15 +4,17 @@
 //! changed, which include all new ones of Gantry, are in a section that Ganeti ignores.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskKind;
-use gantry_model::errors::Fault;
-use gantry_model::exports::section::{BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED};
-use gantry_model::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
-use gantry_model::images::image_of;
-use gantry_model::names::InstanceName;
-use gantry_model::objects::{
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::exports::section::{
+    BACKEND, EXPORT, HYPERVISOR, INSTANCE, OS, UNCHANGED,
+};
+use gantry_model::config::exports::{ExportConfig, FoundExport, LABEL, RAW_OS};
+use gantry_model::config::images::image_of;
+use gantry_model::config::{
     Cluster, DISKS_MAX, DiskMode, DiskTemplate, Instance, NICS_MAX, OrDefault, OrNone,
 };
+use gantry_model::errors::Fault;
+use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{
     CreateMode, DiskRequest, InstanceCreate, IpChoice, NicRequest, PARAMETER_DEFAULT,
 };
@@ -265,7 +267,7 @@ fn fill_backend(
 fn fill_os(
     op: &mut InstanceCreate,
     config: &ExportConfig,
-    defaults: &gantry_model::exports::Section,
+    defaults: &gantry_model::config::exports::Section,
 ) {
     let hidden = op.osparams_private.names().chain(op.osparams_secret.names());
     let given: Vec<String> = hidden.map(str::to_owned).chain(op.osparams.keys().cloned()).collect();

@@ -5,14 +5,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::Fault;
-use gantry_model::exports::{ExportConfig, SECRET, SECRET_CHARS_MIN};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::NodeExport;
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::{BackupPrepare, MoveOffer};
+use gantry_model::rpc::calls::NodeExport;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -2,13 +2,13 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::backups::Victims;
+use gantry_model::config::backups::Victims;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::BackupPrune;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Step, StepRecord};
 
 use crate::lu::repository::{Task, backup_id, find, no_backup, none_of};

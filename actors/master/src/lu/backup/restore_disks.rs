@@ -2,14 +2,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::backups::BackupId;
+use gantry_model::config::backups::BackupId;
+use gantry_model::config::exports::FoundExport;
+use gantry_model::config::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::exports::FoundExport;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::BackupAction;
-use gantry_model::objects::{AdminState, Disk, DiskDamage, FirmwareDisk, Instance, Volume};
 use gantry_model::opcodes::BackupRestoreDisks;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Step, StepRecord};
 
 use super::export::check_writable;

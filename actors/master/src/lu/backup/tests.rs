@@ -1,7 +1,7 @@
 //! What exports and imports decide. `tests/e2e/backup.rs` moves real data.
 
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{NodeCall, NodeExport};
+use gantry_model::rpc::calls::{NodeCall, NodeExport};
 use gantry_model::steps::Act;
 use serde_json::json;
 

@@ -3,11 +3,11 @@
 //! Anybody may have written it, so it only describes the guest. What reaches the node, such as a
 //! path, a program or an argument of QEMU, must be the cluster's default or come from the operator.
 
+use gantry_model::config::exports::section::{HYPERVISOR, OS, UNCHANGED};
+use gantry_model::config::exports::{ExportConfig, FoundExport};
+use gantry_model::config::images::image_of;
+use gantry_model::config::{Cluster, NicMode, OrDefault};
 use gantry_model::errors::Fault;
-use gantry_model::exports::section::{HYPERVISOR, OS, UNCHANGED};
-use gantry_model::exports::{ExportConfig, FoundExport};
-use gantry_model::images::image_of;
-use gantry_model::objects::{Cluster, NicMode, OrDefault};
 use gantry_model::opcodes::{InstanceCreate, IpChoice, NicRequest};
 use gantry_model::params::{CLUSTER_ONLY, DiskType, HvOverrides, HypervisorKind};
 

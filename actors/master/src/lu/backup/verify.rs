@@ -3,10 +3,10 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::BackupVerify;
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use crate::lu::repository::{Task, backup_id, find};

@@ -4,10 +4,10 @@
 use std::net::IpAddr;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, ClusterSettings, MasterIpSettings, host_of};
 use gantry_model::deltas::{ClusterChange, ConfigDelta};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::{ReignId, Serial};
-use gantry_model::objects::{Cluster, ClusterSettings, MasterIpSettings, host_of};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};

@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Cluster;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::Cluster;
 use gantry_model::opcodes::{ClusterSetParams, SubmittedJobs};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

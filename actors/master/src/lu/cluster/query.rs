@@ -2,10 +2,10 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::messages::{ClusterInfo, Versions};
 use gantry_model::opcodes::Query;
 use gantry_model::query::Resource;
+use gantry_model::rpc::facts::Facts;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::{guest, master, wrong_input};
@@ -42,6 +42,6 @@ impl Inquiry for Query {
             Resource::Cluster,
             (&self.fields, &[]),
         )?;
-        Ok(gantry_model::in_ganeti::table(table))
+        Ok(gantry_model::compat::table(table))
     }
 }

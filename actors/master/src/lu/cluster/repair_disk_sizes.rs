@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Lookup;
+use gantry_model::config::{Disk, Instance, Volume};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
-use gantry_model::disks::Lookup;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::{Disk, Instance, Volume};
 use gantry_model::opcodes::{ClusterRepairDiskSizes, ResizedDisk};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect};

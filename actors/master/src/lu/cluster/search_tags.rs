@@ -2,8 +2,8 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::opcodes::{TagMatch, TagsSearch};
+use gantry_model::rpc::facts::Facts;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::wrong_input;

@@ -3,8 +3,8 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::opcodes::{ClusterVerifyDisks, GroupVerifyDisks, SubmittedJobs};
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::verify::group_names;

@@ -2,12 +2,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{GroupSettings, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::GroupUuid;
-use gantry_model::objects::{GroupSettings, NodeGroup};
 use gantry_model::opcodes::GroupAdd;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, guest, one_stage};

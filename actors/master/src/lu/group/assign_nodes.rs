@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Defaults;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::ids::{GroupUuid, NodeUuid};
 use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::Defaults;
 use gantry_model::opcodes::GroupAssignNodes;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

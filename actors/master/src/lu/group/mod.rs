@@ -10,10 +10,10 @@ mod verify_disks;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, GroupSettings, NodeGroup, PolicyError};
 use gantry_model::errors::Fault;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::GroupName;
-use gantry_model::objects::{Cluster, GroupSettings, NodeGroup, PolicyError};
 use gantry_model::opcodes::GroupSetParams;
 
 use super::parameters::{change_diskparams, change_ndparams, change_states, check_templates};

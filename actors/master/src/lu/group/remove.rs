@@ -2,11 +2,11 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::NodeGroup;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
-use gantry_model::objects::NodeGroup;
 use gantry_model::opcodes::GroupRemove;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::lu::{Hook, HookEnv, HookObject, HookStates, LogicalUnit, some_names, wrong_state};

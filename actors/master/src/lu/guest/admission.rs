@@ -2,10 +2,10 @@
 
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{GuestSpec, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Facts, Question};
-use gantry_model::objects::{GuestSpec, Node};
 use gantry_model::params::HvParams;
+use gantry_model::rpc::facts::{Facts, Question};
 use gantry_model::units::MiB;
 
 use crate::lu::{disk_damage, firmware, need};

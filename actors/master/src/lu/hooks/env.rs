@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Instance, Network, Nic, NicMode, NicParams};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Disk, Instance, Network, Nic, NicMode, NicParams};
 use gantry_model::params::ParameterSet as _;
 
 /// The state before the opcode, and that of which scripts are told: the same, or as it will be when

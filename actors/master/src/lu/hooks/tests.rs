@@ -1,12 +1,12 @@
 //! Tests of where hooks stand among the steps of an opcode, and of what they are told.
 
+use gantry_model::config::{Nic, NicOverrides};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
 use gantry_model::jobs::OpRecord;
-use gantry_model::node_calls::{Answered, NodeRunHooks};
-use gantry_model::objects::{Nic, NicOverrides};
 use gantry_model::opcodes::{NodeSetParams, RebootType};
+use gantry_model::rpc::calls::{Answered, NodeRunHooks};
+use gantry_model::rpc::facts::Fact;
 use gantry_model::steps::PlanRecord;
 use serde_json::json;
 

@@ -2,14 +2,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::images::{ImageSource, is_checksum, is_download, without_query};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::{ImageSource, is_checksum, is_download, without_query};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{ImageAction, ImageAnswer, NodeImage};
-use gantry_model::objects::Node;
 use gantry_model::opcodes::ImageAdd;
+use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 
@@ -18,7 +18,7 @@ use crate::lu::node::asked::usable;
 use crate::lu::{LogicalUnit, need, one_stage, wrong_input, wrong_state};
 
 fn check_place(field: &str, place: &str) -> Result<(), Fault> {
-    gantry_model::images::check_place(place)
+    gantry_model::config::images::check_place(place)
         .map_err(|accepted| wrong_input(format!("{field} must be {accepted}")))
 }
 

@@ -2,13 +2,13 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskKind;
+use gantry_model::config::Volume;
+use gantry_model::config::disks::DiskKind;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::ImageAction;
-use gantry_model::objects::Volume;
 use gantry_model::opcodes::ImageCapture;
+use gantry_model::rpc::calls::ImageAction;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Step, StepRecord};
 
 use super::NewImage;

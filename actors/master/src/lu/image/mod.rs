@@ -9,16 +9,16 @@ mod remove;
 #[cfg(test)]
 mod tests;
 
-use gantry_model::cloud_init::{CloudInit, PARAMETERS};
+use gantry_model::config::cloud_init::{CloudInit, PARAMETERS};
+use gantry_model::config::images::{Image, ImageChange, image_of};
+use gantry_model::config::{Cluster, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::{ImageUuid, NodeUuid};
-use gantry_model::images::{Image, ImageChange, image_of};
 use gantry_model::names::ImageName;
-use gantry_model::node_calls::{ImageAction, ImageAnswer, NodeImage};
-use gantry_model::objects::{Cluster, Instance};
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{ImageAction, ImageAnswer, NodeImage};
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Timestamp;
 use serde::{Deserialize, Serialize};

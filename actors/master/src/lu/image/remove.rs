@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
+use gantry_model::config::images::ImageChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::ImageChange;
-use gantry_model::node_calls::{ImageAction, NodeImage};
-use gantry_model::objects::Node;
 use gantry_model::opcodes::ImageRemove;
+use gantry_model::rpc::calls::{ImageAction, NodeImage};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::lu::node::asked::Asked;

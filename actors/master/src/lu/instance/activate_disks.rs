@@ -4,14 +4,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{Instance, ReplicaTrouble};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{DiskActivate, ReplicaChange};
-use gantry_model::objects::{Instance, ReplicaTrouble};
 use gantry_model::opcodes::{ActivatedDisk, InstanceActivateDisks};
-use gantry_model::replicas::Handover;
+use gantry_model::rpc::calls::{DiskActivate, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ pub struct Plan {
 pub(super) fn steps_on(instance: &Instance, node: NodeUuid, active: bool) -> Vec<Step> {
     let verb = if active { "activate" } else { "deactivate" };
     let part = if node == instance.primary { "" } else { "the replica of " };
-    let step = |disk: gantry_model::objects::Volume| {
+    let step = |disk: gantry_model::config::Volume| {
         let name = format!("{verb} {part}disk {}", disk.index);
         Step::new(name, Act::call(node, DiskActivate { disk, active }))
     };
@@ -167,7 +167,7 @@ fn plan_force(
 #[cfg(test)]
 mod tests {
     use gantry_engine::state::Reconnecting;
-    use gantry_model::objects::ReplicaTrouble;
+    use gantry_model::config::ReplicaTrouble;
     use gantry_model::units::Timestamp;
 
     use super::*;

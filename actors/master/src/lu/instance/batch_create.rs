@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
 use gantry_model::opcodes::{BatchAllocation, InstanceCreate, InstanceMultiAlloc};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

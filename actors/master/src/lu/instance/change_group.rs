@@ -3,9 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{EvacuationMode, InstanceChangeGroup, SubmittedJobs};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Step, StepRecord};
 
 use crate::lu::allocator::{Leaving, check_iallocator, node_queries};

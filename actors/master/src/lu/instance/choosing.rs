@@ -6,11 +6,11 @@
 use std::collections::HashSet;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Instance;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::objects::Instance;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use super::moving::Moves;
 use crate::lu::allocator::{self, Choice, Wanted, allocator, takers};

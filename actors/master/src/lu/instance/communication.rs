@@ -1,11 +1,11 @@
 //! The interface on which a guest reaches the metadata service (X210, P58).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::metadata::NIC_PREFIX;
+use gantry_model::config::{Instance, OrNone};
 use gantry_model::errors::Fault;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::metadata::NIC_PREFIX;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Instance, OrNone};
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, IpChoice, NicRequest};
 use gantry_model::params::HypervisorKind;
 

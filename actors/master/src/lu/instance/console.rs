@@ -2,9 +2,9 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::InstanceConsole;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::{guest, need, wrong_state};

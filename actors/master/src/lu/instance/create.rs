@@ -15,18 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{
+    AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
+};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NodeUuid, RunEpoch, Serial};
 use gantry_model::locks::{LockChange, LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::objects::{
-    AdminState, Cluster, Defaults, Disk, DiskLocation, DiskTemplate, GuestSpec, Instance, Node,
-};
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::os::OsScript;
 use gantry_model::params::{CLUSTER_ONLY, HvOverrides, HypervisorKind};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::MiB;
@@ -56,7 +56,7 @@ use crate::lu::{
 };
 
 /// Most disks of one instance.
-const DISKS_MAX: usize = gantry_model::objects::DISKS_MAX as usize;
+const DISKS_MAX: usize = gantry_model::config::DISKS_MAX as usize;
 
 /// Largest disk: 64 TiB, the most that QEMU and the file systems we know take in one image. A
 /// higher number is a mistake in the unit.

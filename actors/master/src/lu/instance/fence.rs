@@ -1,10 +1,10 @@
 //! Keeps a node that has not confirmed the end of its guest from writing to shared disks.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, Fencing};
+use gantry_model::config::Instance;
+use gantry_model::config::disks::{DiskKind, Fencing};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::DiskFence;
-use gantry_model::objects::Instance;
+use gantry_model::rpc::calls::DiskFence;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use super::activate_disks::steps_on;

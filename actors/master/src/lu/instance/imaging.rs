@@ -2,14 +2,14 @@
 //! one of the cluster's (`image:NAME`).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::images::{Image, ImageChange, image_of, is_download};
+use gantry_model::config::{Instance, Node, Volume};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::{ImageUuid, NodeUuid};
-use gantry_model::images::{Image, ImageChange, image_of, is_download};
-use gantry_model::node_calls::{DiskWriteImage, ImageAction, NodeImage};
-use gantry_model::objects::{Instance, Node, Volume};
 use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::{DiskWriteImage, ImageAction, NodeImage};
+use gantry_model::rpc::facts::{Facts, Question};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 

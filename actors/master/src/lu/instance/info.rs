@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::compat;
+use gantry_model::config::{AdminState, Disk, Instance, MirrorState, ReplicaTrouble};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::in_ganeti;
-use gantry_model::objects::{AdminState, Disk, Instance, MirrorState, ReplicaTrouble};
 use gantry_model::opcodes::InstanceQueryData;
 use gantry_model::query::Resource;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 use serde_json::{Value, json};
 
 use crate::lu::inquiry::Inquiry;
@@ -108,7 +108,7 @@ fn details(
     let table =
         gantry_engine::query::configured(state, None, Resource::Instance, (&fields, &names))?;
     let cells = table.rows.into_iter().flatten().zip(table.fields);
-    let values = cells.map(|(cell, field)| in_ganeti::value(cell, field.kind));
+    let values = cells.map(|(cell, field)| compat::value(cell, field.kind));
     let mut all: Value = COLUMNS.iter().map(|(key, _)| *key).zip(values).collect();
     let defaults = guest::defaults(state, instance.primary)?;
     let nics = instance.nics.iter().map(|nic| {

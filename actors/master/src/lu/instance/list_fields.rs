@@ -2,9 +2,9 @@
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::opcodes::QueryFields;
 use gantry_model::query::Resource;
+use gantry_model::rpc::facts::Facts;
 
 use crate::lu::inquiry::Inquiry;
 use crate::lu::wrong_input;
@@ -13,6 +13,6 @@ impl Inquiry for QueryFields {
     fn answer(&self, _state: &ClusterState, _facts: &Facts) -> Result<Self::Output, Fault> {
         let unknown = || wrong_input(format!("what: there is no table {:?}", self.what));
         let resource = Resource::from_word(&self.what).ok_or_else(unknown)?;
-        Ok(gantry_model::in_ganeti::fields(&gantry_engine::query::fields(resource, &self.fields)?))
+        Ok(gantry_model::compat::fields(&gantry_engine::query::fields(resource, &self.fields)?))
     }
 }

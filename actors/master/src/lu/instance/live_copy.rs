@@ -1,7 +1,7 @@
 //! The steps that copy the disks of a running guest, for a conversion or a move.
 
-use gantry_model::node_calls::{CopyStage, InstanceCopyDisks, Receiver};
-use gantry_model::objects::Instance;
+use gantry_model::config::Instance;
+use gantry_model::rpc::calls::{CopyStage, InstanceCopyDisks, Receiver};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 

@@ -50,7 +50,7 @@ pub(super) use self::create::check_disk;
 
 /// Nobody has started or changed it since it had this serial.
 pub(super) fn check_serial(
-    instance: &gantry_model::objects::Instance,
+    instance: &gantry_model::config::Instance,
     serial: Option<u64>,
 ) -> Result<(), gantry_model::errors::Fault> {
     match serial.is_none_or(|serial| serial == instance.serial.0) {

@@ -13,14 +13,14 @@ mod values;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::CopyStage;
-use gantry_model::objects::{AdminState, DetachedDisk, Disk, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT, ParameterChange};
+use gantry_model::rpc::calls::CopyStage;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 use serde::{Deserialize, Serialize};

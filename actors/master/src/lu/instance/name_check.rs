@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
 use crate::lu::{given, wrong_input};
 

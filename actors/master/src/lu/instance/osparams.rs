@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::cloud_init;
+use gantry_model::config::cloud_init;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::opcodes::PARAMETER_DEFAULT;
 use gantry_model::params::{PrivateParams, SecretParams};
@@ -18,7 +18,7 @@ fn refuse(text: String) -> Result<(), Fault> {
 
 /// Checks a value of [`OS_IMAGE`].
 pub(super) fn check_image(place: &str) -> Result<(), Fault> {
-    gantry_model::images::check_place(place)
+    gantry_model::config::images::check_place(place)
         .or_else(|it| refuse(format!("{OS_IMAGE} must be {it}")))
 }
 

@@ -1,8 +1,8 @@
 //! Whether the instance policy allows an instance (P6, P7).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::{Cluster, Defaults, Instance, InstancePolicy, Measured, Node};
 
 use crate::lu::{guest, some_names, wrong_state};
 
@@ -133,8 +133,8 @@ pub(in crate::lu) fn violations(
 mod tests {
     use std::sync::Arc;
 
+    use gantry_model::config::{DiskLocation, DiskTemplate};
     use gantry_model::ids::GroupUuid;
-    use gantry_model::objects::{DiskLocation, DiskTemplate};
     use gantry_model::opcodes::{InstanceCreate, InstanceFailover, OpCode};
     use uuid::Uuid;
 

@@ -3,14 +3,14 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls;
-use gantry_model::objects::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::opcodes::{InstanceReboot, RebootType};
+use gantry_model::rpc::calls;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,7 @@ impl LogicalUnit for InstanceReboot {
 
 fn reset(plan: &Plan) -> Vec<Step> {
     let instance = &plan.instance;
-    let call = node_calls::InstanceReboot {
+    let call = calls::InstanceReboot {
         instance: instance.uuid,
         hypervisor: instance.hypervisor(),
         mark: plan.mark,

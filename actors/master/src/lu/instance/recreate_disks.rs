@@ -5,16 +5,16 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::Lookup;
+use gantry_model::config::replicas::ReplicaUpdate;
+use gantry_model::config::{AdminState, Disk, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, Hardware, InstanceChange};
-use gantry_model::disks::Lookup;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid, RunEpoch};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::objects::{AdminState, Disk, Instance, Node};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate, InstanceRecreateDisks, RecreatedDisk};
-use gantry_model::replicas::ReplicaUpdate;
+use gantry_model::rpc::facts::{DiskRoom, FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -2,11 +2,11 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::SnapshotState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
-use gantry_model::node_calls::SnapshotAction;
-use gantry_model::objects::SnapshotState;
 use gantry_model::opcodes::InstanceRemoveSnapshot;
+use gantry_model::rpc::calls::SnapshotAction;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::snapshots::{Subject, check_not_reverting};

@@ -3,17 +3,17 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{Disk, Instance, Volume};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::DiskRename;
-use gantry_model::objects::{Disk, Instance, Volume};
 use gantry_model::opcodes::InstanceRename;
-use gantry_model::os::OsScript;
 use gantry_model::params::SecretParams;
+use gantry_model::rpc::calls::DiskRename;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -2,12 +2,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::SnapshotState::{Incomplete, Ready, Reverting};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::SnapshotAction;
-use gantry_model::objects::SnapshotState::{Incomplete, Ready, Reverting};
 use gantry_model::opcodes::InstanceRevertSnapshot;
+use gantry_model::rpc::calls::SnapshotAction;
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Step, StepRecord};
 
 use super::growth::check_finished;

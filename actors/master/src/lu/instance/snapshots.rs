@@ -3,10 +3,10 @@
 //! A snapshot is in the configuration from before its storage is made until after that is gone, so
 //! an interrupted job leaves nothing that is not listed.
 
+use gantry_model::config::{Disk, Instance, Snapshot, SnapshotState};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{InstanceSnapshot, SnapshotAction};
-use gantry_model::objects::{Disk, Instance, Snapshot, SnapshotState};
+use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 

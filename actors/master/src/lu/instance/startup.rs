@@ -3,14 +3,14 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NodeUuid, Serial};
-use gantry_model::objects::{AdminState, GuestSpec, Instance, Node};
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::BackendOverrides;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::report::GuestState;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -2,14 +2,14 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
-use gantry_model::ids::{NodeUuid, SnapshotUuid};
-use gantry_model::node_calls::{InstanceSnapshot, SnapshotAction};
-use gantry_model::objects::{
+use gantry_model::config::{
     DiskTemplate, Instance, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
 };
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, SnapshotUuid};
 use gantry_model::opcodes::InstanceTakeSnapshot;
+use gantry_model::rpc::calls::{InstanceSnapshot, SnapshotAction};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Step, StepRecord, StepResult};
 
 use super::growth::check_finished;

@@ -2,11 +2,11 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Address, AddressSet, Network};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::{NetworkUuid, Serial};
-use gantry_model::objects::{Address, AddressSet, Network};
 use gantry_model::opcodes::NetworkAdd;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::tags::{check_tags, sorted_tags};
 use gantry_model::units::Timestamp;

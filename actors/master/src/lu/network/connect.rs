@@ -2,11 +2,11 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Address, Nic, NicParams};
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::objects::{Address, Nic, NicParams};
 use gantry_model::opcodes::NetworkConnect;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::Connection;

@@ -3,9 +3,9 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::opcodes::NetworkDisconnect;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::Connection;

@@ -9,12 +9,12 @@ mod rename;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Network, NicParams, NodeGroup};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::Serial;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{GroupName, NetworkName};
-use gantry_model::objects::{Network, NicParams, NodeGroup};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 

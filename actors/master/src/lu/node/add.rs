@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Node, NodeTerms, host_of};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::GroupUuid;
-use gantry_model::objects::{Node, NodeTerms, host_of};
 use gantry_model::opcodes::NodeAdd;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

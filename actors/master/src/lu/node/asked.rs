@@ -5,12 +5,12 @@ use std::sync::Arc;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::nice_key;
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::objects::Node;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 

@@ -3,10 +3,10 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::AdminState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::{InstanceMigrate, NodeMigrate, SubmittedJobs};
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::find;

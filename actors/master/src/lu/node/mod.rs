@@ -17,9 +17,9 @@ mod volumes;
 
 pub(crate) use add::{check_addresses, check_readd, check_terms};
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::Node;
 use gantry_model::errors::Fault;
 use gantry_model::names::NodeName;
-use gantry_model::objects::Node;
 pub(crate) use promoted::Promoted;
 
 /// A node by its name.

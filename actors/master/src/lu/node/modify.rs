@@ -13,16 +13,16 @@ use std::net::IpAddr;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
-use gantry_model::deltas::ConfigDelta;
-use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
-use gantry_model::ids::{NodeUuid, Serial};
-use gantry_model::locks::{LockLevel, LockMode, LockName};
-use gantry_model::objects::{
+use gantry_model::config::{
     Node, NodeChange, NodeOverrides, NodeRole, NodeTermsError, States, change_own_parameters,
     check_states,
 };
+use gantry_model::deltas::ConfigDelta;
+use gantry_model::errors::{Fault, FaultCode};
+use gantry_model::ids::{NodeUuid, Serial};
+use gantry_model::locks::{LockLevel, LockMode, LockName};
 use gantry_model::opcodes::{NodeSetParams, ParameterChange};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -5,10 +5,10 @@
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::NodePowerCycle;
 use gantry_model::opcodes::NodePowercycle;
+use gantry_model::rpc::calls::NodePowerCycle;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::{ClusterState, n_voters};
+use gantry_model::config::{Node, NodeChange, NodeRole};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{Node, NodeChange, NodeRole};
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,10 @@ use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::node_calls::NodeLeave;
 use gantry_model::opcodes::NodeRemove;
+use gantry_model::rpc::calls::NodeLeave;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

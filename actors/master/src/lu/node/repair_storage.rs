@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::check_volume_name;
+use gantry_model::config::disks::check_volume_name;
+use gantry_model::config::{DiskDamage, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{ReplicaChange, StorageRepair};
-use gantry_model::objects::{DiskDamage, Volume};
 use gantry_model::opcodes::RepairNodeStorage;
+use gantry_model::rpc::calls::{ReplicaChange, StorageRepair};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::storage_units::StorageKind;
 use serde::{Deserialize, Serialize};

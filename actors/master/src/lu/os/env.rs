@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::os::variable_of;
+use gantry_model::config::{Instance, NicMode};
 use gantry_model::errors::Fault;
-use gantry_model::objects::{Instance, NicMode};
-use gantry_model::os::variable_of;
 use gantry_model::params::{ParamRef, ParameterSet as _};
 use gantry_model::units::Timestamp;
 

@@ -7,17 +7,19 @@ mod helper_guest;
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskKind;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::images::image_of;
+use gantry_model::config::metadata::Metadata;
+use gantry_model::config::os::{
+    API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole,
+};
+use gantry_model::config::{Cluster, DiskTemplate, Instance, Node, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::images::image_of;
-use gantry_model::metadata::Metadata;
-use gantry_model::node_calls::InstanceRunOsScript;
-use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node, Volume};
 use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, PARAMETER_DEFAULT};
-use gantry_model::os::{API_WITH_PARAMETERS, OsDefinition, OsScript, split_variant, usable, whole};
 use gantry_model::params::{HvOverrides, HvParams, PrivateParams, SecretParams};
+use gantry_model::rpc::calls::InstanceRunOsScript;
+use gantry_model::rpc::facts::{Facts, Question};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};

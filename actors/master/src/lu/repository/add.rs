@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::backups::{ACCESS_KEY, KEY, Place, Repository, RepositoryChange, SECRET_KEY};
+use gantry_model::config::backups::{
+    ACCESS_KEY, KEY, Place, Repository, RepositoryChange, SECRET_KEY,
+};
+use gantry_model::config::repository_key::{InvalidKey, RepositoryKey};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::BackupAction;
 use gantry_model::opcodes::RepositorySet;
 use gantry_model::params::SecretParams;
-use gantry_model::repository_key::{InvalidKey, RepositoryKey};
+use gantry_model::rpc::calls::BackupAction;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::tags::check_tag;
 

@@ -9,12 +9,12 @@ mod remove;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::backups::{BackupId, Repository};
+use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{InstanceName, RepositoryName};
-use gantry_model::node_calls::{BackupAction, NodeBackup, NodeCall};
+use gantry_model::rpc::calls::{BackupAction, NodeBackup, NodeCall};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};

@@ -2,12 +2,12 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
-use gantry_model::backups::RepositoryChange;
+use gantry_model::config::backups::RepositoryChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::opcodes::RepositoryRemove;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step, StepRecord};
 
 use crate::lu::{LogicalUnit, one_stage};

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gantry_model::config::exports::{ExportConfig, FoundExport};
+use gantry_model::config::{GuestSpec, MirrorRole, Volume};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::exports::{ExportConfig, FoundExport};
-use gantry_model::facts::Fact;
 use gantry_model::ids::{DiskUuid, InstanceUuid, NodeUuid};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{
+use gantry_model::oob::OobAction;
+use gantry_model::rpc::calls::{
     BackupAction, DiskActivate, DiskChangeReplica, ImageAction, InstanceMigrate, InstanceResume,
     InstanceStop, NodeCall, NodeExport,
 };
-use gantry_model::objects::{GuestSpec, MirrorRole, Volume};
-use gantry_model::oob::OobAction;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::MiB;
 use gantry_model::verify::{Checkup, DiskDefect, Examination};
 

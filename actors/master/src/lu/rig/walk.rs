@@ -3,9 +3,9 @@
 use gantry_engine::jobs::{LockStage, Next};
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallAnswer, CallOutcome, NodeCall};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::{CallAnswer, CallOutcome, NodeCall};
 use gantry_model::steps::{Act, PlanRecord, Step, StepRecord, StepResult};
 
 use crate::lu;

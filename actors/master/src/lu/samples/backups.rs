@@ -1,8 +1,8 @@
 //! Cases of repositories and backups.
 
-use gantry_model::backups::{BackupId, BackupInfo};
-use gantry_model::exports::FoundExport;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::backups::{BackupId, BackupInfo};
+use gantry_model::config::exports::FoundExport;
 use gantry_model::opcodes::OpCode;
 use serde_json::{Value, json};
 

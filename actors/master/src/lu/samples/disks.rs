@@ -1,6 +1,6 @@
 //! Cases of the opcodes on disks.
 
-use gantry_model::objects::{DiskTemplate, ReplicaTrouble};
+use gantry_model::config::{DiskTemplate, ReplicaTrouble};
 use gantry_model::opcodes::{InstanceCreate, OpCode};
 use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Cases of exports and imports.
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, NicRequest, OpCode};
 use gantry_model::params::HypervisorKind;
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! Cases of the cluster's images.
 
-use gantry_model::images::ImageContent;
-use gantry_model::node_calls::{CallAnswer, ImageAction, ImageAnswer, NodeCall};
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::images::ImageContent;
 use gantry_model::opcodes::{InstanceCreate, OpCode};
+use gantry_model::rpc::calls::{CallAnswer, ImageAction, ImageAnswer, NodeCall};
 use gantry_model::units::MiB;
 use serde_json::json;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::Node;
 use gantry_model::opcodes::ExtStorageDiagnose;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Step, StepRecord};
 use gantry_model::storage_units::ProviderReport;
 use serde::{Deserialize, Serialize};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
 use gantry_model::opcodes::TagsDel;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Step, StepRecord};
 
 use super::{Plan, change, check_arguments, locks, resolve, tags_of};

@@ -4,11 +4,11 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{DiskTemplate, Instance};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{DiskTemplate, Instance};
 use gantry_model::opcodes::{AllocatorDirection, AllocatorMode, InstanceCreate, TestAllocator};
+use gantry_model::rpc::facts::{FactQuery, Facts};
 use gantry_model::steps::{Step, StepRecord};
 use serde_json::json;
 

@@ -2,13 +2,13 @@
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::node_calls::{DelaySocket, NodeDelay};
-use gantry_model::objects::Node;
 use gantry_model::opcodes::{DELAY_MAX, TestDelay};
+use gantry_model::rpc::calls::{DelaySocket, NodeDelay};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, STEPS_MAX, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

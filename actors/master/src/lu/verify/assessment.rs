@@ -3,7 +3,7 @@
 //! Ganeti also warns about an unset CPU type and machine type. Gantry chooses both so that guests
 //! can migrate.
 
-use gantry_model::objects::Cluster;
+use gantry_model::config::Cluster;
 use gantry_model::params::{DiskType, HypervisorKind, NicType, SecurityModel};
 
 /// Ganeti's default in MiB/s, a quarter of a gigabit link.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::query::{Condition, condition};
-use gantry_model::disks::DiskTrouble;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::messages::is_merge_tag;
-use gantry_model::objects::{AdminState, Defaults, DetachedDisk, Disk, Instance, Node};
 use gantry_model::verify::{Code, DiskDefect, Problem};
 
 use super::{Findings, Scope};

@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use gantry_engine::jobs::LockStage;
 use gantry_engine::query::nice_key;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, Instance, Node, NodeGroup};
 use gantry_model::errors::Fault;
 use gantry_model::ids::GroupUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::objects::{Cluster, Instance, Node, NodeGroup};
 use gantry_model::query::{Pattern, PatternError};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
@@ -122,7 +122,7 @@ fn notes(scope: &Scope<'_>) -> Vec<String> {
             "non-auto-balanced instance(s) found.",
         ),
         (
-            instances(&|it| it.admin_state == gantry_model::objects::AdminState::Offline),
+            instances(&|it| it.admin_state == gantry_model::config::AdminState::Offline),
             "offline instance(s) found.",
         ),
         (nodes(&|it| it.offline), "offline node(s) found."),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::os::{OsDefinition, usable};
+use gantry_model::config::{Disk, Node};
 use gantry_model::names::NodeName;
-use gantry_model::objects::{Disk, Node};
-use gantry_model::os::{OsDefinition, usable};
 use gantry_model::verify::{Code, Examination, LockTest};
 use gantry_placement::cluster::PrepareError;
 

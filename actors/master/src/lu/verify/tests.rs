@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use gantry_model::disks::DiskTrouble;
-use gantry_model::facts::Fact;
+use gantry_model::config::disks::DiskTrouble;
+use gantry_model::config::os::OsDefinition;
+use gantry_model::config::{AdminState, DiskTemplate, InstancePolicy};
 use gantry_model::ids::{DiskUuid, GroupUuid};
-use gantry_model::objects::{AdminState, DiskTemplate, InstancePolicy};
 use gantry_model::opcodes::OpCode;
-use gantry_model::os::OsDefinition;
+use gantry_model::rpc::facts::Fact;
 use gantry_model::units::{MiB, Timestamp};
 use gantry_model::verify::Examination;
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@
 
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{CallNode, Haste, HastenStop};
-use gantry_model::node_calls::NodeCall;
+use gantry_model::rpc::calls::NodeCall;
 use gantry_model::steps::StepId;
 use gantry_model::units::Millis;
 use gantry_runtime::{Context, Handler, Reply};

@@ -11,7 +11,7 @@ use gantry_hv::{GuestChange, HvError, HvEvent};
 use gantry_model::errors::Fault;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::params::HypervisorKind;
-use gantry_model::report::{GuestReport, GuestState, UnreadableGuest};
+use gantry_model::rpc::report::{GuestReport, GuestState, UnreadableGuest};
 use gantry_runtime::Context;
 use gantry_wire::ErrorChain;
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gantry_host::Meter;
+use gantry_model::config::DiskTemplate;
 use gantry_model::errors::Fault;
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{
     NodeUsage, QueryThisNode, QueryUsage, QueryUsageHistory, QueryVolumeDetails, UsagePoint,
 };
 use gantry_model::names::NodeName;
-use gantry_model::objects::DiskTemplate;
 use gantry_model::storage_units::VolumeDetails;
 use gantry_runtime::{Context, Handler, Reply};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gantry_link::PeerEvent;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{LocalReported, Report, ReportAck, ReportLocal, cluster_path};
-use gantry_model::report::{GuestReport, ReportEvent};
+use gantry_model::rpc::report::{GuestReport, ReportEvent};
 use gantry_runtime::Context;
 use gantry_wire::Role;
 use tokio::sync::broadcast;

@@ -12,7 +12,7 @@ use gantry_host::ProcessIdentity;
 use gantry_host::fs::durable;
 use gantry_model::errors::Fault;
 use gantry_model::messages::{RunOnce, RunProgress, RunState};
-use gantry_model::node_calls::Ran;
+use gantry_model::rpc::calls::Ran;
 use gantry_runtime::{Context, Handler, Reply};
 
 use super::shell::shell;

@@ -14,7 +14,7 @@ use gantry_host::fs::durable;
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::messages::{PutFile, RunShell};
-use gantry_model::node_calls::Ran;
+use gantry_model::rpc::calls::Ran;
 use gantry_runtime::{Context, Handler, Reply};
 
 use crate::actors::NodeActor;
@@ -32,7 +32,7 @@ pub(crate) fn shell(env: &NodeEnv) -> Command {
         .env("HOME", std::env::var_os("HOME").unwrap_or_else(|| "/root".into()))
         .env("GANTRY_NODE", env.name.as_str())
         .env("GANTRY_STATE_DIR", &env.state_dir)
-        .env("GANTRY_PROGRAM", gantry_host::process::own_program().unwrap_or_default())
+        .env("GANTRY_PROGRAM", gantry_host::own_program().unwrap_or_default())
         .env("GANTRY_PID", std::process::id().to_string())
 }
 

@@ -6,10 +6,10 @@
 use std::fs::File;
 
 use gantry_backup::{Base, DiskSource, Parts, Source};
-use gantry_model::backups::BackupId;
+use gantry_model::config::Volume;
+use gantry_model::config::backups::BackupId;
 use gantry_model::ids::DiskUuid;
-use gantry_model::node_calls::{BackupSource, NewBackup};
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::{BackupSource, NewBackup};
 use gantry_storage::{Marks, Storage};
 use gantry_wire::ErrorChain;
 

@@ -5,10 +5,10 @@ use std::io::Read;
 
 use gantry_backup::{Archive, Base, Create, DiskSource, Head, NbdSource, Source, Work};
 use gantry_hv::{Freeze, HeldFor, Hypervisor, OpenViews, ViewRequest, ViewedDisk};
+use gantry_model::config::{Capture, Volume};
 use gantry_model::errors::Fault;
 use gantry_model::ids::ImageUuid;
-use gantry_model::node_calls::{BackupAction, BackupSource, NewBackup};
-use gantry_model::objects::{Capture, Volume};
+use gantry_model::rpc::calls::{BackupAction, BackupSource, NewBackup};
 use gantry_wire::ErrorChain;
 
 use super::checkpoints;

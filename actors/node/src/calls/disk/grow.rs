@@ -3,10 +3,10 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::HvError;
+use gantry_model::config::Volume;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{DiskRoom, Fact};
-use gantry_model::node_calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
-use gantry_model::objects::Volume;
+use gantry_model::rpc::calls::{CallOutcome, DiskGrow, InstanceResizeDisk, Recovery};
+use gantry_model::rpc::facts::{DiskRoom, Fact};
 use gantry_model::units::MiB;
 use gantry_storage::{DiskIntent, Found, Storage, StorageError};
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use gantry_model::config::{MirrorState, ReplicaTrouble, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, DiskAwaitSync, DiskChangeReplica, DiskSetRole, NodeReportReplicas,
     Recovery, ReplicaChange,
 };
-use gantry_model::objects::{MirrorState, ReplicaTrouble, Volume};
-use gantry_model::progress::{Activity, Progress};
 use gantry_model::units::MiB;
 use gantry_storage::StorageError;
 use tokio::time::Instant;

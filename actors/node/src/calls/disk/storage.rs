@@ -2,10 +2,10 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use gantry_model::disks::DiskTemplate;
+use gantry_model::config::disks::DiskTemplate;
 use gantry_model::errors::Fault;
-use gantry_model::facts::Fact;
-use gantry_model::node_calls::{CallOutcome, Recovery, StorageModify, StorageRepair};
+use gantry_model::rpc::calls::{CallOutcome, Recovery, StorageModify, StorageRepair};
+use gantry_model::rpc::facts::Fact;
 use gantry_model::storage_units::{StorageKind, StorageUnit};
 use gantry_model::units::MiB;
 use gantry_storage::{Room, Storage, StorageError, VolumeGroups};

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{Freeze, HeldFor, Hypervisor};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, InstanceCapture, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, InstanceCapture, Recovery};
 use gantry_storage::StorageError;
 
 use crate::calls::disk::{again, await_closed, name_of, storage_of};

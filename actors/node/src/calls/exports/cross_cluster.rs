@@ -11,11 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use gantry_link::identity::{Fingerprint, JoinToken};
 use gantry_link::quic::{LinkIdentity, QuicLink, RefuseInbound};
 use gantry_link::{BulkOpen, BulkStream, Link};
-use gantry_model::exports::{CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE, SECRET};
-use gantry_model::facts::Fact;
+use gantry_model::config::Volume;
+use gantry_model::config::exports::{
+    CONFIG_BYTES_MAX, ExportConfig, FoundExport, HANDSHAKE, SECRET,
+};
 use gantry_model::ids::InstanceUuid;
-use gantry_model::objects::Volume;
 use gantry_model::params::PrivateParams;
+use gantry_model::rpc::facts::Fact;
 use gantry_model::units::MiB;
 use gantry_runtime::BulkKind;
 use gantry_storage::DumpReader;

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{DeviceId, NewDevice};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
+use gantry_model::rpc::calls::{CallOutcome, Hotplug, InstanceHotplug, Recovery};
 
 use super::{attach, detach_all, fault, hypervisor};
 use crate::calls::{CallHandler, disk};

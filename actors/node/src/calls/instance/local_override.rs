@@ -12,8 +12,8 @@ use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::InstanceUuid;
 use gantry_model::messages::{LocalAct, LocalActEnd, LocalActKind};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{CallOutcome, InstanceStart, InstanceStop};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::{CallOutcome, InstanceStart, InstanceStop};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::units::Millis;
 
 use super::fault;

@@ -4,15 +4,15 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Device;
 use gantry_hv::{HvError, Hypervisor, MigrationIntent};
+use gantry_model::config::{GuestSpec, MirrorRole};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{
+use gantry_model::params::HypervisorKind;
+use gantry_model::progress::{Activity, Progress};
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, InstanceAccept, InstanceMigrate, InstanceResume, MigrationStage,
     Recovery, Sending,
 };
-use gantry_model::objects::{GuestSpec, MirrorRole};
-use gantry_model::params::HypervisorKind;
-use gantry_model::progress::{Activity, Progress};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_storage::StorageError;
 
 use super::{attach_all, detach_all, fault, hypervisor, refuse_second};

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_hv::{CopyTarget, DiskCopy, Freeze, HeldFor, Hypervisor};
+use gantry_model::config::{Capture, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, DiskCreate, InstanceSnapshot, Recovery, SnapshotAction,
 };
-use gantry_model::objects::{Capture, Volume};
 use gantry_storage::{KeptSnapshots, Storage, StorageError};
 use gantry_wire::ErrorChain;
 use uuid::Uuid;

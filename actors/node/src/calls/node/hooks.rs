@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use gantry_host::{Command, CommandError};
 use gantry_model::errors::Fault;
 use gantry_model::hooks::{HOOKS_TIME, HookFailure, HookPhase, HookScripts, MasterHook};
-use gantry_model::node_calls::{Answered, CallOutcome, NodeRunHooks, Recovery};
+use gantry_model::rpc::calls::{Answered, CallOutcome, NodeRunHooks, Recovery};
 use gantry_wire::ErrorChain;
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     Answered, CallOutcome, NodePowerCycle, NodeRunRestricted, Recovery,
 };
 use gantry_model::search_paths::DEFAULT_STATE_DIR;

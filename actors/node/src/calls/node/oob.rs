@@ -6,8 +6,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use gantry_host::Command;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{Answered, CallOutcome, NodeOob, Recovery};
 use gantry_model::oob::{HealthStatus, OobAction, OobAnswer};
+use gantry_model::rpc::calls::{Answered, CallOutcome, NodeOob, Recovery};
 
 use crate::calls::CallHandler;
 use crate::env::NodeEnv;

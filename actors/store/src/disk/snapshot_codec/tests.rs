@@ -1,9 +1,9 @@
 //! Snapshots of levels that a reader knows, and of those that it does not.
 
 use gantry_engine::state::{STATE_LEVEL, STATE_LEVELS};
+use gantry_model::config::{Cluster, DiskTemplate};
 use gantry_model::ids::ClusterUuid;
 use gantry_model::names::ClusterName;
-use gantry_model::objects::{Cluster, DiskTemplate};
 use gantry_model::units::Timestamp;
 use uuid::Uuid;
 

@@ -1,7 +1,7 @@
 //! The options, which are Ganeti's.
 
+use gantry_model::config::DiskTemplate;
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::RebootType;
 use gantry_model::units::{MiB, Millis};
 

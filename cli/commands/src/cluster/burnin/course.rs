@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use gantry_client::View;
 use gantry_client::views::NodeView;
+use gantry_model::config::{DiskTemplate, NicMode, Node};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{DiskTemplate, NicMode, Node};
 use gantry_model::opcodes::{BackupQuery, OpRequest};
 use gantry_model::params::{GivenParams, HvOverrides};
 use gantry_model::query::{InstanceStatus, Resource};

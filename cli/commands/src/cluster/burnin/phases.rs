@@ -2,8 +2,8 @@
 //!
 //! Opcodes are written as Ganeti's documents, the way that scripts submit them.
 
-use gantry_model::disks::DiskKind;
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
+use gantry_model::config::disks::DiskKind;
 use gantry_model::params::HypervisorKind;
 use gantry_model::units::MiB;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gantry_model::objects::{
+use gantry_model::config::{
     DiskTemplate, GroupPolicyChange, InstancePolicy, InstanceSpec, OrDefault, PolicyChange, Ratio,
     SPEC_NAMES, SpecBounds,
 };

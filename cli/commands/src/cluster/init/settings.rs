@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use gantry_model::disks::check_group_name;
-use gantry_model::objects::{
+use gantry_model::config::disks::check_group_name;
+use gantry_model::config::{
     COMPRESSION_TOOLS, ClusterSettings, DiskTemplate, JobPlacement, MacPrefix, MasterIpChoice,
 };
 use gantry_model::opcodes::ClusterSetParams;
@@ -68,7 +68,7 @@ pub(super) struct SettingsArgs {
         help = "Program that DRBD's module must have as its helper (default: /bin/true)"
     )]
     drbd_usermode_helper: Option<String>,
-    #[arg(long, value_name = "DIR", default_value = gantry_model::disks::GLUSTER_DIRECTORY,
+    #[arg(long, value_name = "DIR", default_value = gantry_model::config::disks::GLUSTER_DIRECTORY,
         value_parser = directory_argument, help = "Directory for the mount points of \
         Gluster volumes")]
     gluster_storage_dir: String,
@@ -293,7 +293,8 @@ fn group_argument(text: &str) -> Result<String, ParseError> {
 }
 
 fn image_argument(text: &str) -> Result<String, ParseError> {
-    let good = text.is_empty() || is_plain_path(text) || gantry_model::images::is_download(text);
+    let good =
+        text.is_empty() || is_plain_path(text) || gantry_model::config::images::is_download(text);
     let refuse =
         || ParseError::new("image", text, "an absolute path, or an http, https or ftp URL");
     good.then(|| text.to_owned()).ok_or_else(refuse)
@@ -364,7 +365,7 @@ impl SettingsArgs {
             hv_state: hypervisor_states(&self.hypervisor_state)?,
             disk_state: disk_states(&self.disk_state)?,
             no_etc_hosts: self.no_etc_hosts,
-            os: gantry_model::os::OsSettings::default(),
+            os: gantry_model::config::os::OsSettings::default(),
             // There are no other nodes yet.
             auto_failover: false,
             job_placement: JobPlacement::Master,

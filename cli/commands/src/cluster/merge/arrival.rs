@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use gantry_client::View;
+use gantry_model::config::{AdminState, NodeTerms};
 use gantry_model::ids::NodeUuid;
 use gantry_model::messages::{MergeTags, TokenIssue};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{AdminState, NodeTerms};
 use gantry_model::opcodes::{InstanceStartup, OpRequest, TagsDel};
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use gantry_client::Client;
 use gantry_client::views::InstanceStatusView;
+use gantry_model::config::{AdminState, Instance, Successor};
 use gantry_model::errors::FaultCode;
 use gantry_model::messages::{HandOver, Holdings, Merge, MergeTags};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{AdminState, Instance, Successor};
 use gantry_model::opcodes::{InstanceDeactivateDisks, InstanceShutdown, TagsDel, TagsSet};
 use gantry_model::query::InstanceStatus;
 use gantry_model::tags::TagObject;

@@ -1,8 +1,8 @@
 //! Takes the guests off the nodes of a round, and brings them back.
 
 use gantry_client::View;
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::names::{InstanceName, NodeName};
-use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::opcodes::{
     Expected, InstanceActivateDisks, InstanceMigrate, InstanceShutdown, InstanceStartup, OpRequest,
     SHUTDOWN_TIMEOUT, TagsDel, TagsSet,

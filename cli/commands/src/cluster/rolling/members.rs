@@ -1,9 +1,9 @@
 //! The nodes, and the tags that say how far the work on each has come.
 
 use gantry_client::View;
+use gantry_model::config::Node;
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::{GroupName, NodeName};
-use gantry_model::objects::Node;
 use gantry_model::opcodes::{OpRequest, TagsDel, TagsSet};
 use gantry_model::query::Resource;
 use gantry_model::tags::TagObject;

@@ -192,7 +192,7 @@ async fn look(
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::node_calls::Ran;
+    use gantry_model::rpc::calls::Ran;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Which repair an instance needs (rows S208 to S211, V83). It never concludes that a node is dead:
 //! only the mark `offline` says so.
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 use gantry_model::query::DiskHealth;
 use serde_json::{Value, json};
 

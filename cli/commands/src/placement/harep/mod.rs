@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use gantry_client::views::NodeView;
 use gantry_client::{Client, View};
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::JobId;
 use gantry_model::jobs::JobStatus;
 use gantry_model::messages::NewJob;
 use gantry_model::names::{GroupName, InstanceName, NodeName};
-use gantry_model::objects::{AdminState, DiskTemplate};
 use gantry_model::opcodes::{Expected, OpRequest, Reason};
 use gantry_model::query::{DiskHealth, Resource};
 use serde::Deserialize;

@@ -1,10 +1,10 @@
 //! What nodes and instances say, and what the tools make of it.
 
+use gantry_model::config::{Cluster, Node, NodeGroup};
 use gantry_model::ids::{ClusterUuid, GroupUuid, NodeUuid, ReignId, Revision};
 use gantry_model::levels::LevelStanding;
 use gantry_model::messages::{LogHolders, MasterIpStanding, Versions};
 use gantry_model::names::{ClusterName, GroupName, NodeName};
-use gantry_model::objects::{Cluster, Node, NodeGroup};
 use gantry_model::query::FieldDef;
 use gantry_model::units::Timestamp;
 use gantry_placement::cluster::{Cluster as Prepared, Layout, Preparation, Rules};

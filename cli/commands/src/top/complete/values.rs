@@ -1,6 +1,6 @@
 //! Completions for options whose values have a parser of their own, so that clap cannot list them.
 
-use gantry_model::objects::DiskTemplate;
+use gantry_model::config::DiskTemplate;
 use gantry_model::opcodes::RebootType;
 use gantry_model::params::{BackendOverrides, HypervisorKind};
 

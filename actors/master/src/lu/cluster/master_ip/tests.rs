@@ -1,7 +1,7 @@
 //! Tests of the units that change the address of the master.
 
+use gantry_model::config::{MasterIp, MasterIpChoice};
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{MasterIp, MasterIpChoice};
 use gantry_model::opcodes::{ClusterActivateMasterIp, ClusterDeactivateMasterIp, ClusterSetParams};
 
 use crate::lu::rig::{Rig, all_steps, node_id};

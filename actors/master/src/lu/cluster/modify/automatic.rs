@@ -26,7 +26,7 @@ pub(super) fn check(state: &ClusterState) -> Result<Vec<String>, Fault> {
              oob_program; set it with gnt-node modify --node-parameters",
         );
     }
-    let stays = |instance: &std::sync::Arc<gantry_model::objects::Instance>| {
+    let stays = |instance: &std::sync::Arc<gantry_model::config::Instance>| {
         Some((instance.name.clone(), state.why_it_stays(instance)?))
     };
     let staying: Vec<_> = state.instances.values().filter_map(stays).collect();

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Cluster, NicParams};
 use gantry_model::errors::Fault;
-use gantry_model::objects::{Cluster, NicParams};
 use gantry_model::opcodes::ClusterSetParams;
 
 use crate::lu::instance::newly_violating;

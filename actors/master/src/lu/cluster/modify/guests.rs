@@ -2,17 +2,17 @@
 //! service (P58).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::images::image_of;
+use gantry_model::config::metadata::SERVICE_ADDRESS;
+use gantry_model::config::os::whole;
+use gantry_model::config::{Cluster, NicMode};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
-use gantry_model::images::image_of;
 use gantry_model::messages::NewJob;
-use gantry_model::metadata::SERVICE_ADDRESS;
 use gantry_model::names::NetworkName;
-use gantry_model::objects::{Cluster, NicMode};
 use gantry_model::opcodes::{
     ClusterSetParams, NetworkAdd, NetworkConnect, OpRequest, PARAMETER_DEFAULT,
 };
-use gantry_model::os::whole;
 
 use crate::lu::image::not_hidden;
 use crate::lu::instance::OS_IMAGE;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use gantry_model::cloud_init::CloudInit;
-use gantry_model::disks::check_group_name;
+use gantry_model::config::cloud_init::CloudInit;
+use gantry_model::config::disks::check_group_name;
+use gantry_model::config::images::{check_place, image_of};
+use gantry_model::config::os::{ListChange, OsSettings, split_variant};
+use gantry_model::config::{COLLECTORS, Cluster, ClusterSettings, Collector};
 use gantry_model::errors::Fault;
-use gantry_model::images::{check_place, image_of};
-use gantry_model::objects::{COLLECTORS, Cluster, ClusterSettings, Collector};
 use gantry_model::opcodes::{ClusterSetParams, PARAMETER_DEFAULT};
-use gantry_model::os::{ListChange, OsSettings, split_variant};
 use gantry_model::params::{HvOverrides, HypervisorKind, is_plain_path};
 
 use crate::lu::instance::OS_IMAGE;

@@ -1,11 +1,11 @@
 //! Enabling and disabling disk templates and hypervisors, and another directory or volume group.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::DiskKind;
+use gantry_model::config::disks::DiskKind;
+use gantry_model::config::{Cluster, DiskTemplate, Instance, Node};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{Cluster, DiskTemplate, Instance, Node};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 
 use super::usable::hosts;
 use crate::lu::{need, some_names, wrong_input, wrong_state};

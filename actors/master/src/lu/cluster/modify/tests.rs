@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::{NicMode, NicOverrides, PolicyChange, SpecBounds};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
-use gantry_model::objects::{NicMode, NicOverrides, PolicyChange, SpecBounds};
 use gantry_model::opcodes::{ClusterSetParams, InstanceCreate, NicRequest};
 use gantry_model::params::{BackendOverrides, DefaultsChange, HypervisorKind, KvmOverrides};
+use gantry_model::rpc::facts::Fact;
 
 use crate::lu;
 use crate::lu::rig::{Rig, all_steps, node_id, node_name};

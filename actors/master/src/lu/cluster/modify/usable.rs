@@ -1,14 +1,14 @@
 //! Whether nodes can use the new defaults. Kernels, programs and their users belong to the nodes.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::PORT_FIRST;
+use gantry_model::config::disks::PORT_FIRST;
+use gantry_model::config::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::ids::{InstanceUuid, NicUuid, NodeUuid, RunEpoch};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{Cluster, Defaults, GuestSpec, Nic, NicMode, Node};
 use gantry_model::opcodes::ClusterSetParams;
 use gantry_model::params::{BootDevice, HvParams, HypervisorKind, HypervisorParams, KvmParams};
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts, Question};
 use gantry_model::units::MiB;
 use uuid::Uuid;
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gantry_engine::jobs::Next;
+use gantry_model::config::trust::TrustChange;
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::opcodes::{ClusterRenewCrypto, OpCode};
 use gantry_model::steps::{Act, StepRecord, StepResult};
-use gantry_model::trust::TrustChange;
 
 use crate::lu;
 use crate::lu::rig::{Rig, node_id};

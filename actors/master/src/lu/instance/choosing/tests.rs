@@ -1,11 +1,11 @@
 //! Instances that leave their node for one that nobody has named.
 
-use gantry_model::facts::Fact;
+use gantry_model::config::DiskTemplate;
 use gantry_model::locks::LockName;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::DiskTemplate;
 use gantry_model::opcodes::{InstanceCreate, InstanceFailover, InstanceMigrate, OpCode};
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use super::*;

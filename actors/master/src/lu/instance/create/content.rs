@@ -1,11 +1,11 @@
 //! What is put on the disks of a new instance: an image, an OS, both, or nothing.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::images::{image_of, is_download};
+use gantry_model::config::{Instance, Node};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
-use gantry_model::images::{image_of, is_download};
-use gantry_model::objects::{Instance, Node};
 use gantry_model::opcodes::InstanceCreate;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::disks;
 use super::import::is_import;

@@ -5,18 +5,18 @@
 //! placed like any other.
 
 use gantry_engine::state::{ClusterState, NO_NETWORK};
-use gantry_model::backups::{BackupId, Repository};
+use gantry_model::config::backups::{BackupId, Repository};
+use gantry_model::config::exports::{FoundExport, HANDSHAKE};
+use gantry_model::config::os::OsScript;
+use gantry_model::config::{Address, Disk, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::exports::{FoundExport, HANDSHAKE};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{NetworkUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
-use gantry_model::objects::{Address, Disk, Node};
 use gantry_model::opcodes::{CreateMode, InstanceCreate, IpChoice, NicRequest};
-use gantry_model::os::OsScript;
 use gantry_model::params::PrivateParams;
+use gantry_model::rpc::calls::{BackupAction, DumpDirection, InstanceDump, NodeExport};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

@@ -3,13 +3,13 @@
 //! Its disks are incomplete until the last step. So the instance does not settle when it is added:
 //! a failure or a cancel removes it, and nothing ever starts from such disks.
 
-use gantry_model::backups::{BackupId, Repository};
+use gantry_model::config::Disk;
+use gantry_model::config::backups::{BackupId, Repository};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::Fault;
 use gantry_model::names::InstanceName;
-use gantry_model::node_calls::{BackupAction, LiveRestore, LiveStage};
-use gantry_model::objects::Disk;
 use gantry_model::params::{HvParams, SecurityModel};
+use gantry_model::rpc::calls::{BackupAction, LiveRestore, LiveStage};
 use gantry_model::steps::{Act, Step, StepRecord};
 use uuid::Uuid;
 

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use gantry_engine::state::{ClusterState, not_known};
+use gantry_model::config::{Disk, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::{DiskCreate, DiskRemove};
-use gantry_model::objects::{Disk, Instance, Node};
 use gantry_model::opcodes::InstanceCreate;
+use gantry_model::rpc::calls::{DiskCreate, DiskRemove};
+use gantry_model::rpc::facts::{Facts, Question};
 use gantry_model::steps::{Act, Step};
 
 use crate::lu::{mirror, need};
@@ -84,7 +84,7 @@ pub(super) fn in_sync(instance: &Instance) -> String {
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::objects::{DiskTemplate, MirrorRole};
+    use gantry_model::config::{DiskTemplate, MirrorRole};
 
     use super::*;
     use crate::lu::rig::{Rig, node_id, node_name};

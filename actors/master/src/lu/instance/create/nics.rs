@@ -1,13 +1,13 @@
 //! Interfaces and the display port of a new instance.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::disks::{PORT_FIRST, PORT_LAST};
+use gantry_model::config::{Defaults, NICS_MAX, Nic};
 use gantry_model::deltas::ConfigDelta;
-use gantry_model::disks::{PORT_FIRST, PORT_LAST};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::Facts;
-use gantry_model::objects::{Defaults, NICS_MAX, Nic};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::HvParams;
+use gantry_model::rpc::facts::Facts;
 use gantry_model::steps::{Act, Step};
 
 use crate::lu::instance::communication;

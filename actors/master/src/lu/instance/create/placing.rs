@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use gantry_engine::jobs::LockStage;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::os::usable;
+use gantry_model::config::{Cluster, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Fact, FactQuery, Facts};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
-use gantry_model::objects::{Cluster, Node};
 use gantry_model::opcodes::InstanceCreate;
-use gantry_model::os::usable;
+use gantry_model::rpc::facts::{Fact, FactQuery, Facts};
 
 use super::{content, disks};
 use crate::lu::allocator::{self, Choice, Wanted, allocator, takers};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gantry_model::config::{AdminState, DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
-use gantry_model::node_calls::NodeCall;
-use gantry_model::objects::{AdminState, DiskLocation, DiskTemplate};
 use gantry_model::opcodes::{InstanceCreate, NicRequest};
 use gantry_model::params::{HypervisorKind, PrivateParams};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::NodeCall;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::steps::Act;
 use gantry_model::units::MiB;
 use serde_json::json;
@@ -216,7 +216,7 @@ fn a_node_is_needed_that_is_there_and_able() {
         (FaultCode::UnknownEntity, "Node 'node8' not known".into())
     );
     for (change, text) in [
-        ((|n| n.offline = true) as fn(&mut gantry_model::objects::Node), "offline"),
+        ((|n| n.offline = true) as fn(&mut gantry_model::config::Node), "offline"),
         (|n| n.drained = true, "drained"),
         (|n| n.vm_capable = false, "non-vm_capable"),
     ] {

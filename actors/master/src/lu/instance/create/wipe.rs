@@ -1,9 +1,9 @@
 //! Wiping the disks of a new instance (D59, P53): in parts, each a step of its own, so that a crash
 //! costs one part and a job that is asked where it is can say so.
 
+use gantry_model::config::{Disk, Instance, Node, Volume};
 use gantry_model::ids::NodeUuid;
-use gantry_model::node_calls::DiskWipe;
-use gantry_model::objects::{Disk, Instance, Node, Volume};
+use gantry_model::rpc::calls::DiskWipe;
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::MiB;
 

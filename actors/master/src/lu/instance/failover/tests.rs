@@ -1,9 +1,9 @@
 //! What a failover does, and when it is refused.
 
+use gantry_model::config::{AdminState, DiskTemplate, MirrorRole};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
-use gantry_model::objects::{AdminState, DiskTemplate, MirrorRole};
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::facts::Fact;
 
 use super::*;
 use crate::lu::rig::{Rig, all_steps, node_id, node_name};
@@ -169,7 +169,7 @@ fn replicas_that_sleep_since_a_boot_of_the_old_node_wake_first() {
 #[test]
 fn an_outdated_replica_can_be_accepted_if_the_storage_of_the_old_node_has_failed() {
     let mut rig = with_mirrored_down();
-    rig.troubles.insert(node_id(2), gantry_model::objects::ReplicaTrouble::StorageFailed);
+    rig.troubles.insert(node_id(2), gantry_model::config::ReplicaTrouble::StorageFailed);
     let steps = rig.step_names(InstanceFailover { ignore_consistency: true, ..failover() });
     assert!(steps.iter().any(|step| step == "use disk 0 even if outdated"), "{steps:?}");
     assert!(steps.iter().all(|step| !step.contains("in sync")), "{steps:?}");
@@ -183,7 +183,7 @@ fn with_one_disk_lost() -> (Rig, Facts) {
     for (node, query, fact) in &mut facts.answers {
         if let (FactQuery::Mirror(disk), Fact::Mirror(state)) = (query, fact) {
             let is_lost = *node == node_id(2) && disk.index == 0;
-            state.trouble = is_lost.then_some(gantry_model::objects::ReplicaTrouble::StorageFailed);
+            state.trouble = is_lost.then_some(gantry_model::config::ReplicaTrouble::StorageFailed);
         }
     }
     (rig, facts)

@@ -1,8 +1,8 @@
 //! Tests of OP_INSTANCE_GROW_DISK.
 
+use gantry_model::config::{AdminState, Disk, DiskTemplate, InstancePolicy};
 use gantry_model::deltas::{ConfigDelta, InstanceChange};
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{AdminState, Disk, DiskTemplate, InstancePolicy};
 use gantry_model::opcodes::{InstanceGrowDisk, OpCode, RebootType};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::MiB;

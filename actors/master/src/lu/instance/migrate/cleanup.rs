@@ -4,15 +4,15 @@
 //! one is an old run, which is ended and never taken for the instance.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{Instance, Node};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts};
 use gantry_model::ids::{NodeUuid, RunEpoch};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{MigrationLimits, ReplicaChange};
-use gantry_model::objects::{Instance, Node};
-use gantry_model::replicas::Handover;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::{MigrationLimits, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

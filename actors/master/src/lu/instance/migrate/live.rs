@@ -4,19 +4,19 @@ pub(in crate::lu::instance) mod with_disks;
 
 use gantry_engine::memory;
 use gantry_engine::state::ClusterState;
+use gantry_model::config::replicas::Handover;
+use gantry_model::config::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::deltas::InstanceChange;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{Facts, FittingVersions, MovableGuest, Question};
 use gantry_model::ids::RunEpoch;
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::{
-    self, InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage,
-    ReplicaChange,
-};
-use gantry_model::objects::{GuestSpec, Instance, MirrorRole, Node, OpenMigration, Volume};
 use gantry_model::opcodes::InstanceMigrate;
 use gantry_model::params::{HvParams, MigrationMode};
-use gantry_model::replicas::Handover;
+use gantry_model::rpc::calls;
+use gantry_model::rpc::calls::{
+    InstanceAccept, InstanceResume, InstanceStop, MigrationLimits, MigrationStage, ReplicaChange,
+};
+use gantry_model::rpc::facts::{Facts, FittingVersions, MovableGuest, Question};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::{MiB, Millis};
 use serde::{Deserialize, Serialize};
@@ -267,7 +267,7 @@ fn send_memory<'a>(
 /// Sends the memory, or waits for the rest of it.
 fn transfer(plan: &Migration, n_reports: usize) -> Step {
     let Migration { instance, source, target, .. } = plan;
-    let migrate = node_calls::InstanceMigrate {
+    let migrate = calls::InstanceMigrate {
         live: plan.live,
         with_disks: with_disks::is_needed(instance),
         ..plan.split().call(MigrationStage::Send, report_after(n_reports))

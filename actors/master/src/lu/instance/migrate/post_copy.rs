@@ -1,10 +1,10 @@
 //! The end of a migration whose guest runs on its new node and still fetches memory from the old.
 
+use gantry_model::config::{Instance, Node};
 use gantry_model::ids::{NodeUuid, RunEpoch};
-use gantry_model::node_calls::{
+use gantry_model::rpc::calls::{
     InstanceMigrate, InstanceResume, MigrationLimits, MigrationStage, Sending,
 };
-use gantry_model::objects::{Instance, Node};
 use gantry_model::steps::{Act, Step, StepRecord};
 use gantry_model::units::Millis;
 

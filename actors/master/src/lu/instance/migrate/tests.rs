@@ -1,11 +1,11 @@
 //! What a migration does, when it is refused, and what its clean-up finds.
 
-use gantry_model::facts::{Fact, FittingVersions};
+use gantry_model::config::MirrorRole;
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::{CallAnswer, CallOutcome, Sending};
-use gantry_model::objects::MirrorRole;
 use gantry_model::opcodes::OpCode;
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::{CallAnswer, CallOutcome, Sending};
+use gantry_model::rpc::facts::{Fact, FittingVersions};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::steps::StepResult;
 
 use super::*;

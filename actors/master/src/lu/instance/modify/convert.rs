@@ -4,14 +4,14 @@
 //! loses its replica. Any other conversion copies to new disks, and removes the old ones last.
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, NewDisk};
+use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
-use gantry_model::node_calls::{DiskCopy, ReplicaChange};
-use gantry_model::objects::{AdminState, Disk, DiskLocation, DiskTemplate, Instance, Volume};
 use gantry_model::opcodes::{DiskRequest, InstanceSetParams};
 use gantry_model::params::HypervisorKind;
+use gantry_model::rpc::calls::{DiskCopy, ReplicaChange};
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::steps::{Act, Step};
 
 use super::Plan;

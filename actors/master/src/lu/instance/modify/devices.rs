@@ -1,10 +1,10 @@
 //! What changes of disks and interfaces share, and those of interfaces (row O117).
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{DISKS_MAX, NICS_MAX, Nic};
 use gantry_model::errors::Fault;
-use gantry_model::facts::Facts;
-use gantry_model::objects::{DISKS_MAX, NICS_MAX, Nic};
 use gantry_model::opcodes::{DeviceAction, DeviceChange, DeviceRef, InstanceSetParams, NicRequest};
+use gantry_model::rpc::facts::Facts;
 use uuid::Uuid;
 
 use super::Plan;

@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::{DiskKind, NewDisk};
+use gantry_model::config::disks::{DiskKind, NewDisk};
+use gantry_model::config::{
+    AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
+};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::{DiskUuid, NodeUuid};
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::{DEVICE_NAME, is_device_name};
-use gantry_model::objects::{
-    AdminState, Cluster, DISKS_MAX, Defaults, DetachedDisk, Disk, DiskTemplate, Instance,
-};
 use gantry_model::opcodes::{
     DeviceAction, DeviceChange, DiskRequest, DiskValues, InstanceSetParams,
 };
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 use gantry_model::units::MiB;
 
 use super::devices::{or_none, position};

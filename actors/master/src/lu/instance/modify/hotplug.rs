@@ -6,10 +6,10 @@
 //! and the answer says that the change needs a restart.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Disk, Nic};
 use gantry_model::errors::Fault;
-use gantry_model::node_calls::{Hotplug, InstanceHotplug, NodeCall};
-use gantry_model::objects::{Disk, Nic};
 use gantry_model::params::HvParams;
+use gantry_model::rpc::calls::{Hotplug, InstanceHotplug, NodeCall};
 use gantry_model::steps::{Act, Step, StepRecord};
 use serde::{Deserialize, Serialize};
 

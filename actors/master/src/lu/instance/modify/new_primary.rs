@@ -1,11 +1,11 @@
 //! Another primary node for a stopped instance whose disks the operator has copied there.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::errors::Fault;
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::InstanceSetParams;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
 
 use super::Plan;
 use crate::lu::instance::fence;

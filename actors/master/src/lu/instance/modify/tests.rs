@@ -1,9 +1,9 @@
 //! What a change or a new name does to an instance, and when it is refused.
 
 use gantry_engine::jobs::Next;
+use gantry_model::config::{AdminState, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
-use gantry_model::objects::{AdminState, DiskTemplate};
+use gantry_model::rpc::facts::Fact;
 use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;
 
@@ -243,7 +243,7 @@ fn the_link_of_a_disk_follows_the_addresses_of_its_nodes_and_the_parameters_of_t
     rig.run(op("CLUSTER_SET_PARAMS", json!({ "diskparams": { "drbd": { "protocol": "B" } } })));
     rig.run(crate::lu::samples::migrate());
     assert_eq!(link(&rig).addresses, ["10.0.0.3", "192.0.2.2"]);
-    assert_eq!(link(&rig).parameters.protocol, Some(gantry_model::disks::DrbdProtocol::B));
+    assert_eq!(link(&rig).parameters.protocol, Some(gantry_model::config::disks::DrbdProtocol::B));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Other parameters, another OS, and the offline flag (rows P13, P14, P18).
 
+use gantry_model::config::{AdminState, Cluster};
 use gantry_model::errors::Fault;
-use gantry_model::objects::{AdminState, Cluster};
 use gantry_model::opcodes::{InstanceSetParams, PARAMETER_DEFAULT};
 use gantry_model::params::SecretParams;
 
@@ -42,7 +42,7 @@ pub(super) fn change(
     }
     let [old, new] = [&plan.old, &plan.new].map(|it| cluster.hvparams_of(it));
     plan.lines.extend(firmware::lacks_keys((&plan.old, &old), (&plan.new, &new)));
-    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::images::image_of) {
+    if let Some(name) = op.os_name.as_deref().and_then(gantry_model::config::images::image_of) {
         crate::lu::image::find(cluster, name)?;
     }
     crate::lu::image::check_parameters(cluster, &plan.new)?;

@@ -1,12 +1,12 @@
 //! Tests of OP_INSTANCE_REBOOT.
 
+use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
 use gantry_model::ids::RunEpoch;
-use gantry_model::node_calls::NodeCall;
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::{InstanceReboot, RebootType};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::calls::NodeCall;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::{MiB, Millis};
 
@@ -181,10 +181,10 @@ fn what_a_migration_has_left_behind_ends_before_the_guest_starts_again() {
     let question = guest::guest_question(rig.instance());
     let mut left =
         facts.answer(rig.instance().primary, &question).cloned().flatten().expect("runs");
-    (left.state, left.epoch.0) = (gantry_model::report::GuestState::Moved, left.epoch.0 - 1);
+    (left.state, left.epoch.0) = (gantry_model::rpc::report::GuestState::Moved, left.epoch.0 - 1);
     for (node, _, fact) in &mut facts.answers {
         if Some(*node) == rig.instance().secondary {
-            *fact = gantry_model::facts::Fact::Guest(Some(left.clone()));
+            *fact = gantry_model::rpc::facts::Fact::Guest(Some(left.clone()));
         }
     }
     let plan = op.check(&rig.state, &facts).expect("not refused");

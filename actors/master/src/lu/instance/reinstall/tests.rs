@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::{AdminState, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{AdminState, Instance};
 use gantry_model::opcodes::InstanceReinstall;
 use gantry_model::params::PrivateParams;
-use gantry_model::report::GuestState;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 
 use crate::lu;

@@ -1,9 +1,9 @@
 //! Which replicas are replaced, in which order, and when that is refused.
 
+use gantry_model::config::ReplicaTrouble;
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::ReplicaChange;
-use gantry_model::objects::ReplicaTrouble;
 use gantry_model::opcodes::OpCode;
+use gantry_model::rpc::calls::ReplicaChange;
 use serde_json::{Value, json};
 
 use crate::lu::rig::{Rig, all_steps, node_id};

@@ -1,7 +1,7 @@
 //! Tests of OP_INSTANCE_SHUTDOWN.
 
+use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::InstanceShutdown;
 use gantry_model::units::Millis;
 

@@ -1,7 +1,7 @@
 //! What snapshots forbid, and what is left of one whose job fails.
 
+use gantry_model::config::DiskTemplate::{File, Plain};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::DiskTemplate::{File, Plain};
 use gantry_model::opcodes::OpCode;
 use gantry_model::steps::{StepRecord, StepResult};
 use serde_json::json;

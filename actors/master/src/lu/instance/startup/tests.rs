@@ -1,12 +1,12 @@
 //! Tests of OP_INSTANCE_STARTUP.
 
+use gantry_model::config::AdminState;
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
 use gantry_model::ids::RunEpoch;
-use gantry_model::objects::AdminState;
 use gantry_model::opcodes::InstanceStartup;
 use gantry_model::params::{BackendOverrides, GivenParams, ParamRef};
-use gantry_model::report::GuestState;
+use gantry_model::rpc::facts::Fact;
+use gantry_model::rpc::report::GuestState;
 use gantry_model::units::MiB;
 
 use crate::lu;

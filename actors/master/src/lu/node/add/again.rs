@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Node, NodeChange, NodeRole, NodeTerms, NodeTermsError};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::{Fault, FaultCode};
 use gantry_model::ids::NodeUuid;
 use gantry_model::names::NodeName;
-use gantry_model::objects::{Node, NodeChange, NodeRole, NodeTerms, NodeTermsError};
 use gantry_model::opcodes::NodeAdd;
 use gantry_model::steps::{Act, Step};
 use serde::{Deserialize, Serialize};
@@ -144,7 +144,7 @@ pub(crate) fn check_readd<'a>(
 
 #[cfg(test)]
 mod tests {
-    use gantry_model::objects::JoinTokenRecord;
+    use gantry_model::config::JoinTokenRecord;
 
     use super::*;
     use crate::lu::rig::{Rig, node_id, node_name, token};

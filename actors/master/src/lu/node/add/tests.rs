@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use gantry_model::config::{JoinTokenRecord, NodeGroup, NodeOverrides, NodeTerms};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::errors::FaultCode;
-use gantry_model::objects::{JoinTokenRecord, NodeGroup, NodeOverrides, NodeTerms};
 use gantry_model::opcodes::NodeAdd;
 
 use super::check_terms;
@@ -52,7 +52,7 @@ fn a_token_must_be_known_meant_for_this_node_and_good() {
     refused(with_changed_token(|token| token.node_name = node_name(8)), of_another);
     refused(with_changed_token(|token| token.node = node_id(8)), of_another);
     refused(with_changed_token(|token| token.expires = NOW), "the join token has expired");
-    let used = |token: &mut gantry_model::objects::JoinTokenRecord| {
+    let used = |token: &mut gantry_model::config::JoinTokenRecord| {
         token.redeemed_by = Some("another key".into());
     };
     refused(with_changed_token(used), "the join token has already been used");

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 
 use gantry_engine::state::ClusterState;
-use gantry_model::disks::Fencing;
+use gantry_model::config::disks::Fencing;
+use gantry_model::config::{AdminState, Instance, Node};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::facts::{FactQuery, Facts, Question};
 use gantry_model::ids::NodeUuid;
 use gantry_model::locks::{LockMode, LockName};
 use gantry_model::names::NodeName;
-use gantry_model::node_calls::InstanceStop;
-use gantry_model::objects::{AdminState, Instance, Node};
-use gantry_model::report::{GuestReport, GuestState};
+use gantry_model::rpc::calls::InstanceStop;
+use gantry_model::rpc::facts::{FactQuery, Facts, Question};
+use gantry_model::rpc::report::{GuestReport, GuestState};
 use gantry_model::steps::{Act, Step};
 use gantry_model::units::Millis;
 use serde::{Deserialize, Serialize};
@@ -178,9 +178,9 @@ pub(super) fn steps(node: NodeUuid, node_name: &NodeName, old: &[OldGuest]) -> V
 
 #[cfg(test)]
 mod tests {
+    use gantry_model::config::AdminState;
     use gantry_model::errors::FaultCode;
     use gantry_model::ids::RunEpoch;
-    use gantry_model::objects::AdminState;
     use gantry_model::opcodes::NodeSetParams;
 
     use crate::lu::rig::node_id;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::{Node, NodeRole, NodeTermsError};
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::{Node, NodeRole, NodeTermsError};
 use gantry_model::opcodes::NodeSetParams;
 
 /// Whether a candidate may become something else by it.

@@ -2,8 +2,8 @@
 //! Pure. Deliberately absent: whether the node has that address, which whoever replicates asks.
 
 use gantry_engine::state::ClusterState;
+use gantry_model::config::Node;
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::objects::Node;
 use gantry_model::opcodes::NodeSetParams;
 
 /// What there is to say about it, if anything.

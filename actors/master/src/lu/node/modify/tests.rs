@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use gantry_model::config::{Node, NodeRole};
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
-use gantry_model::objects::{Node, NodeRole};
 use gantry_model::opcodes::NodeSetParams;
 use gantry_model::params::InheritedOverrides;
+use gantry_model::rpc::facts::Fact;
 use serde_json::json;
 
 use crate::lu;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use gantry_model::errors::FaultCode;
-use gantry_model::facts::Fact;
 use gantry_model::opcodes::{
     NodeModifyStorage, NodeQueryStorage, NodeQueryvols, OpCode, RepairNodeStorage,
 };
+use gantry_model::rpc::facts::Fact;
 use gantry_model::storage_units::{StorageKind, StorageUnit, VolumeReport};
 use gantry_model::units::MiB;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn result(rig: &Rig, op: impl Into<OpCode>) -> Value {
 fn volumes_are_listed_with_their_instances() {
     let mut rig = with_volumes();
     let mut op = create();
-    op.disk_template = gantry_model::objects::DiskTemplate::Plain;
+    op.disk_template = gantry_model::config::DiskTemplate::Plain;
     rig.run(op);
     let name = rig.instance().disks[0].location.id()[1].1.to_owned();
     let volumes = vec![volume("/dev/sdc", "other", false), volume("/dev/sdb", &name, false)];

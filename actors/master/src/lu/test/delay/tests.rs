@@ -1,8 +1,8 @@
 //! Tests of OP_TEST_DELAY.
 
 use gantry_model::errors::{Fault, FaultCode};
-use gantry_model::node_calls::{CallAnswer, NodeCall};
 use gantry_model::opcodes::{DELAY_MAX, OpCode, TestDelay};
+use gantry_model::rpc::calls::{CallAnswer, NodeCall};
 use gantry_model::steps::{Act, StepResult};
 use gantry_model::units::Millis;
 
@@ -135,7 +135,7 @@ fn nothing_follows_a_wait_that_was_cut_short() {
 #[test]
 fn a_master_that_makes_no_socket_says_why() {
     let (mut rig, op) = interruptible();
-    rig.instead = Some(gantry_model::facts::Fact::No { reason: "no space left".into() });
+    rig.instead = Some(gantry_model::rpc::facts::Fact::No { reason: "no space left".into() });
     let fault: Fault = rig.check(&op).expect_err("there is no socket");
     assert_eq!(fault.code, FaultCode::EnvironmentError);
     assert_eq!(fault.message, "node node1: no space left");

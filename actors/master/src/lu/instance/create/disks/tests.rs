@@ -1,9 +1,9 @@
 //! Tests of the disks of new instances.
 
+use gantry_model::config::{DiskLocation, DiskTemplate};
 use gantry_model::errors::FaultCode;
-use gantry_model::node_calls::{Allocation, Answered, DiskCreate, NodeCall};
-use gantry_model::objects::{DiskLocation, DiskTemplate};
 use gantry_model::opcodes::{DiskRequest, InstanceCreate};
+use gantry_model::rpc::calls::{Allocation, Answered, DiskCreate, NodeCall};
 use gantry_model::steps::{Act, StepResult};
 use gantry_model::units::MiB;
 

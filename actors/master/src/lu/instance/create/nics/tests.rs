@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use gantry_model::config::{NicMode, OrDefault, parse_mac};
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{NicMode, OrDefault, parse_mac};
 use gantry_model::params::{FakeParams, KvmParams};
 
 use super::*;

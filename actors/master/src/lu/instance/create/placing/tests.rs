@@ -1,10 +1,10 @@
 //! Instances for which no node is named.
 
+use gantry_model::config::{DiskTemplate, Instance};
 use gantry_model::deltas::ConfigDelta;
 use gantry_model::ids::InstanceUuid;
 use gantry_model::names::InstanceName;
-use gantry_model::objects::{DiskTemplate, Instance};
-use gantry_model::report::NodeInfo;
+use gantry_model::rpc::report::NodeInfo;
 use gantry_model::units::MiB;
 
 use super::*;

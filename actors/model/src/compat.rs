@@ -1,0 +1,162 @@
+//! Answers in the form that Ganeti's programs read (rows X43, X46).
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::config::{COLLECTORS, Cluster, DISK_PARAMETERS, DiskTemplate, Node};
+use crate::messages::Fields;
+use crate::params::{BackendParams, HypervisorKind, ParamRef, ParameterSet};
+use crate::query::{Cell, FieldKind, Table};
+use crate::units::Timestamp;
+
+/// The version of Ganeti whose formats these are, 3.1, as a number of its protocols.
+pub const VERSION: u32 = 3_010_000;
+
+/// Seconds since 1970.
+#[must_use]
+pub fn seconds(at: Timestamp) -> Value {
+    json!(at.0 as f64 / 1e6)
+}
+
+/// The value of a cell; null if it has none.
+#[must_use]
+pub fn value(cell: Cell, kind: FieldKind) -> Value {
+    match cell {
+        Cell::Value(value) if kind == FieldKind::Timestamp => {
+            value.as_u64().map_or(value, |micros| seconds(Timestamp(micros)))
+        }
+        Cell::Value(value) => value,
+        _ => Value::Null,
+    }
+}
+
+/// `{"fields": [{name, title, kind, doc}]}`.
+#[must_use]
+pub fn fields(Fields { fields, unknown_fields }: &Fields) -> Value {
+    let all = fields.iter().map(|field| {
+        let mut definition = json!(field);
+        if unknown_fields.contains(&field.name) {
+            definition["kind"] = json!("unknown");
+        }
+        definition
+    });
+    json!({ "fields": Value::from_iter(all) })
+}
+
+/// The same with `data`: for each row, a pair of status and value for each field.
+#[must_use]
+pub fn table(Table { fields: columns, rows, unknown_fields, .. }: Table) -> Value {
+    let row = |row: Vec<Cell>| {
+        let pairs = row.into_iter().zip(&columns).map(|(cell, column)| {
+            Value::Array(vec![cell.status_number().into(), value(cell, column.kind)])
+        });
+        Value::from_iter(pairs)
+    };
+    let data = Value::from_iter(rows.into_iter().map(row));
+    let mut answer = fields(&Fields { fields: columns, unknown_fields });
+    answer["data"] = data;
+    answer
+}
+
+/// Parameters with their types.
+#[must_use]
+pub fn parameters<'a>(values: impl IntoIterator<Item = (&'static str, ParamRef<'a>)>) -> Value {
+    values.into_iter().map(|(name, value)| (name, json!(value))).collect()
+}
+
+/// Backend parameters with their types.
+#[must_use]
+pub fn backend(params: &BackendParams) -> Value {
+    parameters(BackendParams::SPECS.iter().map(|spec| spec.name).zip(params.values()))
+}
+
+/// Ganeti's words for these templates, each once.
+#[must_use]
+pub fn templates<'a>(all: impl IntoIterator<Item = &'a DiskTemplate>) -> Value {
+    let mut seen = BTreeSet::new();
+    all.into_iter().map(|template| template.in_ganeti()).filter(|word| seen.insert(*word)).collect()
+}
+
+/// The 55 keys of `QueryClusterInfo`. The machine and the versions are those of this program.
+#[must_use]
+pub fn cluster(cluster: &Cluster, master: &Node) -> Value {
+    let set = &cluster.settings;
+    let hypervisor =
+        |kind: &HypervisorKind| (kind.as_str(), parameters(cluster.hvparams.values(*kind)));
+    let disks = DISK_PARAMETERS.iter().map(|(name, _)| (*name, set.diskparams.filled_json(name)));
+    let collectors = |value: fn(crate::config::Collector) -> Value| {
+        Value::from_iter(COLLECTORS.map(|name| (name, value(set.collector(name)))))
+    };
+    let (version, nic) = (env!("CARGO_PKG_VERSION"), &cluster.nicparams);
+    let of_address = if master.address.starts_with('[') { 6 } else { 4 };
+    let all = [
+        ("software_version", json!(version)),
+        ("protocol_version", json!(VERSION)),
+        ("config_version", json!(VERSION)),
+        ("os_api_version", json!(20)),
+        ("export_version", json!(0)),
+        ("vcs_version", json!(format!("(gantry) version v{version}"))),
+        ("architecture", json!([format!("{}bits", usize::BITS), std::env::consts::ARCH])),
+        ("name", json!(cluster.name)),
+        ("master", json!(master.name)),
+        ("default_hypervisor", json!(cluster.enabled_hypervisors.first())),
+        ("enabled_hypervisors", json!(cluster.enabled_hypervisors)),
+        ("hvparams", cluster.enabled_hypervisors.iter().map(hypervisor).collect()),
+        ("os_hvp", json!(set.os.hvparams_tree())),
+        ("beparams", json!({ "default": backend(&cluster.beparams) })),
+        ("osparams", json!(set.os.parameters)),
+        ("ipolicy", cluster.policy.in_ganeti()),
+        (
+            "nicparams",
+            json!({ "default": { "mode": nic.mode, "link": nic.link, "vlan": nic.vlan } }),
+        ),
+        ("ndparams", set.ndparams.filled().to_json()),
+        ("diskparams", disks.collect()),
+        ("candidate_pool_size", json!(cluster.candidate_pool_size)),
+        ("max_running_jobs", json!(cluster.max_running_jobs)),
+        ("max_tracked_jobs", json!(cluster.max_tracked_jobs)),
+        ("mac_prefix", json!(cluster.mac_prefix)),
+        ("file_storage_dir", json!(cluster.file_storage_dir)),
+        ("shared_file_storage_dir", json!(cluster.shared_file_storage_dir)),
+        ("ctime", seconds(cluster.ctime)),
+        ("mtime", seconds(cluster.mtime)),
+        ("uuid", json!(cluster.uuid)),
+        ("tags", json!(cluster.tags)),
+        ("primary_ip_version", json!(set.primary_ip_version.unwrap_or(of_address))),
+        ("enabled_disk_templates", templates(&cluster.enabled_disk_templates)),
+        ("enabled_data_collectors", collectors(|it| json!(it.active))),
+        ("data_collector_interval", collectors(|it| json!(u64::from(it.interval_s) * 1_000_000))),
+    ];
+    all.into_iter().chain(settings(cluster)).collect()
+}
+
+fn settings(Cluster { settings: set, .. }: &Cluster) -> [(&'static str, Value); 22] {
+    let network = set.communication_network.as_ref().map_or("", |it| it.as_str());
+    let whole_address = if set.master_ip.is_some_and(|ip| ip.is_ipv6()) { 128 } else { 32 };
+    [
+        ("master_netdev", json!(set.master_netdev)),
+        ("master_netmask", json!(set.master_netmask.unwrap_or(whole_address))),
+        ("use_external_mip_script", json!(set.use_external_mip_script)),
+        ("volume_group_name", json!(set.vg_name)),
+        ("drbd_usermode_helper", json!(set.drbd_helper)),
+        ("gluster_storage_dir", json!(set.gluster_storage_dir)),
+        ("maintain_node_health", json!(set.maintain_node_health)),
+        ("uid_pool", json!(set.uid_pool)),
+        ("default_iallocator", json!(set.default_iallocator)),
+        ("default_iallocator_params", json!(set.default_iallocator_params)),
+        ("reserved_lvs", json!(set.reserved_lvs)),
+        ("prealloc_wipe_disks", json!(set.prealloc_wipe_disks)),
+        ("hidden_os", json!(set.os.hidden)),
+        ("blacklisted_os", json!(set.os.blacklisted)),
+        ("install_image", json!(set.install_image)),
+        ("instance_communication_network", json!(network)),
+        ("zeroing_image", json!(set.zeroing_image)),
+        ("compression_tools", json!(set.compression_tools)),
+        ("enabled_user_shutdown", json!(set.user_shutdown)),
+        // Nodes use certificates.
+        ("modify_ssh_setup", json!(false)),
+        ("ssh_key_type", Value::Null),
+        ("ssh_key_bits", Value::Null),
+    ]
+}

@@ -1,0 +1,148 @@
+//! Inheritance: cluster, then node group, then the node or interface itself (rows P3, P11, P12,
+//! P15, P78). Nothing else combines these levels.
+//!
+//! Deliberately absent: hypervisor and backend parameters, which groups do not have.
+
+use super::{
+    Cluster, InstancePolicy, Nic, NicOverrides, NicParams, NodeGroup, NodeOverrides, NodeParams,
+};
+use crate::config::disks::DiskOverrides;
+use crate::ids::NetworkUuid;
+
+/// What the nodes and instances of a group inherit.
+#[derive(Clone, Copy, Debug)]
+pub struct Defaults<'a> {
+    pub cluster: &'a Cluster,
+    /// `None` gives the values of the cluster alone.
+    pub group: Option<&'a NodeGroup>,
+}
+
+impl<'a> Defaults<'a> {
+    /// The values of the cluster alone.
+    #[must_use]
+    pub fn of(cluster: &'a Cluster) -> Self {
+        Self { cluster, group: None }
+    }
+
+    /// The parameters of a node that sets `own`.
+    #[must_use]
+    pub fn node_parameters(self, own: &NodeOverrides) -> NodeParams {
+        let of_cluster = &self.cluster.settings.ndparams;
+        match self.group {
+            Some(group) => own.over(&group.settings.ndparams).over(of_cluster).filled(),
+            None => own.over(of_cluster).filled(),
+        }
+    }
+
+    /// The out-of-band program of a node that sets `own`. `!` disables an inherited one.
+    #[must_use]
+    pub fn oob_program(self, own: &'a NodeOverrides) -> Option<&'a str> {
+        let of_group = self.group.map(|group| &group.settings.ndparams);
+        let levels = [Some(own), of_group, Some(&self.cluster.settings.ndparams)];
+        let program = levels.into_iter().flatten().find_map(|level| level.oob_program.as_deref());
+        program.filter(|program| !["", "!"].contains(program))
+    }
+
+    /// The disk parameters that the group or the cluster sets.
+    #[must_use]
+    pub fn disk_overrides(self) -> DiskOverrides {
+        let of_cluster = &self.cluster.settings.diskparams;
+        match self.group {
+            Some(group) => group.settings.diskparams.over(of_cluster),
+            None => of_cluster.clone(),
+        }
+    }
+
+    /// The instance policy.
+    #[must_use]
+    pub fn policy(self) -> InstancePolicy {
+        match self.group {
+            Some(group) => group.settings.policy.limits_over(&self.cluster.policy),
+            None => self.cluster.policy.clone(),
+        }
+    }
+
+    /// How the group is connected to a network, if it is.
+    #[must_use]
+    pub fn connection(self, network: NetworkUuid) -> Option<&'a NicParams> {
+        self.group?.networks.get(&network)
+    }
+
+    /// How a node connects an interface.
+    #[must_use]
+    pub fn nic_parameters(self, nic: &Nic) -> NicParams {
+        let connection = nic.network.and_then(|network| self.connection(network));
+        nic.nicparams.over(connection.unwrap_or(&self.cluster.nicparams))
+    }
+
+    /// An interface with all parameters set, as a node needs it.
+    #[must_use]
+    pub fn filled(self, nic: &Nic) -> Nic {
+        let NicParams { mode, link, vlan } = self.nic_parameters(nic);
+        let nicparams = NicOverrides { mode: Some(mode), link: Some(link), vlan: Some(vlan) };
+        Nic { nicparams, ..nic.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::config::Ratio;
+    use crate::ids::{ClusterUuid, GroupUuid};
+    use crate::params::InheritedOverrides;
+    use crate::units::Timestamp;
+
+    fn levels() -> (Cluster, NodeGroup) {
+        let (id, at) = (Uuid::nil(), Timestamp(0));
+        let cluster = Cluster::new(ClusterUuid(id), "c".parse().expect("valid"), at);
+        (cluster, NodeGroup::new(GroupUuid(id), "g".parse().expect("valid"), at))
+    }
+
+    fn plain(pairs: &[(&str, &str)]) -> NodeOverrides {
+        let mut overrides = NodeOverrides::default();
+        for (name, text) in pairs {
+            overrides.set(name, text).expect("valid");
+        }
+        overrides
+    }
+
+    // covers: P12
+    #[test]
+    fn the_nearest_level_that_sets_a_node_parameter_wins() {
+        let (mut cluster, mut group) = levels();
+        cluster.settings.ndparams =
+            plain(&[("ssh_port", "1"), ("cpu_speed", "1.5"), ("ovs", "True")]);
+        group.settings.ndparams = plain(&[("ssh_port", "2"), ("cpu_speed", "2.5")]);
+        let own = plain(&[("ssh_port", "3")]);
+        let all =
+            Defaults { cluster: &cluster, group: Some(&group) }.node_parameters(&own).to_json();
+        let values = ["ssh_port", "cpu_speed", "ovs", "ovs_name"].map(|name| all[name].clone());
+        assert_eq!(values, [json!(3), json!(2.5), json!(true), json!("switch1")]);
+    }
+
+    // covers: P12 X201
+    #[test]
+    fn a_node_can_opt_out_of_the_inherited_oob_program() {
+        let (mut cluster, _) = levels();
+        let own = |program| plain(&[("oob_program", program)]);
+        assert_eq!(Defaults::of(&cluster).oob_program(&plain(&[])), None);
+        cluster.settings.ndparams = own("/bin/all");
+        let defaults = Defaults::of(&cluster);
+        assert_eq!(defaults.oob_program(&plain(&[])), Some("/bin/all"));
+        assert_eq!(defaults.oob_program(&own("/bin/one")), Some("/bin/one"));
+        assert_eq!(defaults.oob_program(&own("!")), None);
+        assert_eq!(defaults.oob_program(&own("")), None);
+    }
+
+    // covers: P3
+    #[test]
+    fn a_group_replaces_only_the_limits_that_it_sets() {
+        let (cluster, mut group) = levels();
+        group.settings.policy.vcpu_ratio = Some(Ratio(1_000));
+        let policy = Defaults { cluster: &cluster, group: Some(&group) }.policy();
+        assert_eq!(policy, InstancePolicy { vcpu_ratio: Ratio(1_000), ..cluster.policy.clone() });
+    }
+}

@@ -1,0 +1,42 @@
+//! Temporary snapshots, from which a disk is read while its guest runs (D122).
+
+use super::DiskLocation;
+use crate::config::{DiskMode, Volume};
+use crate::ids::DiskUuid;
+
+impl Volume {
+    /// The logical volume that holds its data, if there is one. Only these have such snapshots.
+    #[must_use]
+    pub fn data_volume(&self) -> Option<Self> {
+        let location = match &self.location {
+            DiskLocation::Plain { .. } | DiskLocation::Thin { .. } | DiskLocation::Ext { .. } => {
+                self.location.clone()
+            }
+            DiskLocation::Drbd { group, name, .. } => {
+                DiskLocation::volume(group.clone(), name.clone())
+            }
+            _ => return None,
+        };
+        Some(Self { location, replica: None, ..self.clone() })
+    }
+
+    /// Its snapshot with this id, whether that exists or not.
+    #[must_use]
+    pub fn snapshot(&self, id: DiskUuid) -> Option<Self> {
+        let data = self.data_volume()?;
+        let location = match data.location.clone() {
+            DiskLocation::Thin { group, .. } => {
+                DiskLocation::Thin { group, name: format!("{}.snap.{id}", self.uuid) }
+            }
+            mut location @ DiskLocation::Ext { .. } => {
+                // As in Ganeti, so a disk has only one.
+                if let DiskLocation::Ext { name, .. } = &mut location {
+                    name.push_str(".snap");
+                }
+                location
+            }
+            other => DiskLocation::volume(other.pool().to_owned(), format!("{id}.snap")),
+        };
+        Some(Self { uuid: id, mode: DiskMode::Ro, location, ..data })
+    }
+}

@@ -1,0 +1,131 @@
+//! Node groups, and what they set for their nodes and instances (rows P3, P20, P21, P26).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{DiskTemplate, NicParams, NodeOverrides, PolicyChange, Ratio, SpecBounds, States};
+use crate::config::disks::DiskOverrides;
+use crate::ids::{GroupUuid, NetworkUuid, Serial};
+use crate::names::GroupName;
+use crate::units::Timestamp;
+
+/// A node group as configured.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeGroup {
+    /// Never changes.
+    pub uuid: GroupUuid,
+    pub name: GroupName,
+    pub settings: GroupSettings,
+    /// The networks that its instances may use, and how its nodes reach each of them.
+    pub networks: BTreeMap<NetworkUuid, NicParams>,
+    pub ctime: Timestamp,
+    pub mtime: Timestamp,
+    pub serial: Serial,
+    /// Tags, sorted.
+    pub tags: Vec<String>,
+}
+
+impl NodeGroup {
+    /// A new group that inherits everything from the cluster.
+    #[must_use]
+    pub fn new(uuid: GroupUuid, name: GroupName, at: Timestamp) -> Self {
+        let (settings, networks) = (GroupSettings::default(), BTreeMap::new());
+        let (serial, tags) = (Serial(1), Vec::new());
+        Self { uuid, name, settings, networks, ctime: at, mtime: at, serial, tags }
+    }
+}
+
+/// The values in which a group differs from the cluster. [`Defaults`](super::Defaults) combines
+/// the two.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupSettings {
+    pub alloc_policy: AllocPolicy,
+    pub ndparams: NodeOverrides,
+    pub diskparams: DiskOverrides,
+    /// Only stored, as in Ganeti.
+    pub hv_state: States,
+    /// Only stored, as in Ganeti.
+    pub disk_state: States,
+    /// Never has a standard instance.
+    pub policy: PolicyChange,
+}
+
+/// Whether allocators put new instances into a group (O109).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum AllocPolicy {
+    #[default]
+    Preferred,
+    /// Only if no preferred group has room.
+    LastResort,
+    /// Never.
+    Unallocable,
+}
+
+impl AllocPolicy {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Preferred, Self::LastResort, Self::Unallocable];
+
+    /// Ganeti's word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Preferred => "preferred",
+            Self::LastResort => "last_resort",
+            Self::Unallocable => "unallocable",
+        }
+    }
+}
+
+/// A value of its own, or the word `default` to inherit it again (P18).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub enum OrDefault<T> {
+    #[serde(rename = "default")]
+    Default,
+    #[serde(untagged)]
+    Own(T),
+}
+
+impl<T> OrDefault<T> {
+    /// The value, unless it is inherited.
+    pub fn own(self) -> Option<T> {
+        match self {
+            Self::Default => None,
+            Self::Own(value) => Some(value),
+        }
+    }
+}
+
+/// Changes of the instance policy of a group. Absent values stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct GroupPolicyChange {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub minmax: Option<OrDefault<Vec<SpecBounds>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_templates: Option<OrDefault<Vec<DiskTemplate>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vcpu_ratio: Option<OrDefault<Ratio>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spindle_ratio: Option<OrDefault<Ratio>>,
+}
+
+impl GroupPolicyChange {
+    /// The group's own values after this change.
+    #[must_use]
+    pub fn over(self, own: PolicyChange) -> PolicyChange {
+        PolicyChange {
+            minmax: self.minmax.map_or(own.minmax, OrDefault::own),
+            std: own.std,
+            disk_templates: self.disk_templates.map_or(own.disk_templates, OrDefault::own),
+            vcpu_ratio: self.vcpu_ratio.map_or(own.vcpu_ratio, OrDefault::own),
+            spindle_ratio: self.spindle_ratio.map_or(own.spindle_ratio, OrDefault::own),
+        }
+    }
+}

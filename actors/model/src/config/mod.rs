@@ -1,0 +1,62 @@
+//! The objects of the configuration.
+
+mod addresses;
+pub mod backups;
+pub mod cloud_init;
+mod cluster;
+mod defaults;
+mod disk;
+pub mod disks;
+pub mod exports;
+mod group;
+pub mod images;
+mod instance;
+pub mod job_filters;
+mod master_ip;
+pub mod metadata;
+mod network;
+mod nic;
+mod node;
+mod node_change;
+mod node_params;
+pub mod os;
+mod policy;
+pub mod replicas;
+pub mod repository_key;
+mod settings;
+mod snapshot;
+pub mod trust;
+
+pub use addresses::{Address, AddressError, AddressRange, AddressSet, Subnet};
+pub use cluster::{Cluster, JoinTokenRecord, Successor, TOKEN_VALID_MAX};
+pub use defaults::Defaults;
+pub use disk::{
+    DISKS_MAX, DetachedDisk, Disk, DiskDamage, DiskMode, FIRMWARE_DISK_SIZE,
+    FIRMWARE_DISK_SIZE_MAX, FirmwareDisk, Growth, MirrorRole, MirrorState, Replica, ReplicaTrouble,
+    Volume,
+};
+pub use group::{AllocPolicy, GroupPolicyChange, GroupSettings, NodeGroup, OrDefault};
+pub use instance::{AdminState, GuestSpec, Instance, OpenMigration};
+pub use master_ip::{MasterIp, MasterIpChoice, MasterIpError, MasterIpSettings, NoMasterIp};
+pub use network::{MacPrefix, Network, NetworkError, OrNone, RANGES_MAX};
+pub use nic::{
+    NICS_MAX, Nic, NicError, NicMode, NicOverrides, NicParams, VLAN_MAX, Vlans, parse_mac,
+};
+pub use node::{
+    Node, NodeTerms, NodeTermsError, States, change_own_parameters, check_states, host_of,
+};
+pub use node_change::{NodeChange, NodeRole};
+pub use node_params::{CLUSTER_NODE_PARAMETERS, NodeOverrides, NodeParams};
+pub use policy::{
+    InstancePolicy, InstanceSpec, InvalidRatio, Measured, PolicyChange, PolicyError, Ratio,
+    SPEC_NAMES, SpecBounds,
+};
+pub use settings::{
+    COLLECTORS, COMPRESSION_TOOLS, ClusterSettings, Collector, DISK_STATE_KEYS, HV_STATE_KEYS,
+    JobPlacement, WatcherPause,
+};
+pub use snapshot::{
+    Capture, InvalidSnapshotName, SNAPSHOTS_MAX, Snapshot, SnapshotState, check_snapshot_name,
+};
+
+pub use crate::config::disks::{DISK_PARAMETERS, DiskLocation, DiskTemplate};

@@ -1,0 +1,299 @@
+//! Nodes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{CLUSTER_NODE_PARAMETERS, DISK_STATE_KEYS, HV_STATE_KEYS, NodeOverrides};
+use crate::ids::{GroupUuid, NodeUuid, Serial};
+use crate::names::NodeName;
+use crate::params::{InheritedError, InheritedOverrides, PARAMETER_DEFAULT};
+use crate::units::Timestamp;
+
+/// A node as configured.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Node {
+    /// Never changes.
+    pub uuid: NodeUuid,
+    pub name: NodeName,
+    /// Where its daemon listens, `host:port`.
+    pub address: String,
+    pub group: GroupUuid,
+    /// Holds, or may be asked to hold, the log.
+    pub master_candidate: bool,
+    /// Not to be talked to.
+    pub offline: bool,
+    /// Gets no new instances.
+    pub drained: bool,
+    /// May become a candidate.
+    pub master_capable: bool,
+    /// May run instances.
+    pub vm_capable: bool,
+    /// When it was added.
+    pub ctime: Timestamp,
+    /// When it changed last.
+    pub mtime: Timestamp,
+    pub serial: Serial,
+    /// Tags, sorted.
+    pub tags: Vec<String>,
+    /// Address to replicate disks over, where it is another one.
+    pub secondary_ip: Option<IpAddr>,
+    /// Its parameters, where they differ from the cluster's.
+    pub ndparams: NodeOverrides,
+    /// What hypervisors have of it, by hypervisor. Stored only, as in Ganeti.
+    pub hv_state: States,
+    /// What storages have of it, by type and name. Stored only, as in Ganeti.
+    pub disk_state: States,
+    /// Votes for a master without ever being one; see [`Node::is_witness`].
+    pub witness: bool,
+    /// Whether it has power, as far as the cluster has switched it (P38).
+    pub powered: bool,
+    /// The level of the x86-64 psABI that its processors had when it was last added, from 1 to 4;
+    /// 0 for other processors.
+    pub cpu_level: u8,
+}
+
+impl Node {
+    /// The tag of a node on which `gnt-cluster maintain` is working. Draining it instead would end
+    /// its time as a master candidate, and so replace the cluster key.
+    pub const IN_MAINTENANCE: &str = "gantry:maintain:out";
+
+    /// Whether nothing may choose it for an instance: it is drained or in maintenance.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.drained || self.is_in_maintenance()
+    }
+
+    /// Whether it has the tag [`Node::IN_MAINTENANCE`].
+    #[must_use]
+    pub fn is_in_maintenance(&self) -> bool {
+        self.tags.iter().any(|tag| tag == Self::IN_MAINTENANCE)
+    }
+
+    /// A new node: able to do everything, and neither a candidate nor out of use.
+    #[must_use]
+    pub fn new(
+        uuid: NodeUuid,
+        name: NodeName,
+        address: String,
+        group: GroupUuid,
+        at: Timestamp,
+    ) -> Self {
+        Self {
+            uuid,
+            name,
+            address,
+            group,
+            master_candidate: false,
+            offline: false,
+            drained: false,
+            master_capable: true,
+            vm_capable: true,
+            ctime: at,
+            mtime: at,
+            serial: Serial(1),
+            tags: Vec::new(),
+            secondary_ip: None,
+            ndparams: NodeOverrides::default(),
+            hv_state: BTreeMap::new(),
+            disk_state: BTreeMap::new(),
+            witness: false,
+            powered: true,
+            cpu_level: 0,
+        }
+    }
+
+    /// The host at which its daemon listens: Ganeti's primary address, which has no port.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        host_of(&self.address)
+    }
+
+    /// The address to replicate disks over; nothing where it is that of the daemon.
+    #[must_use]
+    pub fn own_secondary_ip(&self) -> Option<IpAddr> {
+        let primary = self.host().parse().ok();
+        self.secondary_ip.filter(|secondary| Some(*secondary) != primary)
+    }
+}
+
+/// The host of `host:port`.
+#[must_use]
+pub fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+/// What a node is to be like that has not joined yet: whoever adds it says so, and its token keeps
+/// it (C106).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NodeTerms {
+    /// Its group; nothing is the cluster's only one.
+    pub group: Option<GroupUuid>,
+    /// Whether it may become a candidate.
+    pub master_capable: bool,
+    /// Whether it may run instances.
+    pub vm_capable: bool,
+    /// Address to replicate disks over, where it is another one.
+    pub secondary_ip: Option<IpAddr>,
+    /// Its parameters, where they differ from the cluster's.
+    pub ndparams: NodeOverrides,
+    /// What hypervisors have of it, by hypervisor.
+    pub hv_state: States,
+    /// What storages have of it, by type and name.
+    pub disk_state: States,
+    /// Whether it votes without ever being the master.
+    pub witness: bool,
+}
+
+impl Default for NodeTerms {
+    fn default() -> Self {
+        Self {
+            group: None,
+            master_capable: true,
+            vm_capable: true,
+            secondary_ip: None,
+            ndparams: NodeOverrides::default(),
+            hv_state: BTreeMap::new(),
+            disk_state: BTreeMap::new(),
+            witness: false,
+        }
+    }
+}
+
+/// Why nothing can be like that.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeTermsError {
+    /// DRBD of Ganeti speaks IPv4 only.
+    #[error("Secondary IP ({0}) needs to be a valid IPv4 address")]
+    SecondaryIp(IpAddr),
+    /// No such parameter, or not of one node.
+    #[error("{0:?} is not a node parameter")]
+    Parameter(String),
+    /// Not a value of that parameter.
+    #[error("node parameter {name}: {value:?} is not {expected}")]
+    Value {
+        name: String,
+        /// What was to be stored.
+        value: String,
+        expected: &'static str,
+    },
+    /// No such number.
+    #[error("{0:?} is not a hypervisor or disk state parameter")]
+    State(String),
+    /// One or the other.
+    #[error("a witness is never the master: it cannot be master capable (--master-capable=no)")]
+    CapableWitness,
+}
+
+impl NodeTerms {
+    /// Whether all that was said has a meaning, in the form in which it is stored.
+    ///
+    /// # Errors
+    /// When something has none.
+    pub fn check(&self) -> Result<(), NodeTermsError> {
+        if let Some(address @ IpAddr::V6(_)) = self.secondary_ip {
+            return Err(NodeTermsError::SecondaryIp(address));
+        }
+        if self.witness && self.master_capable {
+            return Err(NodeTermsError::CapableWitness);
+        }
+        // A decoded value has the right type, but may be out of range.
+        change_own_parameters(&NodeOverrides::default(), &self.ndparams.to_texts())?;
+        check_states(&self.hv_state, &self.disk_state)
+    }
+}
+
+/// Returns the parameters of a single node after `changes`, which are text by name.
+///
+/// # Errors
+/// [`NodeTermsError::Parameter`] if a single node cannot have one of them, and
+/// [`NodeTermsError::Value`] if a value is not valid.
+pub fn change_own_parameters(
+    old: &NodeOverrides,
+    changes: &BTreeMap<String, String>,
+) -> Result<NodeOverrides, NodeTermsError> {
+    let mut new = old.clone();
+    for (name, text) in changes {
+        if CLUSTER_NODE_PARAMETERS.contains(&name.as_str()) && text != PARAMETER_DEFAULT {
+            return Err(NodeTermsError::Parameter(name.clone()));
+        }
+        new.set(name, text).map_err(|error| match error {
+            InheritedError::Unknown { name } => NodeTermsError::Parameter(name),
+            InheritedError::Invalid { name, text, expected } => {
+                NodeTermsError::Value { name: name.to_owned(), value: text, expected }
+            }
+        })?;
+    }
+    Ok(new)
+}
+
+/// Whether these are numbers that hypervisors and storages have of a node.
+///
+/// # Errors
+/// When one is not.
+pub fn check_states(hv_state: &States, disk_state: &States) -> Result<(), NodeTermsError> {
+    let of = |states: &States, known: &[&str]| {
+        let mut names = states.values().flat_map(BTreeMap::keys);
+        names.find(|name| !known.contains(&name.as_str())).cloned()
+    };
+    let unknown = of(hv_state, &HV_STATE_KEYS);
+    match unknown.or_else(|| of(disk_state, &DISK_STATE_KEYS)) {
+        Some(name) => Err(NodeTermsError::State(name)),
+        None => Ok(()),
+    }
+}
+
+/// Numbers by name, by what has them: a hypervisor, or a type and name of storage.
+pub type States = BTreeMap<String, BTreeMap<String, u64>>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // covers: C106 P12
+    #[test]
+    fn terms_that_mean_nothing_are_refused() {
+        let pair = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        let state = |key: &str| {
+            let numbers = BTreeMap::from([(key.to_owned(), 1)]);
+            BTreeMap::from([("kvm".to_owned(), numbers)])
+        };
+        let refused = |terms: NodeTerms| terms.check().expect_err("no meaning").to_string();
+        let with = |ndparams| NodeTerms { ndparams, ..NodeTerms::default() };
+        let port = |port| NodeOverrides { ssh_port: Some(port), ..NodeOverrides::default() };
+        assert_eq!(with(port(22)).check(), Ok(()));
+        assert!(refused(with(port(0))).contains("from 1 to 65535"));
+        let exclusive = NodeOverrides { exclusive_storage: Some(true), ..NodeOverrides::default() };
+        assert!(refused(with(exclusive)).contains("not a node parameter"));
+        let change_error = |name, value| {
+            let changed = change_own_parameters(&NodeOverrides::default(), &pair(name, value));
+            changed.expect_err("not valid").to_string()
+        };
+        assert!(change_error("colour", "red").contains("not a node parameter"));
+        assert!(change_error("ovs", "maybe").contains("yes or no"));
+        let secondary_ip = Some("2001:db8::1".parse().expect("an address"));
+        assert!(refused(NodeTerms { secondary_ip, ..NodeTerms::default() }).contains("IPv4"));
+        let hv_state = state("colour");
+        assert!(refused(NodeTerms { hv_state, ..NodeTerms::default() }).contains("colour"));
+        let disk_state = state("mem_hv");
+        assert!(refused(NodeTerms { disk_state, ..NodeTerms::default() }).contains("mem_hv"));
+    }
+
+    #[test]
+    fn an_address_of_the_daemon_is_no_second_one() {
+        let id = crate::ids::NodeUuid(uuid::Uuid::nil());
+        let (name, group) = (NodeName::new("node1").expect("valid"), GroupUuid(uuid::Uuid::nil()));
+        let mut node = Node::new(id, name, "192.0.2.1:1811".into(), group, Timestamp(0));
+        assert_eq!((node.host(), node.own_secondary_ip()), ("192.0.2.1", None));
+        node.secondary_ip = Some("192.0.2.1".parse().expect("an address"));
+        assert_eq!(node.own_secondary_ip(), None);
+        node.secondary_ip = Some("192.0.2.101".parse().expect("an address"));
+        assert_eq!(node.own_secondary_ip(), node.secondary_ip);
+        node.address = "[2001:db8::1]:1811".into();
+        assert_eq!(node.host(), "2001:db8::1");
+    }
+}

@@ -1,0 +1,187 @@
+//! OS definitions: directories of scripts that install guests (X70 to X79).
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::images::{IMAGE_OS, image_of};
+use crate::params::{HvOverrides, HypervisorDefaults};
+
+/// The versions of Ganeti's OS interface that Gantry speaks, lowest first.
+pub const API_VERSIONS: [u32; 3] = [10, 15, 20];
+
+/// The first version with variants.
+pub const API_WITH_VARIANTS: u32 = 15;
+
+/// The first version with parameters and a `verify` script.
+pub const API_WITH_PARAMETERS: u32 = 20;
+
+/// A directory in a node's search path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OsDefinition {
+    /// The name of the directory.
+    pub name: String,
+    /// Its absolute path.
+    pub path: String,
+    /// Why it cannot be used, for people.
+    pub problem: Option<String>,
+    /// All versions that it declares.
+    pub api_versions: Vec<u32>,
+    /// If there are any, an instance must name one.
+    pub variants: Vec<String>,
+    /// Names and descriptions.
+    pub parameters: Vec<(String, String)>,
+    /// False if it has a script `create_untrusted`.
+    pub trusted: bool,
+}
+
+impl OsDefinition {
+    /// The highest version that both sides speak; 0 if there is none.
+    #[must_use]
+    pub fn api_version(&self) -> u32 {
+        API_VERSIONS.into_iter().rfind(|it| self.api_versions.contains(it)).unwrap_or_default()
+    }
+}
+
+/// The name and the variant of `name+variant`; the variant is empty if there is none.
+#[must_use]
+pub fn split_variant(os: &str) -> (&str, &str) {
+    os.split_once('+').unwrap_or((os, ""))
+}
+
+/// Why a node cannot use an OS.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OsError {
+    #[error("OS {name:?} is not in the search path; see `gnt-os diagnose`")]
+    NotFound { name: String },
+    #[error("OS {name:?} is invalid: {problem}")]
+    Invalid {
+        name: String,
+        /// What the node has reported in [`OsDefinition::problem`].
+        problem: String,
+    },
+}
+
+/// The definition that a node uses for `os`, which may have a variant. `all` is in the order of
+/// the search path. Names are only compared, so none can lead out of that path.
+///
+/// # Errors
+/// When there is no definition of that name, or the first one is invalid.
+pub fn usable<'a>(all: &'a [OsDefinition], os: &str) -> Result<&'a OsDefinition, OsError> {
+    let name = split_variant(os).0;
+    let Some(found) = all.iter().find(|it| it.name == name) else {
+        return Err(OsError::NotFound { name: name.to_owned() });
+    };
+    match &found.problem {
+        Some(problem) => Err(OsError::Invalid { name: name.to_owned(), problem: problem.clone() }),
+        None => Ok(found),
+    }
+}
+
+/// The variable in which scripts find a parameter.
+#[must_use]
+pub fn variable_of(parameter: &str) -> String {
+    format!("OSP_{}", parameter.to_uppercase().replace('-', "_"))
+}
+
+/// A script of a definition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum OsScript {
+    /// Checks the parameters.
+    Verify,
+    /// Installs the guest.
+    Create,
+    /// Changes the host name in the guest.
+    Rename,
+    /// Writes a disk to its output.
+    Export,
+    /// Restores a disk from its input.
+    Import,
+}
+
+impl OsScript {
+    /// The name of its file.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Verify => "verify",
+            Self::Create => "create",
+            Self::Rename => "rename",
+            Self::Export => "export",
+            Self::Import => "import",
+        }
+    }
+}
+
+/// What the cluster says about operating systems. A name may have a variant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct OsSettings {
+    /// Those that `gnt-os list` leaves out (P51).
+    pub hidden: Vec<String>,
+    /// Those that new instances must not have (P51).
+    pub blacklisted: Vec<String>,
+    /// Defaults of their parameters.
+    pub parameters: BTreeMap<String, BTreeMap<String, String>>,
+    /// Defaults of hypervisor parameters, at most one entry for each hypervisor.
+    pub hvparams: BTreeMap<String, Vec<HvOverrides>>,
+}
+
+/// An OS without its variant. Each image counts as a variant of [`IMAGE_OS`].
+#[must_use]
+pub fn whole(os: &str) -> &str {
+    image_of(os).map_or(split_variant(os).0, |_| IMAGE_OS)
+}
+
+impl OsSettings {
+    /// The parameters of an instance: its own, over those of the variant, over those of the OS.
+    #[must_use]
+    pub fn filled(&self, os: &str, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let levels = [self.parameters.get(whole(os)), self.parameters.get(os), Some(own)];
+        levels.into_iter().flatten().flat_map(Clone::clone).collect()
+    }
+
+    /// The defaults of hypervisor parameters: those of the variant, over those of the OS, over the
+    /// cluster's.
+    #[must_use]
+    pub fn hypervisor_defaults<'a>(
+        &self,
+        os: &str,
+        cluster: &'a HypervisorDefaults,
+    ) -> Cow<'a, HypervisorDefaults> {
+        let mut all = Cow::Borrowed(cluster);
+        for own in [whole(os), os].into_iter().filter_map(|it| self.hvparams.get(it)).flatten() {
+            let params = own.over(&all);
+            all.to_mut().put(params);
+        }
+        all
+    }
+
+    /// The hypervisor parameters as Ganeti's `os_hvp` has them: by OS and hypervisor.
+    #[must_use]
+    pub fn hvparams_tree(&self) -> BTreeMap<&str, BTreeMap<&str, BTreeMap<&str, String>>> {
+        let of_os =
+            |all: &[HvOverrides]| all.iter().map(|it| (it.kind().as_str(), it.rows())).collect();
+        self.hvparams.iter().map(|(os, all)| (os.as_str(), of_os(all))).collect()
+    }
+
+    /// Whether `os`, or all of its variants, are blacklisted.
+    #[must_use]
+    pub fn forbids(&self, os: &str) -> bool {
+        self.blacklisted.iter().any(|it| it == os || it == whole(os))
+    }
+}
+
+/// What happens to an entry of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ListChange {
+    /// It is added, unless it is there.
+    Add,
+    /// It is removed, if it is there.
+    Remove,
+}

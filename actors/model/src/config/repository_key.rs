@@ -1,0 +1,101 @@
+//! The operator's key of a repository, which only the master sees, and what is derived from it.
+//!
+//! Nodes get a key that opens the repository, but cannot sign. `docs/repository-format.md` has the
+//! details.
+
+use crate::config::backups::BackupId;
+use crate::config::exports::ExportConfig;
+use crate::config::exports::section::{EXPORT, INSTANCE};
+use crate::names::InstanceName;
+
+const SIGNATURE: &str = "signature";
+
+/// 32 random bytes.
+pub struct RepositoryKey([u8; 32]);
+
+/// A text that is no key. It is not repeated, because it may be nearly one.
+#[derive(Debug, thiserror::Error)]
+#[error("the key must be 64 random hexadecimal digits")]
+pub struct InvalidKey;
+
+impl std::str::FromStr for RepositoryKey {
+    type Err = InvalidKey;
+
+    fn from_str(text: &str) -> Result<Self, InvalidKey> {
+        blake3::Hash::from_hex(text).map(|bytes| Self(bytes.into())).map_err(|_| InvalidKey)
+    }
+}
+
+impl RepositoryKey {
+    /// What opens the repository, in hexadecimal.
+    #[must_use]
+    pub fn node_key(&self) -> String {
+        blake3::Hash::from(blake3::derive_key("gantry backup 1: node key", &self.0)).to_string()
+    }
+
+    /// Adds a signature to the description of an instance in this backup.
+    pub fn sign(&self, config: &mut ExportConfig, instance: &InstanceName, id: BackupId) {
+        let signature = self.signature(config, instance, id);
+        config.set(EXPORT, SIGNATURE, signature);
+    }
+
+    /// Whether [`RepositoryKey::sign`] was given exactly this.
+    #[must_use]
+    pub fn has_signed(&self, config: &ExportConfig, instance: &InstanceName, id: BackupId) -> bool {
+        let found =
+            config.get(EXPORT, SIGNATURE).and_then(|text| blake3::Hash::from_hex(text).ok());
+        found == Some(self.signature(config, instance, id))
+    }
+
+    fn signature(
+        &self,
+        config: &ExportConfig,
+        instance: &InstanceName,
+        id: BackupId,
+    ) -> blake3::Hash {
+        let mut mac =
+            blake3::Hasher::new_keyed(&blake3::derive_key("gantry backup 1: signing key", &self.0));
+        let mut add = |texts: [&str; 3]| {
+            for text in texts {
+                mac.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
+            }
+        };
+        add([instance.as_str(), &id.to_string(), &config.private.names().count().to_string()]);
+        for name in config.private.names() {
+            add(["", name, config.private.reveal(name).unwrap_or_default()]);
+        }
+        for (section, values) in &config.sections {
+            for (key, value) in values {
+                // Only the node knows how large the disks really are.
+                let is_size =
+                    section == INSTANCE && key.starts_with("disk") && key.ends_with("_size");
+                if !is_size && (section != EXPORT || key != SIGNATURE) {
+                    add([section, key, value]);
+                }
+            }
+        }
+        mac.finalize()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_holds_only_for_its_values_backup_and_key() {
+        let key: RepositoryKey = "5e".repeat(32).parse().expect("a key");
+        let [web1, web2] = ["web1", "web2"].map(|name| name.parse().expect("a name"));
+        let mut config = ExportConfig::default();
+        key.sign(&mut config, &web1, BackupId(1));
+        assert!(key.has_signed(&config, &web1, BackupId(1)));
+        assert!(!key.has_signed(&config, &web2, BackupId(1)));
+        assert!(!key.has_signed(&config, &web1, BackupId(2)));
+
+        config.set("hypervisor", "kvm_extra", "-S");
+        assert!(!key.has_signed(&config, &web1, BackupId(1)));
+        let of_node: RepositoryKey = key.node_key().parse().expect("a key");
+        of_node.sign(&mut config, &web1, BackupId(1));
+        assert!(!key.has_signed(&config, &web1, BackupId(1)));
+    }
+}

@@ -1,0 +1,162 @@
+//! Calls as views get them: without secrets.
+
+use super::{BackupAction, Hotplug, ImageAction, InstanceRunOsScript, NodeCall, NodeExport};
+use crate::config::{DiskLocation, Volume};
+use crate::params::{PrivateParams, SecretParams};
+
+impl NodeCall {
+    /// Without the secrets of replication, and the values of hidden parameters.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut shown = self.clone();
+        shown.locations().into_iter().for_each(DiskLocation::redact);
+        if let Some(private) = shown.metadata_private() {
+            *private = private.redacted();
+        }
+        shown.forget_secrets();
+        shown
+    }
+
+    /// Takes out the values that must not be written anywhere. The master sends them with each
+    /// repetition of the call. What a guest needs to start without a master stays.
+    pub fn forget_secrets(&mut self) {
+        self.visit_transient_private(|private| *private = private.redacted());
+        if let Some(secret) = self.secret_mut() {
+            *secret = secret.redacted().into();
+        }
+        if let Self::NodeBackup(call) = self {
+            *call.repository = call.repository.redacted();
+            if let BackupAction::ChangeKey(key) = &mut call.action {
+                *key = key.redacted().into();
+            }
+        }
+    }
+
+    /// The secret parameters of its OS script.
+    pub fn secret_mut(&mut self) -> Option<&mut SecretParams> {
+        self.script().map(|call| &mut call.secret)
+    }
+
+    /// Visits all private parameters, and the secrets of a move between clusters.
+    pub fn visit_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
+        self.metadata_private().into_iter().for_each(&mut visit);
+        self.visit_transient_private(visit);
+    }
+
+    /// Those that the node needs only during the call.
+    fn visit_transient_private(&mut self, mut visit: impl FnMut(&mut PrivateParams)) {
+        if let Some(script) = self.script() {
+            visit(&mut script.private);
+        }
+        match self {
+            Self::NodeExport(NodeExport::Finish { config, .. }) => visit(&mut config.private),
+            Self::NodeExport(NodeExport::OfferAbroad { secret, config, .. }) => {
+                visit(secret);
+                visit(&mut config.private);
+            }
+            Self::InstanceDump(call) => call.foreign.iter_mut().for_each(visit),
+            Self::NodeBackup(call) => {
+                if let BackupAction::Create(new) = &mut call.action {
+                    visit(&mut new.config.private);
+                }
+            }
+            Self::InstanceRunHelper(call) => {
+                if let Some(metadata) = &mut call.spec.metadata {
+                    visit(&mut metadata.private);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Those that the metadata service tells a guest for as long as it runs.
+    fn metadata_private(&mut self) -> Option<&mut PrivateParams> {
+        match self {
+            Self::InstanceStart(super::InstanceStart { spec, .. })
+            | Self::InstanceAccept(super::InstanceAccept { spec, .. }) => {
+                Some(&mut spec.metadata.as_mut()?.private)
+            }
+            _ => None,
+        }
+    }
+
+    fn script(&mut self) -> Option<&mut InstanceRunOsScript> {
+        match self {
+            Self::InstanceRunOsScript(call) => Some(call),
+            Self::InstanceDump(call) => call.script.as_deref_mut(),
+            Self::InstanceRunHelper(call) => call.script.as_mut().map(|it| &mut *it.0),
+            _ => None,
+        }
+    }
+
+    /// Where the disks are that it names.
+    pub fn locations(&mut self) -> Vec<&mut DiskLocation> {
+        // Without a wildcard, so that a new call cannot be forgotten.
+        let volumes: Vec<&mut Volume> = match self {
+            Self::DiskRename(call) => return vec![&mut call.disk.location, &mut call.from],
+            Self::DiskCopy(call) => vec![&mut call.disk, &mut call.from],
+            Self::DiskFence(call) => vec![&mut call.disk],
+            Self::DiskOffer(call) => vec![&mut call.disk],
+            Self::DiskFetch(call) => vec![&mut call.disk],
+            Self::DiskCreate(call) => vec![&mut call.disk],
+            Self::DiskRemove(call) => vec![&mut call.disk],
+            Self::DiskWriteImage(call) => vec![&mut call.disk],
+            Self::DiskWipe(call) => vec![&mut call.disk],
+            Self::DiskGrow(call) => vec![&mut call.disk],
+            Self::DiskActivate(call) => vec![&mut call.disk],
+            Self::DiskSetRole(call) => vec![&mut call.disk],
+            Self::DiskChangeReplica(call) => vec![&mut call.disk],
+            Self::DiskAwaitSync(call) => vec![&mut call.disk],
+            Self::InstanceResizeDisk(call) => vec![&mut call.disk],
+            Self::InstanceStart(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceAccept(call) => call.spec.disks.iter_mut().collect(),
+            Self::InstanceStop(call) => call.disks.iter_mut().collect(),
+            Self::InstanceRunOsScript(call) => call.disks.iter_mut().collect(),
+            Self::InstanceRunHelper(call) => {
+                let others = call.script.iter_mut().flat_map(|it| &mut it.0.disks);
+                others.chain(&mut call.spec.disks).collect()
+            }
+            Self::NodeExport(NodeExport::OfferAbroad { disks, .. }) => disks.iter_mut().collect(),
+            Self::InstanceCapture(call) => {
+                call.disks.iter_mut().flat_map(|it| [&mut it.0, &mut it.1]).collect()
+            }
+            Self::InstanceDump(call) => {
+                let others = call.script.iter_mut().flat_map(|script| &mut script.disks);
+                others.chain([&mut call.disk]).collect()
+            }
+            Self::InstanceSnapshot(call) => call.disks.iter_mut().collect(),
+            Self::InstanceCopyDisks(call) => call.volumes_mut(),
+            Self::InstanceHotplug(call) => match &mut call.change {
+                Hotplug::AddDisk(disk) | Hotplug::RemoveDisk(disk) => vec![disk],
+                Hotplug::AddNic { .. } | Hotplug::RemoveNic(_) => Vec::new(),
+                Hotplug::Vcpus(_) | Hotplug::Memory(_) | Hotplug::Balloon(_) => Vec::new(),
+            },
+            Self::NodeImage(call) => match &mut call.action {
+                ImageAction::Capture { disk } | ImageAction::Write { disk } => vec![disk],
+                _ => Vec::new(),
+            },
+            Self::NodeBackup(call) => match &mut call.action {
+                BackupAction::Create(new) => new.disks.iter_mut().map(|it| &mut it.1).collect(),
+                BackupAction::Restore { disk, .. } => vec![disk],
+                BackupAction::Live(live) => live.disks.iter_mut().map(|it| &mut it.1).collect(),
+                _ => Vec::new(),
+            },
+            Self::InstanceReboot(_)
+            | Self::InstanceMigrate(_)
+            | Self::InstanceResume(_)
+            | Self::NodeExport(_)
+            | Self::NodeDelay(_)
+            | Self::NodeLeave(_)
+            | Self::NodeTrust(_)
+            | Self::NodeRenewCertificate(_)
+            | Self::NodeOob(_)
+            | Self::NodeRunHooks(_)
+            | Self::NodeRunRestricted(_)
+            | Self::NodePowerCycle(_)
+            | Self::StorageModify(_)
+            | Self::NodeReportReplicas(_)
+            | Self::StorageRepair(_) => Vec::new(),
+        };
+        volumes.into_iter().map(|volume| &mut volume.location).collect()
+    }
+}

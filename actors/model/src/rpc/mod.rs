@@ -1,0 +1,6 @@
+//! What the master and the nodes send each other: calls, queries and reports.
+
+pub mod calls;
+pub mod facts;
+pub mod report;
+pub mod size_limits;
