@@ -14,6 +14,7 @@ mod backup;
 mod cluster;
 mod columns;
 mod command_log;
+mod compat;
 mod confirm;
 mod context;
 mod debug;

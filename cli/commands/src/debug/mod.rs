@@ -3,18 +3,13 @@
 mod actors;
 mod delay;
 mod flight;
-mod fmtjson;
 mod iallocator;
 mod links;
-mod listrunner;
 mod locks;
 mod metad;
 mod nodes;
 mod submit_job;
-mod test_jobqueue;
-mod test_osparams;
 mod vcluster_setup;
-mod wconfd;
 
 use crate::context::Context;
 use crate::error::CommandError;
@@ -29,12 +24,12 @@ pub(crate) enum DebugCommand {
     Actors(actors::Args),
     Flight(flight::Args),
     Links(links::Args),
-    TestJobqueue(test_jobqueue::Args),
-    TestOsparams(test_osparams::Args),
-    Wconfd(wconfd::Args),
+    TestJobqueue(crate::compat::test_jobqueue::Args),
+    TestOsparams(crate::compat::test_osparams::Args),
+    Wconfd(crate::compat::wconfd::Args),
     Metad(metad::Args),
-    Fmtjson(fmtjson::Args),
-    Listrunner(listrunner::Args),
+    Fmtjson(crate::compat::fmtjson::Args),
+    Listrunner(crate::compat::listrunner::Args),
     VclusterSetup(vcluster_setup::Args),
 }
 
@@ -48,12 +43,12 @@ impl DebugCommand {
             Self::Actors(args) => actors::run(ctx, args).await,
             Self::Flight(args) => flight::run(ctx, args).await,
             Self::Links(args) => links::run(ctx, args).await,
-            Self::TestJobqueue(args) => test_jobqueue::run(ctx, args).await,
-            Self::TestOsparams(args) => test_osparams::run(ctx, args).await,
-            Self::Wconfd(args) => wconfd::run(ctx, args).await,
+            Self::TestJobqueue(args) => crate::compat::test_jobqueue::run(ctx, args).await,
+            Self::TestOsparams(args) => crate::compat::test_osparams::run(ctx, args).await,
+            Self::Wconfd(args) => crate::compat::wconfd::run(ctx, args).await,
             Self::Metad(args) => metad::run(ctx, args).await,
-            Self::Fmtjson(args) => fmtjson::run(ctx, args).await,
-            Self::Listrunner(args) => listrunner::run(ctx, args).await,
+            Self::Fmtjson(args) => crate::compat::fmtjson::run(ctx, args).await,
+            Self::Listrunner(args) => crate::compat::listrunner::run(ctx, args).await,
             Self::VclusterSetup(args) => vcluster_setup::run(ctx, args).await,
         }
     }

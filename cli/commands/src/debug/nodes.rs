@@ -22,7 +22,7 @@ impl View for NamedNode {
 }
 
 /// Names and ids of the nodes that were named, or of all.
-pub(super) async fn nodes(
+pub(crate) async fn nodes(
     ctx: &mut Context<'_>,
     name: Option<&str>,
 ) -> Result<Vec<(String, NodeUuid)>, CommandError> {
@@ -34,7 +34,7 @@ pub(super) async fn nodes(
 
 /// Asks each node the same, and returns the answers beside their names. One that was named must
 /// answer; of all, those that do not are told and left out.
-pub(super) async fn ask_nodes<T, F>(
+pub(crate) async fn ask_nodes<T, F>(
     ctx: &mut Context<'_>,
     name: Option<&str>,
     ask: impl Fn(Client, NodeUuid) -> F,

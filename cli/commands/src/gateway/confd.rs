@@ -12,17 +12,17 @@ use crate::tools::Confd;
 const PORT: u16 = 1814;
 
 /// Types of questions (row X173).
-pub(super) const PING: u8 = 0;
-pub(super) const NODE_ROLE: u8 = 1;
-pub(super) const NODE_OF_ADDRESS: u8 = 2;
-pub(super) const MASTER: u8 = 3;
-pub(super) const NODE_ADDRESSES: u8 = 4;
-pub(super) const CANDIDATE_ADDRESSES: u8 = 5;
-pub(super) const INSTANCE_ADDRESSES: u8 = 6;
-pub(super) const CONFIGURATION: u8 = 10;
+pub(crate) const PING: u8 = 0;
+pub(crate) const NODE_ROLE: u8 = 1;
+pub(crate) const NODE_OF_ADDRESS: u8 = 2;
+pub(crate) const MASTER: u8 = 3;
+pub(crate) const NODE_ADDRESSES: u8 = 4;
+pub(crate) const CANDIDATE_ADDRESSES: u8 = 5;
+pub(crate) const INSTANCE_ADDRESSES: u8 = 6;
+pub(crate) const CONFIGURATION: u8 = 10;
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct ConfdArgs {
+pub(crate) struct ConfdArgs {
     /// Host of confd; the port is 1814 unless you add another one
     #[arg(short, long, alias = "addr", value_name = "HOST[:PORT]", default_value = "127.0.0.1")]
     address: String,
@@ -45,7 +45,7 @@ impl From<ConfdArgs> for Confd {
 }
 
 /// `what` names the question in an error.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     ctx: &Context<'_>,
     confd: &Confd,
     what: &str,
@@ -57,7 +57,7 @@ pub(super) async fn ask(
 }
 
 /// What the answer of a failure means (row X176).
-pub(super) fn why(answer: &Value) -> &str {
+pub(crate) fn why(answer: &Value) -> &str {
     match answer.as_u64() {
         Some(0 | 2) => "it does not know that",
         _ => answer.as_str().unwrap_or("it has an internal error"),

@@ -8,7 +8,6 @@ mod list_users;
 mod query_config;
 mod remove_user;
 mod run;
-mod test_confd;
 
 use std::path::PathBuf;
 
@@ -29,7 +28,7 @@ pub(crate) enum GatewayCommand {
     ListUsers(list_users::Args),
     Collect(collect::Args),
     QueryConfig(query_config::Args),
-    TestConfd(test_confd::Args),
+    TestConfd(crate::compat::test_confd::Args),
 }
 
 impl GatewayCommand {
@@ -41,7 +40,7 @@ impl GatewayCommand {
             Self::ListUsers(args) => list_users::run(ctx, &args),
             Self::Collect(args) => collect::run(ctx, args).await,
             Self::QueryConfig(args) => query_config::run(ctx, args).await,
-            Self::TestConfd(args) => test_confd::run(ctx, args).await,
+            Self::TestConfd(args) => crate::compat::test_confd::run(ctx, args).await,
         }
     }
 }

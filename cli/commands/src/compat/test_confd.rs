@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::confd::{
+use crate::context::Context;
+use crate::error::CommandError;
+use crate::gateway::confd::{
     CANDIDATE_ADDRESSES, ConfdArgs, INSTANCE_ADDRESSES, MASTER, NODE_ADDRESSES, NODE_OF_ADDRESS,
     NODE_ROLE, PING, ask,
 };
-use crate::context::Context;
-use crate::error::CommandError;
 use crate::output::python::python_str;
 use crate::tools::Confd;
 

@@ -1,0 +1,8 @@
+//! Ganeti's tools for its own developers. They are frozen: we keep them working, and add nothing.
+
+pub(crate) mod fmtjson;
+pub(crate) mod listrunner;
+pub(crate) mod test_confd;
+pub(crate) mod test_jobqueue;
+pub(crate) mod test_osparams;
+pub(crate) mod wconfd;
